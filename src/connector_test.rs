@@ -15,7 +15,9 @@ pub fn test(connector: &Connector, secrets: &Secrets, policy: &AccessPolicy) -> 
     let run = || -> Result<_, Box<dyn Error>> {
         let (kind, settings) = settings::of_use(&filled_in::connector(secrets, connector)?, &[])?;
         let mut probe = kind.probe(&settings)?;
-        probe.resources().into_iter().try_for_each(|resource| policy.check(resource))?;
+        for resource in probe.resources() {
+            policy.check(resource)?;
+        }
         Ok(probe::run(&*probe))
     };
     let (passed, failure) = run().map_err(|error| secrets.hidden(&error.to_string()))?;

@@ -47,7 +47,9 @@ pub fn without_links(text: &str) -> String {
     let mut parts = text.split("](");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |mut plain, part| {
-        plain.rfind('[').into_iter().for_each(|open| _ = plain.remove(open));
+        if let Some(open) = plain.rfind('[') {
+            plain.remove(open);
+        }
         plain + part.split_once(')').map_or(part, |(_, rest)| rest)
     })
 }

@@ -132,16 +132,19 @@ fn write_yaml(out: &mut String, value: &Value, indent: &str, is_item: bool) {
                 write_yaml(out, value, &deeper, false);
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| {
-            *out += &format!("{indent}-");
-            write_yaml(out, item, &deeper, true);
-        }),
+        Value::Array(items) => {
+            for item in items {
+                *out += &format!("{indent}-");
+                write_yaml(out, item, &deeper, true);
+            }
+        }
         Value::String(text)
             if text.ends_with('\n') && !text.chars().any(|of| needs_escape(of) && !"\n\t".contains(of)) =>
         {
             *out += " |2+";
-            text.lines()
-                .for_each(|line| *out += &if line.is_empty() { "\n".into() } else { format!("{indent}{line}") });
+            for line in text.lines() {
+                *out += &if line.is_empty() { "\n".into() } else { format!("{indent}{line}") };
+            }
         }
         Value::String(text) => *out += &format!(" {}", quoted(text)),
         other => *out += &format!(" {other}"),

@@ -14,13 +14,14 @@ const EXAMPLE_CHARS: usize = 160;
 
 /// What a pipeline of `rarog run` does.
 pub fn of_run(pipeline: &LivePipeline) -> PipelineMetrics {
-    read(pipeline, (PipelineKey::new(Uuid::nil(), pipeline.name(), 0), 0), &|_, _| 0)
+    read(pipeline, PipelineKey::new(Uuid::nil(), pipeline.name(), 0), 0, &|_, _| 0)
 }
 
 /// What a pipeline does. `silence`: for how many seconds a connector that has got so many messages so far has got no more.
 pub fn read(
     pipeline: &LivePipeline,
-    (key, epoch): (PipelineKey, EpochNumber),
+    key: PipelineKey,
+    epoch: EpochNumber,
     silence: &dyn Fn(&str, u64) -> u64,
 ) -> PipelineMetrics {
     PipelineMetrics {

@@ -2,5 +2,6 @@
 
 mod cli;
 mod definitions;
+mod idioms;
 mod live;
 mod names;

@@ -56,7 +56,9 @@ fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
         places.retain(|place| !tests.iter().any(|test| place.starts_with(&format!("{}.rs:", test.display()))));
     }
     types.retain(|_, places| !places.is_empty());
-    paths.iter().filter(|path| path.is_dir() && !tests.contains(path)).for_each(|path| read(path, types));
+    for path in paths.iter().filter(|path| path.is_dir() && !tests.contains(path)) {
+        read(path, types);
+    }
 }
 
 /// The folder in which the modules of a file lie.
@@ -130,7 +132,7 @@ fn test_item<'t>(word: &dyn Fn(usize) -> &'t str, mut at: usize, end: usize) -> 
 }
 
 /// Words, texts and signs with their places, without comments.
-fn tokens(text: &str) -> Vec<(&str, usize)> {
+pub(crate) fn tokens(text: &str) -> Vec<(&str, usize)> {
     let mut tokens = Vec::new();
     let mut at = 0;
     while let Some(first) = text[at..].chars().next() {

@@ -15,7 +15,9 @@ pub fn input_units(uses: &[(&ConnectorSettings, &str)], overlaps: impl Fn(&str, 
         let related: Vec<usize> =
             uses.iter().zip(&units).filter(|(of, _)| is_related(of)).map(|(_, unit)| *unit).collect();
         let first = related.iter().copied().fold(index, usize::min);
-        units.iter_mut().filter(|unit| related.contains(unit)).for_each(|unit| *unit = first);
+        for unit in units.iter_mut().filter(|unit| related.contains(unit)) {
+            *unit = first;
+        }
         units.push(first);
     }
     units

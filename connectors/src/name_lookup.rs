@@ -27,7 +27,9 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, 
         Ok(Some(result)) => result.clone()?,
         Ok(None) | Err(_) => return Err(LookupError::Aborted { host: host.to_owned() }),
     };
-    found.iter_mut().for_each(|address| address.set_port(port));
+    for address in &mut found {
+        address.set_port(port);
+    }
     Ok(found)
 }
 

@@ -192,7 +192,9 @@ mod tests {
 
     fn topic(values: &[(&str, bool)]) -> Result<Arc<str>, TopicError> {
         let mut topic = OutputTopic::default();
-        values.iter().try_for_each(|(value, takes_rest)| topic.push_value(value, *takes_rest))?;
+        for (value, takes_rest) in values {
+            topic.push_value(value, *takes_rest)?;
+        }
         topic.finish()
     }
 

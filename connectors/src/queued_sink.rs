@@ -181,7 +181,9 @@ impl SinkQueue {
     /// Returns outputs to the front of the queue.
     pub(crate) fn put_back(&self, outputs: Vec<Output>) {
         let mut content = self.content.lock();
-        outputs.into_iter().rev().for_each(|output| content.outputs.push_front(output));
+        for output in outputs.into_iter().rev() {
+            content.outputs.push_front(output);
+        }
     }
 
     pub(crate) fn confirm(&self, outputs: &[Output]) {

@@ -106,7 +106,11 @@ fn target(port: u16) -> HttpTarget {
 fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String>) {
     let (sender, outcomes) = channel();
     let (trouble, said) = channel();
-    let report = move |list: &[Outcome]| list.iter().for_each(|outcome| _ = sender.send(outcome.clone()));
+    let report = move |list: &[Outcome]| {
+        for outcome in list {
+            _ = sender.send(outcome.clone());
+        }
+    };
     let say = move |report: TroubleReport<'_>| _ = trouble.send(format!("{report:?}"));
     (HttpSink::start(config, report, Box::new(say)).expect("it starts"), outcomes, said)
 }

@@ -65,7 +65,7 @@ pub struct ConnectorRules {
 }
 
 /// See [`ConnectorRules::replica`].
-pub type ReplicaRule = fn(&Plan, &str, (Option<&str>, &Map<String, Value>), u16) -> u16;
+pub type ReplicaRule = fn(&Plan, &str, Option<&str>, &Map<String, Value>, u16) -> u16;
 
 impl Default for ConnectorRules {
     /// Takes everything.
@@ -75,7 +75,7 @@ impl Default for ConnectorRules {
             codecs: &[],
             of_plan: |_| Vec::new(),
             of_connector: |_| Ok(()),
-            replica: |_, field, (_, fields), replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
+            replica: |_, field, _, fields, replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
         }
     }
 }
@@ -202,7 +202,7 @@ impl ProgramCompiler {
         }
         let program = self.compile(&state.spec_of(key)?.source, &state.connectors).ok()?;
         let event_type = state.routes_records(key).then_some(event.event_type.as_str());
-        Some((self.rules.replica)(&program.plan, field, (event_type, &event.fields), replicas))
+        Some((self.rules.replica)(&program.plan, field, event_type, &event.fields, replicas))
     }
 
     fn front_end(

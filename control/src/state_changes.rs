@@ -51,8 +51,10 @@ impl StatefulOperator {
 /// The operators with state when a pipeline is changed to another spec, each spec with its plan. `goes_on`: replicas in another number, or
 /// by another key, go on with the state of those before them.
 pub fn of_pipeline(
-    (old, old_plan): (&PipelineSpec, &Plan),
-    (new, plan): (&PipelineSpec, &Plan),
+    old: &PipelineSpec,
+    old_plan: &Plan,
+    new: &PipelineSpec,
+    plan: &Plan,
     goes_on: bool,
 ) -> Vec<StatefulOperator> {
     if old.divides_like(new) {
@@ -171,7 +173,7 @@ mod tests {
         let plan = plan("1m", "1");
         let replicas = |replicas| PipelineSpec { replicas, partition_key: Some("v".into()), ..pipeline("p") };
         let states = |before, count, goes_on| -> Vec<_> {
-            let all = of_pipeline((&replicas(before), &plan), (&replicas(count), &plan), goes_on);
+            let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, goes_on);
             all.iter().map(|it| it.state).collect()
         };
         assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica goes on with what has no key");
@@ -206,7 +208,7 @@ mod tests {
         let text = "stream Sums = R\n    .partition_by(room)\n    .aggregate(n: count())\n";
         let plan = compile(text, &CompileOptions::default()).plan.expect("it is right");
         let by = |key: &str, replicas| PipelineSpec { replicas, partition_key: Some(key.into()), ..pipeline("p") };
-        let state = |before, now| of_pipeline((&before, &plan), (&now, &plan), true)[0].state;
+        let state = |before, now| of_pipeline(&before, &plan, &now, &plan, true)[0].state;
         assert_eq!(state(by("room", 3), by("room", 1)), StateChange::Kept);
         assert_eq!(state(by("device", 3), by("room", 1)), StateChange::Split, "each replica has a part of each room");
         assert_eq!(state(by("device", 3), by("room", 3)), StateChange::Split);

@@ -107,7 +107,9 @@ fn ours(plan: Plan) -> impl FnMut(&str) -> u64 {
 /// Not much work, for a profiler that counts instructions.
 fn profile(chunks: &[String]) {
     let mut decode = ours(plan(true, &["temperature", "sensor_id", "seq"]));
-    chunks.iter().for_each(|chunk| _ = decode(chunk));
+    for chunk in chunks {
+        decode(chunk);
+    }
 }
 
 fn main() {

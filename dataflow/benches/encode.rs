@@ -56,7 +56,9 @@ fn least(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
             let before = used(started);
             for _ in 0..PASSES {
                 out.clear();
-                (0..rows.len()).for_each(|row| write(&mut out, row));
+                for row in 0..rows.len() {
+                    write(&mut out, row);
+                }
                 black_box(&out);
             }
             (used(started) - before) / PASSES as u32

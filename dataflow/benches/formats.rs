@@ -37,7 +37,9 @@ fn payload(format: &str, seq: u64) -> Outcome<Vec<u8>> {
             rmp::encode::write_map_len(&mut out, 3)?;
             rmp::encode::write_str(&mut out, "timestamp")?;
             rmp::encode::write_uint(&mut out, ms)?;
-            ["name", &name, "value"].iter().try_for_each(|text| rmp::encode::write_str(&mut out, text))?;
+            for text in &["name", &name, "value"] {
+                rmp::encode::write_str(&mut out, text)?;
+            }
             rmp::encode::write_f64(&mut out, value)?;
         }
         "sparkplug" => {
@@ -87,7 +89,9 @@ fn main() -> Outcome<()> {
         formats.push((format, decoder(format)?, payloads, Duration::MAX));
     }
     for _ in 0..ROUNDS {
-        formats.iter_mut().for_each(|(_, decoder, payloads, least)| *least = time(decoder, payloads).min(*least));
+        for (_, decoder, payloads, least) in &mut formats {
+            *least = time(decoder, payloads).min(*least);
+        }
     }
     for (format, _, payloads, least) in &formats {
         let rate = EVENTS as f64 / least.as_secs_f64() / 1e6;

@@ -95,7 +95,9 @@ impl Host for Through {
             None => {}
         }
         drop(barriers);
-        self.0.wakers.lock().iter().for_each(|wake| wake());
+        for wake in self.0.wakers.lock().iter() {
+            wake();
+        }
     }
     fn dead(&self, record: DeadRecord) {
         panic!("every record is used: {record:?}");

@@ -218,7 +218,9 @@ impl ArrivalOrder {
             places[port] = vec![0; rows.len()];
         }
         all.sort_unstable();
-        all.iter().zip(0..).for_each(|((.., port, row), place)| places[*port][*row] = place);
+        for ((.., port, row), place) in all.iter().zip(0..) {
+            places[*port][*row] = place;
+        }
         places
     }
 

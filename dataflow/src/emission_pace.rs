@@ -65,7 +65,9 @@ mod tests {
     fn one_record_at_first_more_while_little_is_emitted_and_one_again_after_a_burst() {
         let pace = EmissionPace { is_limited: true, interval: None, most: AtomicUsize::new(EMITTED_PER_CHUNK) };
         assert_eq!(pace.records(), Some(1));
-        (0..100).for_each(|_| pace.emitted(3));
+        for _ in 0..100 {
+            pace.emitted(3);
+        }
         assert_eq!(pace.records(), Some(MOST_RECORDS));
         pace.emitted(4096);
         assert_eq!(pace.records(), Some(4));

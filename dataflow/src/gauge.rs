@@ -160,7 +160,9 @@ impl Gauges {
 
     /// Tells the observers of rows that they will not see.
     pub fn miss(&self, node: NodeId, rows: u64) {
-        self.observers.read().iter().for_each(|observer| observer.miss(node, rows));
+        for observer in self.observers.read().iter() {
+            observer.miss(node, rows);
+        }
     }
 
     /// Adds what a node has counted in another process between two readings.
@@ -188,7 +190,9 @@ impl Gauges {
     pub fn show(&self, node: NodeId, rows: Option<&Rows>) {
         let (true, Some(rows)) = (self.is_watched(), rows) else { return };
         let observers = self.observers.read();
-        observers.iter().for_each(|observer| observer.see(node, rows));
+        for observer in observers.iter() {
+            observer.see(node, rows);
+        }
         if observers.iter().any(|observer| observer.is_done()) {
             drop(observers);
             let mut observers = self.observers.write();
@@ -237,7 +241,7 @@ impl Gauges {
     }
 
     /// A node has taken so many rows and given these.
-    pub(crate) fn passed(&self, (node, chunk): (NodeId, &Chunk), taken: u64, given: Option<&Rows>, lap: Lap) {
+    pub(crate) fn passed(&self, node: NodeId, chunk: &Chunk, taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };
         gauge.chunks.fetch_add(1, Relaxed);
         gauge.taken.fetch_add(taken, Relaxed);

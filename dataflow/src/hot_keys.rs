@@ -57,7 +57,9 @@ impl KeySummary {
     }
 
     fn reduce(&mut self, reduced: impl Fn(u64) -> u64) {
-        self.keys.iter_mut().for_each(|(_, count, _)| *count = reduced(*count));
+        for (_, count, _) in &mut self.keys {
+            *count = reduced(*count);
+        }
         self.keys.retain(|(_, count, _)| *count > 0);
     }
 
@@ -94,7 +96,9 @@ impl HotKeys {
         let mut samples = self.0.lock();
         for (node, KeySummary { total, keys }) in other.0 {
             let summary = samples.0.entry(node).or_default();
-            keys.into_iter().for_each(|(hash, count, text)| summary.add(hash, count, || text));
+            for (hash, count, text) in keys {
+                summary.add(hash, count, || text);
+            }
             summary.count(total);
         }
     }

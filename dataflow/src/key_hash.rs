@@ -50,7 +50,9 @@ const CHECK: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(
 /// A second hash of a key: equal keys have the same.
 pub fn check_values(key: &[Value]) -> u64 {
     let mut hasher = CHECK.build_hasher();
-    key.iter().for_each(|value| hash_key(value, &mut hasher));
+    for value in key {
+        hash_key(value, &mut hasher);
+    }
     hasher.finish()
 }
 

@@ -119,7 +119,9 @@ pub fn number_ties(pos: &[u64], time: &[i64], rank: &mut [ResultRank]) {
         let ties = |row: &usize| (pos[*row], time[*row], rank[*row]) == (pos[first], time[first], rank[first]);
         let end = (first..rank.len()).find(|row| !ties(row)).unwrap_or(rank.len());
         if end - first > 1 {
-            (first..end).zip(0..).for_each(|(row, number)| rank[row] = rank[row].numbered(pos[row], number));
+            for (row, number) in (first..end).zip(0..) {
+                rank[row] = rank[row].numbered(pos[row], number);
+            }
         }
         first = end;
     }

@@ -320,13 +320,7 @@ impl RunState {
     }
 
     /// An operator has written down its state behind a chunk, at one of its peers.
-    pub(crate) fn put_snapshot(
-        &self,
-        chunk: u64,
-        node: NodeId,
-        snapshot: SnapshotWriter,
-        (peer, took): (usize, Duration),
-    ) {
+    pub(crate) fn put_snapshot(&self, chunk: u64, node: NodeId, snapshot: SnapshotWriter, peer: usize, took: Duration) {
         let mut snapshots = self.snapshots.lock();
         let pending = snapshots.entry(chunk).or_default();
         pending.parts.entry(node).or_default().push(snapshot);

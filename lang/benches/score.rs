@@ -24,9 +24,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             for first in (0..rows.len()).step_by(model.block_rows()) {
                 let block = first..rows.len().min(first + model.block_rows());
                 let fill = |numbers: &mut Vec<f32>| {
-                    columns
-                        .iter()
-                        .for_each(|column| numbers.extend(column[block.clone()].iter().map(|value| *value as f32)));
+                    for column in &columns {
+                        numbers.extend(column[block.clone()].iter().map(|value| *value as f32));
+                    }
                 };
                 scores.extend(
                     black_box(model.evaluate(fill, &mut registers))[..block.len()]

@@ -92,7 +92,9 @@ pub(crate) fn check_loaded(
         let line = source.position(span.start).line;
         if span.file == 0 { format!("line {line}") } else { format!("line {line} of {}", source.name) }
     };
-    loaded.diagnostics.iter().for_each(|problem| problems.report(problem.clone()));
+    for problem in &loaded.diagnostics {
+        problems.report(problem.clone());
+    }
     let known = KnownConnectors {
         overrides: options.connector_overrides,
         registered: options.cluster_connectors,

@@ -41,7 +41,9 @@ fn visit(expr: &Expr, found: &Slots) {
             Expr::Local(slot) => found.borrow_mut().1.push(*slot),
             Expr::Captured(_, Capture::At(_, index)) => visit(index, found),
             Expr::Captured(_, Capture::Aggregate(call)) => {
-                call.argument.iter().for_each(|argument| visit(argument, found));
+                if let Some(argument) = &call.argument {
+                    visit(argument, found);
+                }
             }
             Expr::Lambda(params, body) | Expr::Apply(params, body, _) => {
                 let set = &mut found.borrow_mut().0;
@@ -67,7 +69,9 @@ fn set_by(stmts: &[Stmt], slots: &mut Vec<u32>) {
             }
             Stmt::While(_, body) => set_by(body, slots),
             Stmt::If(arms, otherwise) => {
-                arms.iter().for_each(|(_, body)| set_by(body, slots));
+                for (_, body) in arms {
+                    set_by(body, slots);
+                }
                 set_by(otherwise, slots);
             }
             Stmt::Return(_) | Stmt::Break | Stmt::Continue | Stmt::Emit(..) | Stmt::Expr(_) => {}

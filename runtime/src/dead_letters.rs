@@ -225,7 +225,9 @@ impl DeadLetters {
             sum.count += 1;
             sum.count
         };
-        self.copies.get().iter().for_each(|copies| copies.add(record, place));
+        if let Some(copies) = self.copies.get() {
+            copies.add(record, place);
+        }
         if let DeadFile::Store(store) = &self.file {
             store.add(record, place);
         } else if let Some(mut open) = self.file.lock() {

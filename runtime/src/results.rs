@@ -118,7 +118,11 @@ impl Results {
         }
         match outputs[..] {
             [] => return,
-            [output] => (0..output.rows.len()).for_each(|row| self.write(output, row)),
+            [output] => {
+                for row in 0..output.rows.len() {
+                    self.write(output, row);
+                }
+            }
             _ => {
                 for (index, row) in outputs_in_order(&self.plan, &outputs) {
                     self.write(outputs[index], row);
@@ -179,7 +183,9 @@ fn seen(results: &[u8]) -> Cow<'_, [u8]> {
     let mut shown = String::with_capacity(text.len() + 8);
     for character in text.chars() {
         if is_escaped(character) {
-            character.encode_utf16(&mut [0; 2]).iter().for_each(|unit| shown += &format!("\\u{unit:04x}"))
+            for unit in character.encode_utf16(&mut [0; 2]).iter() {
+                shown += &format!("\\u{unit:04x}");
+            }
         } else {
             shown.push(character)
         }
@@ -194,7 +200,11 @@ fn count(written: &mut BTreeMap<Arc<str>, u64>, rows: &Rows) {
     };
     match &rows.event {
         EventTypes::One(event) => add(event, rows.len()),
-        EventTypes::Each(events) => events.iter().for_each(|event| add(event, 1)),
+        EventTypes::Each(events) => {
+            for event in events.iter() {
+                add(event, 1);
+            }
+        }
     }
 }
 

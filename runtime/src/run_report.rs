@@ -135,14 +135,20 @@ impl RunReport {
         // Writing to memory does not fail.
         let mut line = |line: String| _ = writeln!(text, "{label}  {line}");
         if self.context.output.is_none() {
-            results.written().iter().for_each(|(event, count)| line(format!("{event}: {count}")));
+            for (event, count) in results.written() {
+                line(format!("{event}: {count}"));
+            }
         }
-        dead.iter().for_each(|(reason, count)| line(format!("dead letters {reason}: {count}")));
+        for (reason, count) in &dead {
+            line(format!("dead letters {reason}: {count}"));
+        }
         if count(&counters.no_reader) > 0 {
             let unread = count(&counters.no_reader);
             line(format!("{unread} of types that no stream reads"));
             let explanation = counters.unread.get().filter(|_| unread == count(&counters.records));
-            explanation.into_iter().for_each(|explanation| line(explanation.clone()));
+            if let Some(explanation) = explanation {
+                line(explanation.clone());
+            }
         }
         for (node, name, table) in self.plan.tables() {
             let kind = if table.is_view { "view" } else { "table" };

@@ -71,6 +71,15 @@ enum SecretAccess {
     Check { for_workers: bool },
 }
 
+/// The connector parameter in which a variable occurs.
+#[derive(Clone, Copy)]
+struct VariableUse<'a> {
+    kind: &'a str,
+    parameter: &'a str,
+    /// Whether the variable is at the start of the value.
+    is_first: bool,
+}
+
 /// Resolves secrets and redacts them from messages. Clones share the resolved values.
 #[derive(Clone, Debug)]
 pub struct Secrets {
@@ -161,14 +170,14 @@ impl Secrets {
                 TextPart::Text(text) => read.push_str(text),
                 TextPart::Variable(name) => {
                     let is_first = read.is_empty();
-                    read.push_str(&self.variable(name, (kind, parameter, is_first))?);
+                    read.push_str(&self.variable(name, VariableUse { kind, parameter, is_first })?);
                 }
             }
         }
         Ok(read)
     }
 
-    fn variable(&self, name: &str, place: (&str, &str, bool)) -> Result<String, SecretError> {
+    fn variable(&self, name: &str, place: VariableUse<'_>) -> Result<String, SecretError> {
         let for_workers = matches!(self.access, SecretAccess::Worker(_) | SecretAccess::Check { for_workers: true });
         if for_workers && !name.starts_with(WORKER_PREFIX) {
             return Err(SecretError::NotForWorkers(name.into()));
@@ -244,7 +253,8 @@ fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
 }
 
 /// A value that a parameter of a kind takes where a variable stands, perhaps at its beginning. A host or a port can be a number.
-fn stand_in(name: &str, (kind, parameter, is_first): (&str, &str, bool)) -> String {
+fn stand_in(name: &str, place: VariableUse<'_>) -> String {
+    let VariableUse { kind, parameter, is_first } = place;
     let number = FIRST_STAND_IN + hash128(name.as_bytes()).0 % STAND_INS;
     match (parameter, kind) {
         ("url" | "base_url", "http") if is_first => format!("http://{number}"),

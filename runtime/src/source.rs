@@ -125,29 +125,27 @@ impl OpenSource {
         let what = setup.describe();
         let source = setup.open(start.position.offset, hooks)?;
         let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
-        let readers = (routes.first().map_or(0, |route| route.source), &subscriptions[..]);
+        let source_index = routes.first().map_or(0, |route| route.source);
         Ok(match source {
-            OpenConnectorSource::Messages(source) => OpenSource::Messages(Box::new(RoutedMessages::new(
-                source,
-                routes,
-                (payloads, markers),
-                readings.clone(),
-            ))),
+            OpenConnectorSource::Messages(source) => {
+                OpenSource::Messages(Box::new(RoutedMessages::new(source, routes, payloads, markers, readings.clone())))
+            }
             OpenConnectorSource::Polled(polled) => {
                 let route = &routes[0];
                 let say = Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}")));
                 OpenSource::Polled(Box::new(PolledTable::new(
                     polled,
-                    (route.source, route.tables[0].clone()),
+                    route.source,
+                    route.tables[0].clone(),
                     decoder,
                     say,
                 )))
             }
             OpenConnectorSource::Text(text) => {
-                OpenSource::Text(Box::new(OpenText::new(text, what, start, readers, decoder)))
+                OpenSource::Text(Box::new(OpenText::new(text, what, start, source_index, &subscriptions, decoder)))
             }
             OpenConnectorSource::Files(set, hooks) => {
-                let text = OpenText::of_files((set, files, hooks.wake), start, readers, decoder);
+                let text = OpenText::of_files(set, files, hooks.wake, start, source_index, &subscriptions, decoder);
                 OpenSource::Text(Box::new(text.map_err(OpenError::Spawn)?))
             }
         })
@@ -232,13 +230,19 @@ impl OpenSource {
 
     /// Stops accepting input.
     pub fn stop(&self) {
-        self.messages().iter().for_each(|source| source.stop());
-        self.polled().iter().for_each(|table| table.polled.close());
+        if let Some(source) = self.messages() {
+            source.stop();
+        }
+        if let Some(table) = self.polled() {
+            table.polled.close();
+        }
     }
 
     /// Closes the source without waiting.
     pub fn close(&self) {
-        self.messages().iter().for_each(|source| source.close(Duration::ZERO));
+        if let Some(source) = self.messages() {
+            source.close(Duration::ZERO);
+        }
     }
 }
 
@@ -307,7 +311,8 @@ impl RoutedMessages {
     pub(crate) fn new(
         source: Arc<dyn MessageSource>,
         routes: Vec<SourceRoute>,
-        (payloads, markers): (Option<PayloadFilter>, SessionMarkers),
+        payloads: Option<PayloadFilter>,
+        markers: SessionMarkers,
         readings: Arc<TopicReadings>,
     ) -> RoutedMessages {
         let known = Default::default();

@@ -26,7 +26,9 @@ impl Stop {
         self.requested.store(true, Ordering::Release);
         // Called without the lock: a waker may add another one.
         let wakers = self.wakers.lock().clone();
-        wakers.iter().for_each(|wake| wake());
+        for wake in &wakers {
+            wake();
+        }
     }
 
     /// Requests the stop because the reader of the results has closed the pipe. No summary is printed then.

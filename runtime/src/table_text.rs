@@ -27,7 +27,8 @@ impl TableText {
     pub fn new(
         input: impl Read + Send + 'static,
         format: Option<TextFormat>,
-        (decoder, reading): (Arc<Decoder>, Arc<TopicReading>),
+        decoder: Arc<Decoder>,
+        reading: Arc<TopicReading>,
         time: i64,
     ) -> TableText {
         let cutter = ChunkCutter::new(format, None, 0, None).for_reading(&decoder, &reading);
@@ -64,7 +65,7 @@ impl TableText {
 
     /// Makes a chunk of a part.
     pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
-        let decoded = self.decoder.text_of(&self.reading, chunk, part, (self.batch, &TimeCarry::fixed(self.time)));
+        let decoded = self.decoder.text_of(&self.reading, chunk, part, self.batch, &TimeCarry::fixed(self.time));
         if part.syntax == TextSyntax::Evt {
             self.batch = batch_offset_behind(&part.text, self.batch);
         }

@@ -215,7 +215,9 @@ impl FileInputArgs {
 
     /// Sets the default time zone and event type of a plan.
     pub fn apply_to(&self, plan: &mut Plan) -> Result<(), String> {
-        plan.inputs.iter_mut().for_each(|input| input.times.zone = input.times.zone.take().or(self.time_zone.clone()));
+        for input in &mut plan.inputs {
+            input.times.zone = input.times.zone.take().or(self.time_zone.clone());
+        }
         let Some(event) = self.event.as_deref() else { return Ok(()) };
         let known: Vec<&str> = plan.inputs.iter().map(|input| &*input.event).collect();
         if !known.contains(&event) {

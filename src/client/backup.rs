@@ -58,7 +58,7 @@ fn pipelines(definitions: &ClusterDefinitions) -> impl Iterator<Item = (&str, &s
     definitions.groups.iter().flat_map(|group| group.pipelines.iter().map(|of| (&*group.name, &*of.spec.name)))
 }
 
-fn is_stateful(groups: &[GroupView], (group, pipeline): (&str, &str)) -> bool {
+fn is_stateful(groups: &[GroupView], group: &str, pipeline: &str) -> bool {
     let group = groups.iter().find(|view| view.name == group);
     group.is_none_or(|group| group.pipelines.iter().any(|of| of.name == pipeline && of.stateful))
 }
@@ -81,7 +81,7 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
             match SelectedReplicas::of(&args.cluster, &name).and_then(|selected| selected.export_all()) {
                 Ok(copies) => backup::write(&mut state, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())
                     .map_err(cannot_write)?,
-                Err(failure) if failure.code == exit::REFUSED && !is_stateful(&groups, (group, pipeline)) => {}
+                Err(failure) if failure.code == exit::REFUSED && !is_stateful(&groups, group, pipeline) => {}
                 Err(failure) if args.partial => {
                     say_line!("warning: {name} is saved without its state: {}", failure.message)
                 }
@@ -116,26 +116,24 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
             other.name
         )));
     }
-    definitions
-        .connectors
-        .iter()
-        .try_for_each(|of| client.ensure::<Value>(Method::POST, CONNECTORS, Some(&json!(of))).map(drop))?;
+    for of in &definitions.connectors {
+        client.ensure::<Value>(Method::POST, CONNECTORS, Some(&json!(of))).map(drop)?;
+    }
     // Returns when the group is in the requested state.
     let deploy = |group: &GroupRequest, is_held: bool| {
         let mut group = group.clone();
-        group
-            .pipelines
-            .iter_mut()
-            .for_each(|of| of.settings.paused = Some(is_held || of.settings.paused == Some(true)));
+        for of in &mut group.pipelines {
+            of.settings.paused = Some(is_held || of.settings.paused == Some(true));
+        }
         let view: GroupView = client.ensure(Method::POST, &format!("{GROUPS}?replace=true"), Some(&json!(group)))?;
         if is_held { until_running(&client, cluster, view.id) } else { Ok(view) }
     };
     let restore_states = || {
         let groups = definitions.groups.iter().map(|group| deploy(group, true)).collect::<Result<Vec<_>, _>>()?;
-        for (name, state) in pipelines(&definitions).zip(states).filter(|(_, state)| !state.is_empty()) {
+        for ((group, pipeline), state) in pipelines(&definitions).zip(states).filter(|(_, state)| !state.is_empty()) {
             // A pipeline without operator state still has the positions of its sources.
-            let force = !is_stateful(&groups, name);
-            SelectedReplicas::of(cluster, &format!("{}/{}", name.0, name.1))?.restore(state, force)?;
+            let force = !is_stateful(&groups, group, pipeline);
+            SelectedReplicas::of(cluster, &format!("{group}/{pipeline}"))?.restore(state, force)?;
         }
         Ok(())
     };
@@ -159,7 +157,9 @@ mod tests {
         let definitions =
             json!({"connectors": [], "groups": [{"name": "g", "pipelines": [{"name": "p", "source": ""}]}]});
         let mut file = MAGIC.to_vec();
-        [definitions.to_string().as_bytes(), b"state"].iter().for_each(|frame| write_frame(&mut file, frame).unwrap());
+        for frame in &[definitions.to_string().as_bytes(), b"state"] {
+            write_frame(&mut file, frame).unwrap();
+        }
         assert_eq!(parse(file.clone().into()).map(|(_, states)| states), Ok(vec![Bytes::from("state")]));
         for at in 0..file.len() {
             let mut damaged = file.clone();

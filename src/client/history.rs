@@ -70,7 +70,9 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
     if let Some((current, target)) = current.zip(target) {
         let losses = losses(&client, &current.group, &target.group)?;
         apply::refuse(if args.keep_state { &losses } else { &[] }, true)?;
-        losses.iter().for_each(|loss| say_line!("warning: {} loses its state", loss.trim_start()));
+        for loss in &losses {
+            say_line!("warning: {} loses its state", loss.trim_start());
+        }
     }
     // With its number, a repeated request does not go back twice.
     let body = json!(RollbackRequest { revision: target.map(|past| past.revision).or(args.to) });

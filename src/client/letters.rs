@@ -271,11 +271,9 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
     let mut cleared = 0;
     for path in &folder.paths {
         let answer: LettersCleared = folder.client.ensure(Method::DELETE, &format!("{path}?{query}"), None)?;
-        answer
-            .silent_workers
-            .iter()
-            .flatten()
-            .for_each(|silent| say!("rarog dlq: {}", missing(silent, Style::default())));
+        for silent in answer.silent_workers.iter().flatten() {
+            say!("rarog dlq: {}", missing(silent, Style::default()));
+        }
         cleared += answer.cleared;
     }
     stdout::print(&format!("deleted {cleared} dead letters of {}\n", folder.pipeline));

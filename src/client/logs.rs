@@ -33,7 +33,7 @@ pub const MISSED: &str = "warning";
 
 /// Shows outputs until there were enough, until Ctrl-C, or until nobody reads them.
 pub fn logs(args: &LogsArgs) -> Result<(), Failure> {
-    follow(&args.cluster, &args.pipeline, "logs", (args.count, args.json))
+    follow(&args.cluster, &args.pipeline, "logs", args.count, args.json)
 }
 
 /// Shows records as they pass, as long.
@@ -42,7 +42,7 @@ pub fn tap(args: &TapArgs) -> Result<(), Failure> {
     let params = [("stream", &args.stream), ("where", &args.condition), ("sample", &sample)];
     let given = params.iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_deref()?))));
     let what = format!("tap?{}", given.collect::<Vec<_>>().join("&"));
-    follow(&args.cluster, &args.pipeline, &what, (args.limit, args.json))
+    follow(&args.cluster, &args.pipeline, &what, args.limit, args.json)
 }
 
 /// What the thread that follows one replica reports.
@@ -66,7 +66,7 @@ struct ReplicaFollower<'f> {
     has_run: bool,
 }
 
-fn follow(cluster: &Cluster, pipeline: &str, what: &str, (limit, as_json): (Option<u64>, bool)) -> Result<(), Failure> {
+fn follow(cluster: &Cluster, pipeline: &str, what: &str, limit: Option<u64>, as_json: bool) -> Result<(), Failure> {
     end_by_signals()?;
     let client = Arc::new(ClusterClient::of(cluster)?);
     let (news, received) = sync_channel(QUEUED_BATCHES);

@@ -64,7 +64,7 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
             Ok(vec![why])
         };
     };
-    let mut lost = state_changes::of_pipeline((&old, &plan), (&new, &plan), !view.settings().is_in_memory());
+    let mut lost = state_changes::of_pipeline(&old, &plan, &new, &plan, !view.settings().is_in_memory());
     lost.retain(StatefulOperator::is_lost);
     if args.keep_state {
         refuse(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;

@@ -179,7 +179,9 @@ impl SelectedReplicas {
         let by_worker: BTreeMap<&str, &ReplicaUrl> = self.replicas.iter().map(|it| (&*it.worker, it)).collect();
         let uploaded = by_worker.values().try_for_each(|replica| self.upload(replica, &backup));
         let reports = uploaded.and_then(|()| self.restore_uploaded(force));
-        by_worker.values().for_each(|replica| self.discard_transfer(replica));
+        for replica in by_worker.values() {
+            self.discard_transfer(replica);
+        }
         reports
     }
 
@@ -212,7 +214,9 @@ impl SelectedReplicas {
         if !all_replicas {
             return Ok(vec![request(&self.replicas[0], false)?]);
         }
-        self.replicas.iter().try_for_each(|replica| request(replica, true).map(drop))?;
+        for replica in &self.replicas {
+            request(replica, true).map(drop)?;
+        }
         let reports: Result<_, _> = self.replicas.iter().map(|replica| request(replica, false)).collect();
         reports.map_err(|failure: Failure| Failure {
             message: format!("{}; the replicas before it are already restored: run the command again", failure.message),

@@ -25,7 +25,9 @@ pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Resu
     let merged = answers.into_iter().reduce(|mut all, answer| {
         all.events.extend(answer.events);
         all.omitted += answer.omitted;
-        answer.notes.into_iter().for_each(|note| all.notes.extend((!all.notes.contains(&note)).then_some(note)));
+        for note in answer.notes {
+            all.notes.extend((!all.notes.contains(&note)).then_some(note));
+        }
         all
     });
     let mut failures = failures.into_iter();

@@ -49,7 +49,7 @@ async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) ->
     let seams = Seams { net: tls::of_coordinator(&args.tls)?, ..seams };
     if let Some(pod) = &pod {
         tokio::select! {
-            found = pod.find_peers(&mut config, &*seams.disk, (seams.net.scheme(), args.port)) => found?,
+            found = pod.find_peers(&mut config, &*seams.disk, seams.net.scheme(), args.port) => found?,
             () = stop.notified() => return Ok(()),
         }
     }

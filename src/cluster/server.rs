@@ -64,6 +64,13 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     result
 }
 
+/// A worker's name and state directory.
+#[derive(Clone, Copy)]
+struct WorkerHome<'a> {
+    name: &'a str,
+    folder: &'a Path,
+}
+
 async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     let keys = keys(args.api_key.as_deref(), None, args.allow_anonymous)?;
     set_eval_steps(args.eval_steps);
@@ -96,9 +103,10 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         policy,
     };
     let engine = Arc::new(LiveEngine::new(engine));
-    let agent = join(args, (&name, &folder), &reached, engine.clone(), &seams, &mut disks)?;
+    let agent = join(args, WorkerHome { name: &name, folder: &folder }, &reached, engine.clone(), &seams, &mut disks)?;
     keys.warn_if_open("worker", &address);
-    let (worker, handover) = worker(args, (&name, &folder), keys, engine.clone(), &agent, &seams, &mut disks)?;
+    let (worker, handover) =
+        worker(args, WorkerHome { name: &name, folder: &folder }, keys, engine.clone(), &agent, &seams, &mut disks)?;
     tokio::spawn(watch_disks(disks.into(), engine.clone()));
     let (closing, closed) = watch::channel(false);
     if args.metrics {
@@ -171,12 +179,13 @@ fn name_of(args: &ServerArgs) -> String {
 /// Begins to call coordinators, if there are some.
 fn join(
     args: &ServerArgs,
-    (name, folder): (&str, &Path),
+    home: WorkerHome<'_>,
     reached: &str,
     engine: Arc<LiveEngine>,
     seams: &Seams,
     disks: &mut Vec<Arc<dyn Disk>>,
 ) -> Result<Option<Arc<Agent>>, Failure> {
+    let WorkerHome { name, folder } = home;
     let coordinators: Vec<String> = args.coordinator.iter().map(|url| url.trim_end_matches('/').to_owned()).collect();
     if coordinators.is_empty() {
         if !args.checkpoint_store.is_empty() {
@@ -203,7 +212,7 @@ fn join(
     };
     let objects = checkpoint_stores::open(&args.checkpoint_store, args.checkpoint_store_interval, &seams.entropy)?;
     let copies = checkpoints(&folder.join("checkpoints"), disks)?;
-    let agent = Agent::start(config, engine, seams.clone(), (copies, objects));
+    let agent = Agent::start(config, engine, seams.clone(), copies, objects);
     agent.map(|agent| Some(Arc::new(agent))).map_err(|error| Failure::failed(format!("cannot read the state: {error}")))
 }
 
@@ -230,16 +239,24 @@ fn checkpoints(folder: &Path, disks: &mut Vec<Arc<dyn Disk>>) -> Result<CopyStor
 /// The REST interface, and the routes by which states of pipelines arrive.
 fn worker(
     args: &ServerArgs,
-    (name, folder): (&str, &Path),
+    home: WorkerHome<'_>,
     keys: ApiKeys,
     engine: Arc<LiveEngine>,
     agent: &Option<Arc<Agent>>,
     seams: &Seams,
     disks: &mut Vec<Arc<dyn Disk>>,
 ) -> Result<(Arc<WorkerApi>, RouteTable), Failure> {
-    let parts = (seams.disk.clone(), seams.clock.clone(), seams.entropy.clone());
-    let limits = (args.max_pipelines, checkpoints(&folder.join("standalone-checkpoints"), disks)?);
-    let standalone = Standalone::open(engine.clone(), parts, limits, connector_kinds::rules());
+    let WorkerHome { name, folder } = home;
+    let copies = checkpoints(&folder.join("standalone-checkpoints"), disks)?;
+    let standalone = Standalone::open(
+        engine.clone(),
+        seams.disk.clone(),
+        seams.clock.clone(),
+        seams.entropy.clone(),
+        args.max_pipelines,
+        copies,
+        connector_kinds::rules(),
+    );
     let standalone = standalone.map_err(|error| Failure::failed(error.to_string()))?;
     let membership: Arc<dyn Membership> = match agent {
         Some(agent) => Arc::new(ClusterMembership(Arc::downgrade(agent))),

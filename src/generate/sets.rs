@@ -232,7 +232,9 @@ mod tests {
             panic!("ticks have columns")
         };
         let mut per_symbol = [0; 100];
-        symbol.iter().for_each(|key| per_symbol[*key as usize] += 1);
+        for key in &symbol {
+            per_symbol[*key as usize] += 1;
+        }
         assert_eq!(per_symbol.iter().map(|ticks| ticks / 100).sum::<u32>(), 9951);
         let Some(SetLines { columns: Columns::Clicks { user, .. }, .. }) = SetLines::draw(Set::Clicks, MILLION, None)
         else {

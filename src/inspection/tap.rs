@@ -59,7 +59,9 @@ impl Tap {
 
     /// Must be called before the dataflow starts.
     pub fn observe(self: &Arc<Self>, pipeline: &LivePipeline) {
-        pipeline.counters().retention.iter().for_each(|retention| _ = self.retention.set(retention.id));
+        if let Some(retention) = &pipeline.counters().retention {
+            _ = self.retention.set(retention.id);
+        }
         pipeline.observe(self.clone());
     }
 
@@ -124,9 +126,13 @@ impl Tap {
 
 impl OutputObserver for Tap {
     fn completed(&self, completed: &CompletedChunk) {
-        completed.outputs.iter().for_each(|output| self.remember(completed.chunk.seq, output));
+        for output in &completed.outputs {
+            self.remember(completed.chunk.seq, output);
+        }
         if self.log.is_watched() {
-            completed.outputs.iter().for_each(|output| self.log(output));
+            for output in &completed.outputs {
+                self.log(output);
+            }
         }
         let waiting = self.expected().remove(&completed.chunk.seq);
         if let Some((waiting, dead)) = waiting {

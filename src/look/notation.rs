@@ -67,7 +67,9 @@ impl FittingFormats {
     /// Leaves those that are left in both.
     pub fn join(&mut self, other: FittingFormats) {
         self.formats &= other.formats;
-        self.leads.iter_mut().zip(other.leads).for_each(|(lead, other)| *lead = other.max(*lead));
+        for (lead, other) in self.leads.iter_mut().zip(other.leads) {
+            *lead = other.max(*lead);
+        }
     }
 
     /// What `.from` has to say of the texts, if they can be times in one way alone. The times of live records are those
@@ -140,7 +142,9 @@ mod tests {
     fn a_format_is_found_that_fits_all_texts() {
         let found = |texts: &[&str]| {
             let mut formats = FittingFormats::default();
-            texts.iter().for_each(|text| formats.see(text, SystemTime::now()));
+            for text in texts {
+                formats.see(text, SystemTime::now());
+            }
             formats.parameters(false).map(|parameters| parameters.replace(&own_zone(), "UTC"))
         };
         for (texts, expected) in [

@@ -176,9 +176,13 @@ impl FoundEvent {
                 _ = writeln!(text, "    {}: {ty}", quoted(name));
             }
         };
-        topic.names().for_each(|name| field(name, "str"));
+        for name in topic.names() {
+            field(name, "str");
+        }
         if self.is_sparkplug() {
-            SPARKPLUG_FIELDS.split(", ").for_each(|name| field(name, "str"));
+            for name in SPARKPLUG_FIELDS.split(", ") {
+                field(name, "str");
+            }
             field("timestamp", "timestamp");
         }
         if self.records.is_plain() || self.is_sparkplug() {
@@ -189,7 +193,9 @@ impl FoundEvent {
         let written = self.written_time().map(|(name, _)| name);
         let declared =
             |name: &str, seen: &SeenValues| if written == Some(name) { "timestamp" } else { seen.declared(name) };
-        fields.iter().for_each(|(name, seen)| field(name, declared(name, seen)));
+        for (name, seen) in &fields {
+            field(name, declared(name, seen));
+        }
         if fields.is_empty() && topic.names().next().is_none() {
             // An event without fields has braces.
             return format!("event {name} {{ }}\n");

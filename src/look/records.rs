@@ -103,7 +103,9 @@ impl TextRecords {
         if self.records.is_empty() && !self.fill()? {
             return Ok(false);
         }
-        self.records.drain(..self.records.len().min(limit as usize)).for_each(|record| see(&record));
+        for record in self.records.drain(..self.records.len().min(limit as usize)) {
+            see(&record);
+        }
         Ok(true)
     }
 

@@ -74,7 +74,7 @@ impl SeenRecords {
             }
             return records
                 .iter()
-                .fold(false, |is_first, record| self.see_record((topic, filter), record, format) | is_first);
+                .fold(false, |is_first, record| self.see_record(topic, filter, record, format) | is_first);
         }
         let records =
             payload.trim_ascii_start().starts_with(b"[").then(|| serde_json::from_slice::<Vec<&RawValue>>(payload));
@@ -82,16 +82,16 @@ impl SeenRecords {
             Some(Ok(records)) if records.iter().any(|record| record.get().starts_with('{')) => {
                 let mut is_first = false;
                 for record in records {
-                    is_first |= self.see_record((topic, filter), record.get().as_bytes(), None);
+                    is_first |= self.see_record(topic, filter, record.get().as_bytes(), None);
                 }
                 is_first
             }
-            _ => self.see_record((topic, filter), payload, None),
+            _ => self.see_record(topic, filter, payload, None),
         }
     }
 
     /// `format` names the codec that has decoded the record, if any.
-    fn see_record(&mut self, (topic, filter): (&str, &str), payload: &[u8], format: Option<&'static str>) -> bool {
+    fn see_record(&mut self, topic: &str, filter: &str, payload: &[u8], format: Option<&'static str>) -> bool {
         self.count += 1;
         let topic = if self.has_topics { topic } else { &self.name };
         let record = serde_json::from_slice::<IndexMap<String, Value>>(payload).ok();

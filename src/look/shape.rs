@@ -47,7 +47,9 @@ pub struct SeenValues {
 impl RecordShape {
     /// Adds a record.
     pub fn see(&mut self, record: &IndexMap<String, Value>) {
-        record.iter().for_each(|(name, value)| self.see_field(name, value, true));
+        for (name, value) in record {
+            self.see_field(name, value, true);
+        }
     }
 
     fn see_field(&mut self, name: &str, value: &Value, goes_inside: bool) {
@@ -116,7 +118,9 @@ impl SeenValues {
                 self.is_nested = true;
                 if goes_inside {
                     let inside = self.inside.get_or_insert_default();
-                    object.iter().for_each(|(name, value)| inside.see_field(name, value, false));
+                    for (name, value) in object {
+                        inside.see_field(name, value, false);
+                    }
                 }
             }
         }
@@ -193,7 +197,9 @@ mod tests {
 
     fn shape(records: &[&str]) -> RecordShape {
         let mut shape = RecordShape::default();
-        records.iter().for_each(|record| shape.see(&serde_json::from_str(record).expect("an object")));
+        for record in records {
+            shape.see(&serde_json::from_str(record).expect("an object"));
+        }
         shape
     }
 

@@ -56,7 +56,9 @@ impl Documents {
 
     /// Any document may import a file that was saved.
     pub fn reload(&mut self) {
-        self.by_uri.values_mut().for_each(|document| document.connectors = group_connectors(&document.path));
+        for document in self.by_uri.values_mut() {
+            document.connectors = group_connectors(&document.path);
+        }
         self.changed.extend(self.by_uri.keys().cloned());
     }
 

@@ -77,7 +77,9 @@ impl EditorRequest<'_> {
                 CompletionKind::Keyword => (14, None),
             };
             let mut item = json!({"label": completion.name, "kind": kind, "insertText": completion.text(), "sortText": format!("{order:05}")});
-            documentation.into_iter().for_each(|text| item["documentation"] = markdown(text.into()));
+            if let Some(text) = documentation {
+                item["documentation"] = markdown(text.into());
+            }
             item
         };
         complete(self.text, self.offset, self.options).into_iter().enumerate().map(item).collect()

@@ -140,17 +140,23 @@ pub fn run_in(
     let mut started = Vec::new();
     for pipeline in pipelines {
         let name = pipeline.name.clone();
-        let of_name = start(&workers, context, &options, (width, &views), pipeline);
+        let of_name = start(&workers, context, &options, width, &views, pipeline);
         started.push(of_name.map_err(|message| Failure::usage(format!("{name}: {message}")))?);
     }
     let open: Vec<Arc<LivePipeline>> = started.iter().map(|started| started.pipeline.clone()).collect();
     let weak: Vec<Weak<LivePipeline>> = open.iter().map(Arc::downgrade).collect();
-    let stop_waiting = move || weak.iter().filter_map(Weak::upgrade).for_each(|pipeline| pipeline.give_up());
+    let stop_waiting = move || {
+        for pipeline in weak.iter().filter_map(Weak::upgrade) {
+            pipeline.give_up();
+        }
+    };
     signals::limit_stopping(&context.stop, started.iter().map(|of| of.run.end().clone()).collect(), stop_waiting);
     let _metrics = views.metrics.map(|port| metrics::offer(port, open.clone(), &context.reporter)).transpose()?;
     let watched = started.iter().filter_map(|started| started.watched.clone()).collect();
     let _pages = views.ui.map(|port| port.offer(watched, &context.reporter)).transpose()?;
-    open.iter().for_each(|pipeline| ticker::look_after(&pipeline.intake()));
+    for pipeline in &open {
+        ticker::look_after(&pipeline.intake());
+    }
     let steps: Vec<Arc<StepWatch>> = started.iter().map(|started| started.steps.clone()).collect();
     let failures = wait(started, context, several);
     let written = context.dead.flush().map_err(Failure::usage);
@@ -170,7 +176,8 @@ fn start(
     workers: &WorkerPool,
     context: &RunContext,
     options: &PipelineOptions,
-    (width, views): (u16, &RunViews),
+    width: u16,
+    views: &RunViews,
     NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
     let client = ClientIdentity {
@@ -207,7 +214,9 @@ fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> V
         pipeline.close(None);
         let of_engine = ended.err();
         let failure = pipeline.failure().map(Failure::from).or(of_engine);
-        watched.iter().for_each(|watched| watched.ended(failure.as_ref().map(|failure| &*failure.message)));
+        if let Some(watched) = &watched {
+            watched.ended(failure.as_ref().map(|failure| &*failure.message));
+        }
         if let (Some(failure), true) = (&failure, several) {
             // The run ends with the last of them, which may be never.
             context.reporter.report(&format!("rarog run: {name} has ended: {}", failure.message));

@@ -28,7 +28,9 @@ pub fn limit_stopping(
             thread::sleep(GRACE);
             stop_waiting();
             thread::sleep(LAST);
-            runs.iter().for_each(|run| run.give_up());
+            for run in &runs {
+                run.give_up();
+            }
         });
     });
 }

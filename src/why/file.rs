@@ -29,7 +29,9 @@ impl FileReplay<'_> {
         input.apply_to(&mut plan)?;
         input.check_tables([&plan])?;
         // The events are shown with all their fields.
-        plan.inputs.iter_mut().for_each(|input| input.whole |= question.is_some());
+        for input in &mut plan.inputs {
+            input.whole |= question.is_some();
+        }
         let reporter = self.reporter.clone();
         let stop = Arc::default();
         let secrets = Secrets::of_run();
@@ -52,7 +54,7 @@ pub struct ReplayedFiles {
 
 impl ReplayedFiles {
     pub fn run(self, traced: &Arc<TracedReplay>) -> Result<(), String> {
-        traced.run(self.replay.clone(), (self.clock_mode, self.start), None)?;
+        traced.run(self.replay.clone(), self.clock_mode, self.start, None)?;
         self.replay.failure().map_or(Ok(()), Err)
     }
 }

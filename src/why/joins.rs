@@ -18,20 +18,14 @@ impl TraceReader<'_> {
             return self.step(node, StepOutcome::Condition, failed);
         }
         let mut others = (0..join.names.len() as u32).filter(|other| *other != port);
-        let found = others.find_map(|other| self.near_miss(node, join, (port, other), id));
+        let found = others.find_map(|other| self.near_miss(node, join, port, other, id));
         let (outcome, detail) =
             found.unwrap_or((StepOutcome::NoPartner, "no combination with its partners was joined".into()));
         self.step(node, outcome, detail)
     }
 
     /// Returns what is wrong with the nearest record of another input, or `None` if that one fits.
-    fn near_miss(
-        &self,
-        node: NodeId,
-        join: &Join,
-        (port, other): (u32, u32),
-        id: RowId,
-    ) -> Option<(StepOutcome, String)> {
+    fn near_miss(&self, node: NodeId, join: &Join, port: u32, other: u32, id: RowId) -> Option<(StepOutcome, String)> {
         let side =
             |group: &[(u32, Expr)], input: u32| group.iter().find(|(of, _)| *of == input).map(|(_, expr)| expr.clone());
         let (own, theirs): (Vec<Expr>, Vec<Expr>) =

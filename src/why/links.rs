@@ -77,7 +77,7 @@ impl TraceReader<'_> {
         inputs
     }
 
-    fn link_by_values(&self, table: &mut LinkTable, (outputs, inputs): (&[RowId], &[RowId]), columns: &[(u32, u32)]) {
+    fn link_by_values(&self, table: &mut LinkTable, outputs: &[RowId], inputs: &[RowId], columns: &[(u32, u32)]) {
         let fingerprint = |id: RowId, columns: &mut dyn Iterator<Item = u32>| {
             let record = self.record(id);
             format!("{} {:?}", record.time(), columns.map(|column| record.column(column)).collect::<Vec<_>>())
@@ -88,16 +88,22 @@ impl TraceReader<'_> {
         }
         for input in inputs {
             let group = groups.get_mut(&fingerprint(*input, &mut columns.iter().map(|(_, column)| *column)));
-            group.into_iter().for_each(|(_, inputs)| inputs.push(*input));
+            if let Some((_, inputs)) = group {
+                inputs.push(*input);
+            }
         }
-        groups.values().for_each(|(outputs, inputs)| table.add(outputs, inputs));
+        for (outputs, inputs) in groups.values() {
+            table.add(outputs, inputs);
+        }
     }
 
     fn links_of_chunk(&self, node: NodeId, chunk: u64) -> Rc<LinkTable> {
         self.links.get((node, Some(chunk)), || {
             let by_position = |rows: &mut dyn Iterator<Item = RowId>| {
                 let mut groups: BTreeMap<u64, Vec<RowId>> = BTreeMap::new();
-                rows.for_each(|id| groups.entry(self.place(id).1).or_default().push(id));
+                for id in rows {
+                    groups.entry(self.place(id).1).or_default().push(id);
+                }
                 groups
             };
             let mut table = LinkTable::default();
@@ -113,9 +119,9 @@ impl TraceReader<'_> {
                     if inputs.len() == 1 && passed.len() == 1 && (is_direct || !op.goes_by_watermark()) {
                         table.add(outputs, &inputs);
                     } else if matches!(op, Op::Process { .. }) {
-                        self.link_calls(&mut table, node, (outputs, &inputs));
+                        self.link_calls(&mut table, node, outputs, &inputs);
                     } else {
-                        self.link_by_values(&mut table, (outputs, &inputs), columns);
+                        self.link_by_values(&mut table, outputs, &inputs, columns);
                     }
                 }
             }
@@ -136,7 +142,7 @@ impl TraceReader<'_> {
     }
 
     /// Calls the function of a `.process` again, to learn how many records each input has become.
-    fn link_calls(&self, table: &mut LinkTable, node: NodeId, (mut outputs, inputs): (&[RowId], &[RowId])) {
+    fn link_calls(&self, table: &mut LinkTable, node: NodeId, mut outputs: &[RowId], inputs: &[RowId]) {
         let Op::Process { function, args, .. } = &self.node(node).op else { return };
         let mut evaluator = rarog_lang::eval::interpreter::Evaluator::new(&self.plan.functions[..]);
         for input in inputs {
@@ -158,7 +164,7 @@ impl TraceReader<'_> {
             let [outputs, inputs] =
                 [node, input].map(|of| self.all(of).filter(|id| !is_linked(id)).collect::<Vec<_>>());
             let inputs: Vec<RowId> = inputs.into_iter().filter(|id| self.can_find_row(node, *id)).collect();
-            self.link_by_values(&mut table, (&outputs, &inputs), &columns);
+            self.link_by_values(&mut table, &outputs, &inputs, &columns);
             table
         };
         matches!(self.node(node).op, Op::Reorder { .. } | Op::Lookup(_)).then(|| self.links.get((node, None), link))
@@ -169,10 +175,9 @@ impl TraceReader<'_> {
         let index = self.results_by_part.get(node, || {
             let mut index: HashMap<RowId, Vec<RowId>> = HashMap::new();
             for result in self.all(node) {
-                self.parts(result)
-                    .iter()
-                    .flat_map(|(_, part)| *part)
-                    .for_each(|part| index.entry(part).or_default().push(result));
+                for part in self.parts(result).iter().flat_map(|(_, part)| *part) {
+                    index.entry(part).or_default().push(result);
+                }
             }
             index
         });

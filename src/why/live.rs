@@ -106,7 +106,7 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         enricher,
     ));
     let start = StartPoint { chunk: first.seq, states, ..StartPoint::default() };
-    let ran = replay.run(Arc::new(RetainedIntake(Mutex::new(chunks.into_iter()))), (clock_mode, start), Some(TIMEOUT));
+    let ran = replay.run(Arc::new(RetainedIntake(Mutex::new(chunks.into_iter()))), clock_mode, start, Some(TIMEOUT));
     if !ran.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "replay_failed", error))? {
         let message =
             format!("the replay takes more than {} s; use rarog record, and ask with --input", TIMEOUT.as_secs());

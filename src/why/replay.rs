@@ -99,7 +99,8 @@ impl TracedReplay {
     pub fn run(
         self: &Arc<Self>,
         intake: Arc<dyn Intake>,
-        (clock_mode, start): (ClockMode, StartPoint),
+        clock_mode: ClockMode,
+        start: StartPoint,
         timeout: Option<Duration>,
     ) -> Result<bool, String> {
         self.found.lock().has_earlier_input = start.states.values().any(|state| !state.bins.is_empty());
@@ -128,7 +129,7 @@ impl TracedReplay {
             .result
             .filter(|row| trace.rows(row.chunk, row.node).is_some_and(|rows| rows.len() > row.row as usize));
         let mut explanation = match (&question.subject, result) {
-            (Subject::Key { field, value }, _) => reader.stories(question, (field, value)),
+            (Subject::Key { field, value }, _) => reader.stories(question, field, value),
             (_, Some(result)) => reader.origins(result, question.limit),
             (_, None) if self.result_nodes.is_empty() => {
                 return Err("there is no .emit, .to or .alert to have results".into());

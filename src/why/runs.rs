@@ -51,14 +51,17 @@ impl<'t> TraceReader<'t> {
             let reads = sequence.captured_reads();
             let mut history = RunHistory { graph, reads, ..RunHistory::default() };
             for event in self.trace.chunks.values().filter_map(|chunk| chunk.nodes.get(&node)).flat_map(|of| &of.runs) {
-                event.record.into_iter().for_each(|record| history.by_record.entry(record).or_default().push(event));
-                event
-                    .first
-                    .into_iter()
-                    .for_each(|first| _ = history.by_first.entry(first).or_default().insert(event.run, event));
+                if let Some(record) = event.record {
+                    history.by_record.entry(record).or_default().push(event);
+                }
+                if let Some(first) = event.first {
+                    history.by_first.entry(first).or_default().insert(event.run, event);
+                }
                 history.by_key.entry(loose(&event.key)).or_default().push(event);
             }
-            history.by_key.values_mut().for_each(|events| events.sort_by_key(|event| event.time));
+            for events in history.by_key.values_mut() {
+                events.sort_by_key(|event| event.time);
+            }
             history
         });
         let explainer = RunExplainer { reader: self, node, sequence, history: &history };

@@ -233,7 +233,9 @@ impl StepWatch {
     /// Continues the summary of a run. `name` is that of the pipeline, if there are several.
     pub fn report(&self, reporter: &Reporter, name: Option<&str>) {
         let label = name.map(|name| format!("{name}: ")).unwrap_or_default();
-        self.summary().iter().for_each(|line| reporter.report(&format!("{label}  {line}")));
+        for line in &self.summary() {
+            reporter.report(&format!("{label}  {line}"));
+        }
     }
 
     /// Returns the lines for the summary of a run: all steps if they were asked for, and otherwise the dead ends of a run

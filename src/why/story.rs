@@ -30,13 +30,12 @@ struct KeySamples {
 }
 
 impl TraceReader<'_> {
-    pub fn stories(&self, question: &Question, (field, wanted): (&str, &str)) -> Explanation {
+    pub fn stories(&self, question: &Question, field: &str, wanted: &str) -> Explanation {
         let relevant = self.upstream_of(question.stream);
         let inputs = relevant.iter().copied().filter(|node| matches!(self.node(*node).op, Op::Input(_)));
         let mut samples = KeySamples::default();
         let mut events: Vec<RowId> = inputs.flat_map(|node| self.all(node)).collect();
-        events
-            .retain(|id| question.times.contains(&self.time(*id)) && self.has_key(*id, (field, wanted), &mut samples));
+        events.retain(|id| question.times.contains(&self.time(*id)) && self.has_key(*id, field, wanted, &mut samples));
         events.sort_by_key(|id| self.place(*id));
         // In a live pipeline, the latest events are of interest.
         let omitted = events.len().saturating_sub(question.limit);
@@ -45,7 +44,7 @@ impl TraceReader<'_> {
         let is_undecoded = |dead: &&DeadRecord| dead.stream.is_none() && mentions(&dead.raw, wanted);
         let dead = self.found.dead.iter().filter(is_undecoded).take(question.limit).map(undecoded);
         let events: Vec<EventStory> = shown.iter().map(story).chain(dead).collect();
-        let notes = self.hints((field, wanted), &samples, shown.is_empty());
+        let notes = self.hints(field, wanted, &samples, shown.is_empty());
         Explanation { origins: Vec::new(), events, omitted, notes }
     }
 
@@ -62,7 +61,7 @@ impl TraceReader<'_> {
         nodes
     }
 
-    fn has_key(&self, id: RowId, (field, wanted): (&str, &str), samples: &mut KeySamples) -> bool {
+    fn has_key(&self, id: RowId, field: &str, wanted: &str, samples: &mut KeySamples) -> bool {
         let fields = self.fields(id);
         let nested = || {
             field.split('.').try_fold(Value::Map(fields.clone()), |value, name| match value {
@@ -88,7 +87,7 @@ impl TraceReader<'_> {
         false
     }
 
-    fn hints(&self, (field, wanted): (&str, &str), samples: &KeySamples, found_none: bool) -> Vec<String> {
+    fn hints(&self, field: &str, wanted: &str, samples: &KeySamples, found_none: bool) -> Vec<String> {
         let listed = |name: &str, known: &BTreeSet<String>| match nearest(name, known.iter().map(String::as_str)) {
             Some(meant) => format!("did you mean {meant}?"),
             None => {
@@ -122,7 +121,9 @@ impl TraceReader<'_> {
         let mut seen = HashSet::new();
         while let Some((node, id)) = open.pop().filter(|_| steps.len() < STEPS_PER_EVENT) {
             let (new, results) = self.enter(node, id, relevant);
-            new.into_iter().for_each(|step| steps.extend((!steps.contains(&step)).then_some(step)));
+            for step in new {
+                steps.extend((!steps.contains(&step)).then_some(step));
+            }
             open.extend(
                 results.into_iter().take(BRANCHES).rev().filter(|result| seen.insert(*result)).flat_map(readers),
             );

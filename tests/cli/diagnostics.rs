@@ -52,9 +52,9 @@ fn add_codes(path: &Path, codes: &mut BTreeSet<String>) {
 #[test]
 fn every_code_is_documented() {
     let mut codes = BTreeSet::new();
-    ["lang/src", "runtime/src", "control/src", "src"]
-        .iter()
-        .for_each(|folder| add_codes(&checkout().join(folder), &mut codes));
+    for folder in &["lang/src", "runtime/src", "control/src", "src"] {
+        add_codes(&checkout().join(folder), &mut codes);
+    }
     assert!(codes.len() > 100, "{codes:?}");
     assert_eq!(codes.difference(&documented()).collect::<Vec<_>>(), [""; 0]);
 }

@@ -10,7 +10,7 @@ const COUNTS: &str = "connector load = generator(rate: 50, keys: 20)\nstream Cou
 
 /// Deploys two tables of 5,000 rows that all share one site and have a note of `width` characters, and a view that joins
 /// them and continues with `steps`.
-fn apply_view(cluster: &Cluster, name: &str, (width, steps): (usize, &str), max_state: Option<&str>) {
+fn apply_view(cluster: &Cluster, name: &str, width: usize, steps: &str, max_state: Option<&str>) {
     let rows: String =
         (0..5000).map(|id| format!("{}\n", json!({"id": id, "site": "north", "note": "x".repeat(width)}))).collect();
     let file = cluster.scratch.file(&format!("{name}.jsonl"), rows);
@@ -57,12 +57,12 @@ fn views_count_towards_max_state_within_one_step() {
     apply(&cluster, "counts", COUNTS);
     let collected = ".group_by(site: d.site).aggregate(ids: collect(d.id))";
     for (name, steps) in [("joined", ".select(a: d.id, b: o.id)"), ("collected", collected)] {
-        apply_view(&cluster, name, (0, steps), Some("5MiB"));
+        apply_view(&cluster, name, 0, steps, Some("5MiB"));
         let why = failure(&cluster, name);
         assert!(why.contains("the view X needs") && why.contains("limited to 5.0 MiB (max_state)"), "{why}");
     }
     // The join has 25 million rows here too, but they are one tuple with a count.
-    apply_view(&cluster, "counted", (0, ".group_by(site: d.site).aggregate(n: count())"), Some("5MiB"));
+    apply_view(&cluster, "counted", 0, ".group_by(site: d.site).aggregate(n: count())", Some("5MiB"));
     until(|| {
         let rows = cluster.rarog(&["query", "counted/X"]).stdout;
         if rows.contains("25000000") { Ok(()) } else { Err(rows) }
@@ -76,7 +76,7 @@ fn views_count_towards_max_state_within_one_step() {
 fn an_exploding_view_fails_instead_of_its_neighbour() {
     let cluster = Cluster::with_workers("view-worker", &[&["--max-memory", "250"]]);
     apply(&cluster, "counts", COUNTS);
-    apply_view(&cluster, "joined", (300, ".select(a: d.note, b: o.note)"), None);
+    apply_view(&cluster, "joined", 300, ".select(a: d.note, b: o.note)", None);
     let why = failure(&cluster, "joined");
     assert!(why.contains("it ran out of memory"), "{why}");
     cluster.rarog(&["logs", "counts", "--count", "3"]).exits(0);

@@ -52,7 +52,11 @@ pub fn members(text: &str) -> String {
                     add(value, depth + 1, lines);
                 }
             }
-            Value::Array(items) => items.first().into_iter().for_each(|item| add(item, depth, lines)),
+            Value::Array(items) => {
+                if let Some(item) = items.first() {
+                    add(item, depth, lines);
+                }
+            }
             _ => {}
         }
     }

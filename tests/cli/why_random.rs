@@ -62,7 +62,9 @@ fn the_named_events_reproduce_the_result() {
         let mut random = Random::new(seed);
         let program = scratch.file("p.vpl", text);
         let mut events = noise(&mut random);
-        (0..).zip(&mut events).for_each(|(id, event)| event["id"] = id.into());
+        for (id, event) in (0..).zip(&mut events) {
+            event["id"] = id.into();
+        }
         let run = |input: String| rarog(&["run", &program, "--input", &scratch.file("e.jsonl", input)]).exits(0).stdout;
         let results = run(lines(&events));
         let results: Vec<&str> = results.lines().collect();

@@ -37,7 +37,7 @@ fn time_avg(known: &[Sample], start: i64, end: i64) -> i64 {
     }
 }
 
-fn time_windows(samples: &[Sample], (size, slide): (i64, i64), empty: Option<i64>, clock: i64) -> Vec<Content<'_>> {
+fn time_windows(samples: &[Sample], size: i64, slide: i64, empty: Option<i64>, clock: i64) -> Vec<Content<'_>> {
     let before = |time: i64| samples.partition_point(|sample| sample.0 < time);
     let window = |start: i64| {
         let end = start + size;
@@ -96,7 +96,7 @@ pub fn all(programs: u64) {
             let windows = if kind < 2 {
                 segments(&samples, gap, limit)
             } else {
-                time_windows(&samples, (size, slide), limit, clock)
+                time_windows(&samples, size, slide, limit, clock)
             };
             expected.extend(windows.into_iter().map(|(start, end, content)| {
                 let known = if kind < 2 { content } else { &samples[..samples.partition_point(|of| of.0 < end)] };

@@ -165,8 +165,12 @@ impl Compiled {
             if !chunks.is_empty() {
                 // One behind the last chunk, and some before.
                 let behind = leg.iter_mut().rev().step_by(2);
-                behind.for_each(|(chunk, _)| chunk.barrier = Barrier::Changes);
-                leg.iter_mut().rev().take(1).for_each(|(chunk, _)| chunk.barrier = Barrier::AllChanges);
+                for (chunk, _) in behind {
+                    chunk.barrier = Barrier::Changes;
+                }
+                for (chunk, _) in leg.iter_mut().rev().take(1) {
+                    chunk.barrier = Barrier::AllChanges;
+                }
             }
             self.leg(&host, format, leg, peers)?;
             peers = peers.map(|count| if count == 1 { 2 } else { count - 1 });

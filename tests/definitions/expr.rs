@@ -183,10 +183,22 @@ impl Ex {
         match self {
             Ex::Name(name) => _ = names.insert(name),
             Ex::Not(inner) | Ex::Neg(inner) | Ex::IsNull(inner) => inner.names(names),
-            Ex::Bin(_, left, right) => [left, right].into_iter().for_each(|side| side.names(names)),
-            Ex::If(condition, yes, no) => [condition, yes, no].into_iter().for_each(|part| part.names(names)),
-            Ex::Agg(_, argument) => argument.iter().for_each(|argument| argument.names(names)),
-            Ex::Call(_, arguments) => arguments.iter().for_each(|argument| argument.names(names)),
+            Ex::Bin(_, left, right) => {
+                for side in [left, right] {
+                    side.names(names);
+                }
+            }
+            Ex::If(condition, yes, no) => {
+                for part in [condition, yes, no] {
+                    part.names(names);
+                }
+            }
+            Ex::Agg(_, Some(argument)) => argument.names(names),
+            Ex::Call(_, arguments) => {
+                for argument in arguments {
+                    argument.names(names);
+                }
+            }
             _ => {}
         }
     }

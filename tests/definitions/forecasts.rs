@@ -106,7 +106,9 @@ impl MarkovSource {
         };
         let mut events: Vec<(Reading, usize)> = (0..count).map(event).collect();
         events.sort_by_key(|(reading, _)| reading.2);
-        (0..).zip(&mut events).for_each(|(number, (reading, _))| reading.3 += number * 100);
+        for (number, (reading, _)) in (0..).zip(&mut events) {
+            reading.3 += number * 100;
+        }
         events
     }
 
@@ -140,7 +142,9 @@ impl MarkovSource {
             run(&self.program(), &readings, ALONE).0.iter().map(judge).partition(|of| of.event >= EVENTS / 2);
         let early: Vec<Judged> = early.into_iter().filter(|of| (5000..10_000).contains(&of.event)).collect();
         let mut bins = [0.0; 10];
-        late.iter().for_each(|of| bins[((of.probability * 10.0) as usize).min(9)] += of.probability - of.truth);
+        for of in &late {
+            bins[((of.probability * 10.0) as usize).min(9)] += of.probability - of.truth;
+        }
         let quality = Quality {
             gain: gain(&late),
             early_gain: gain(&early),
@@ -230,7 +234,9 @@ fn results_do_not_depend_on_threads_batches_or_restarts() {
         let mut random = Random::new(seed);
         let events = source.events(&source.transitions(&mut random), 300, &mut random);
         let mut readings: Vec<Reading> = events.into_iter().map(|(reading, _)| reading).collect();
-        (0..10).map(|_| random.below(290)).for_each(|at| readings.swap(at, at + 9));
+        for at in (0..10).map(|_| random.below(290)) {
+            readings.swap(at, at + 9);
+        }
         let expected = run(&source.program(), &readings, ALONE);
         assert!(!expected.0.is_empty(), "{SEED}={seed}");
         for setting in generate::settings(seed).into_iter().skip(1) {

@@ -183,7 +183,9 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
         }
     }
     for (key, of_key) in keys {
-        of_key.windows.into_iter().for_each(|(start, content)| fire(key, start, content));
+        for (start, content) in of_key.windows {
+            fire(key, start, content);
+        }
     }
     outputs.sort_unstable();
     (outputs, late)

@@ -15,7 +15,9 @@ pub fn vpl(program: &Program) -> String {
         let fields = fields.iter().map(|(name, ty)| format!("{name}: {}", field_type(*ty)));
         text.push_str(&format!("event {event}: {}\n", fields.collect::<Vec<_>>().join(", ")));
     }
-    program.streams.iter().for_each(|stream| text.push_str(&stream_text(stream)));
+    for stream in &program.streams {
+        text.push_str(&stream_text(stream));
+    }
     text
 }
 
@@ -36,10 +38,14 @@ fn stream_text(stream: &Stream) -> String {
             Op::Process(emits) => {
                 let name = format!("f{}_{index}", stream.name);
                 let mut fields = BTreeSet::new();
-                emits.iter().flatten().for_each(|item| item.value.names(&mut fields));
+                for item in emits.iter().flatten() {
+                    item.value.names(&mut fields);
+                }
                 let fields = fields.into_iter().collect::<Vec<_>>().join(", ");
                 text.push_str(&format!("fn {name}({fields}):\n"));
-                emits.iter().for_each(|emit| text.push_str(&format!("    emit X({})\n", named_items(emit))));
+                for emit in emits {
+                    text.push_str(&format!("    emit X({})\n", named_items(emit)));
+                }
                 format!(".process({name}({fields}))")
             }
             op => operator(op),
@@ -115,7 +121,9 @@ fn sequence_text(sequence: &Sequence) -> String {
     if !sequence.keys.is_empty() {
         op("partition_by", sequence.keys.join(", "));
     }
-    sequence.nots.iter().for_each(|not| op("not", step(not)));
+    for not in &sequence.nots {
+        op("not", step(not));
+    }
     match sequence.mode {
         Mode::Next => {}
         Mode::Strict => op("strict", String::new()),
@@ -124,8 +132,12 @@ fn sequence_text(sequence: &Sequence) -> String {
     if sequence.each {
         op("each", String::new());
     }
-    sequence.max_runs.iter().for_each(|runs| op("max_runs", runs.to_string()));
-    sequence.within.iter().for_each(|within| op("within", span_text(*within)));
+    if let Some(runs) = sequence.max_runs {
+        op("max_runs", runs.to_string());
+    }
+    if let Some(within) = &sequence.within {
+        op("within", span_text(*within));
+    }
     if let Some(skip) = &sequence.skip {
         let argument = match skip {
             Skip::PastLast => "\"skip_past_last\"".into(),

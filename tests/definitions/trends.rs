@@ -75,12 +75,14 @@ fn items(trends: &[Trend], step: usize) -> Value {
         "n": trends.len(), "events": all.clone().count(), "total": all.sum::<i64>() as f64, "own": values.len(), "s": sum,
         "per_trend": mean(trends.len()), "mean": mean(values.len()), "low": values.iter().min(), "high": values.iter().max(),
     });
-    items.as_object_mut().into_iter().for_each(|items| items.retain(|_, value| !value.is_null()));
+    if let Some(items) = items.as_object_mut() {
+        items.retain(|_, value| !value.is_null());
+    }
     items
 }
 
 /// Returns the results for the matches of a listing.
-fn expected(matches: &[String], (size, slide): (i64, i64), step: usize) -> Vec<String> {
+fn expected(matches: &[String], size: i64, slide: i64, step: usize) -> Vec<String> {
     let mut windows: BTreeMap<(String, i64), Vec<Trend>> = BTreeMap::new();
     for found in matches.iter().map(|line| data(line)) {
         let steps: Vec<Vec<Option<i64>>> = serde_json::from_value(found["steps"].clone()).expect("arrays of numbers");
@@ -98,7 +100,9 @@ fn expected(matches: &[String], (size, slide): (i64, i64), step: usize) -> Vec<S
 /// Returns the fields of an output that are not null.
 pub fn data(line: &str) -> Value {
     let mut data = serde_json::from_str::<Value>(line).expect("JSON")["data"].take();
-    data.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+    if let Some(fields) = data.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
     data
 }
 
@@ -119,7 +123,7 @@ pub fn all(programs: u64) {
         let read = random.below(steps.len());
         let more = random.pick(&["", "", " .not(N where v > 2)", " .watermark(out_of_order: 1s)"]);
         let sequence = format!("stream S = {} .within({within}ms) .partition_by(k){more}", steps.join(" -> "));
-        let (window, grid) = random.pick(&[
+        let (window, (size, slide)) = random.pick(&[
             ("", (within, within)),
             (".window(5s)", (5000, 5000)),
             (".window(5s, sliding: 2s)", (5000, 2000)),
@@ -137,7 +141,7 @@ pub fn all(programs: u64) {
         }
         let readings = readings(&mut random);
         let (matches, late) = run(&listing, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
-        let expected = (expected(&matches, grid, read), late);
+        let expected = (expected(&matches, size, slide, read), late);
         with_results += u64::from(!matches.is_empty());
         for setting in generate::settings(seed) {
             let (outputs, late) = run(&program, &readings, setting);

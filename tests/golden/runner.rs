@@ -83,7 +83,9 @@ pub fn run(trials: Vec<Trial>) -> ExitCode {
     }
     if !failures.is_empty() {
         println!("\nfailures:");
-        failures.iter().for_each(|(name, _)| println!("    {name}"));
+        for (name, _) in &failures {
+            println!("    {name}");
+        }
     }
     println!(
         "\ntest result: {}. {} passed; {} failed; 0 ignored; 0 measured; {} filtered out; finished in {:.2}s\n",

@@ -67,7 +67,9 @@ fn numbers(seen: &[Seen], topic: &str) -> Vec<u64> {
 /// What differs from the wanted numbers, if anything does: which are missing, which came twice, and where the order is another one.
 fn difference(seen: &[u64], wanted: &[u64]) -> Option<String> {
     let mut times: BTreeMap<u64, i32> = wanted.iter().map(|number| (*number, 0)).collect();
-    seen.iter().for_each(|number| *times.entry(*number).or_default() += 1);
+    for number in seen {
+        *times.entry(*number).or_default() += 1;
+    }
     let missing: Vec<&u64> = times.iter().filter(|(_, times)| **times == 0).map(|(number, _)| number).collect();
     let repeated: Vec<&u64> = times.iter().filter(|(_, times)| **times > 1).map(|(number, _)| number).collect();
     let place = seen.iter().zip(wanted).position(|(seen, wanted)| seen != wanted);
@@ -157,7 +159,9 @@ fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
     let mut process = started(&broker, "first", &path, NEVER);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (0..100).for_each(|v| publisher.publish("in", 1, reading(v)));
+    for v in 0..100 {
+        publisher.publish("in", 1, reading(v));
+    }
     publisher.finish();
     observer.wait_for(50, PATIENCE);
     // The newest checkpoint has outputs that have arrived since.
@@ -196,7 +200,9 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
     let path = |text: &str| program::write(broker.directory(), "evens", text);
     let mut process = started(&broker, "first", &path(&even(broker.port(), &[("out", ONCE)])), NEVER);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (0..100).for_each(|v| publisher.publish("in", 1, reading(v)));
+    for v in 0..100 {
+        publisher.publish("in", 1, reading(v));
+    }
     publisher.finish();
     observer.wait_for(50, PATIENCE);
     // The newest checkpoint has the last of them.
@@ -234,7 +240,9 @@ fn each_output_arrives_once_when_the_broker_restarts() {
     for part in 0..2 {
         // One that had lost its connection would publish some readings behind later ones.
         let mut publisher = Publisher::connect(&broker.uri(), &format!("load-{part}"));
-        (part * 10_000..(part + 1) * 10_000).for_each(|v| publisher.publish("in", 1, reading(v)));
+        for v in part * 10_000..(part + 1) * 10_000 {
+            publisher.publish("in", 1, reading(v));
+        }
         assert_eq!(publisher.finish(), 0, "each was published once");
         broker.stop();
         broker.launch();

@@ -58,7 +58,9 @@ fn reading(n: u64, t: u64) -> String {
 
 fn publish(broker: &Broker, readings: impl Iterator<Item = String>) {
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    readings.for_each(|reading| publisher.publish("in", 1, reading));
+    for reading in readings {
+        publisher.publish("in", 1, reading);
+    }
     publisher.finish();
 }
 

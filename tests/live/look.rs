@@ -20,7 +20,9 @@ const MESSAGES: [(&str, &str); 6] = [
 fn what_it_writes_of_messages_runs_on_them() {
     let broker = Broker::start();
     let mut publisher = Publisher::connect(&broker.uri(), "devices");
-    MESSAGES.iter().for_each(|(topic, payload)| publisher.publish_retained(topic, *payload));
+    for (topic, payload) in &MESSAGES {
+        publisher.publish_retained(topic, *payload);
+    }
     publisher.finish();
     let folder = broker.directory();
     let url = format!("mqtt://127.0.0.1:{}", broker.port());

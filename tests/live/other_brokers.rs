@@ -118,7 +118,9 @@ fn keyless_replicas_need_shared_subscriptions() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let port = listener.local_addr().expect("it is bound").port();
     thread::spawn(move || {
-        listener.incoming().flatten().for_each(|client| drop(thread::spawn(|| serve_without_sharing(client))));
+        for client in listener.incoming().flatten() {
+            drop(thread::spawn(|| serve_without_sharing(client)));
+        }
     });
     assert_keyless_replicas_are_refused(port, "5");
 }

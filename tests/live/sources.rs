@@ -129,11 +129,15 @@ fn what_waits_at_a_broker_that_cannot_be_reached_is_not_late() {
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let mut process = run(&broker, &text, &[]);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (0..1500).for_each(|seq| publisher.publish("in", 1, sums::reading(seq)));
+    for seq in 0..1500 {
+        publisher.publish("in", 1, sums::reading(seq));
+    }
     observer.wait_for(sums::expected(1000).len(), PATIENCE);
     relay.cut();
     process.wait_for_stderr("(in): not connected", PATIENCE);
-    (1500..COUNT).for_each(|seq| publisher.publish("in", 1, sums::reading(seq)));
+    for seq in 1500..COUNT {
+        publisher.publish("in", 1, sums::reading(seq));
+    }
     publisher.finish();
     // The clock of a source that is silent for so long has passed all that waits.
     std::thread::sleep(Duration::from_millis(4500));

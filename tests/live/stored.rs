@@ -31,7 +31,9 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
 
     // The checkpoint stands behind reading 1499; the last reading closes the window of the others.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (1500..=2000).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    for seq in 1500..=2000 {
+        publisher.publish("in", 1, reading(seq));
+    }
     publisher.finish();
     let wanted = expected(2000).into_iter().filter(|((window, _), _)| *window == 1);
     let wanted = wanted.map(|((_, key), sum)| ((0, key), sum)).collect();
@@ -83,7 +85,9 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
         member.wipe();
         copy(&stored.join(folder), &member.data);
     }
-    cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.launch());
+    for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+        member.launch();
+    }
     cluster.wait_for_workers(0, 2, PATIENCE);
 
     let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
@@ -103,7 +107,9 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
         json!({"type": "Reading", "k": format!("k{}", n % KEYS), "v": n, "ts": ts})
     };
     let rescaled_at = STORED_READINGS + KEYS / 2;
-    (STORED_READINGS..rescaled_at).for_each(|n| publisher.publish("in", 1, reading(n).to_string()));
+    for n in STORED_READINGS..rescaled_at {
+        publisher.publish("in", 1, reading(n).to_string());
+    }
     publisher.finish();
     // The replicas of 0.2.0 route whole messages, and their successors each record.
     rarog(&cluster, &["rescale", "sums", "--replicas", "3", "--keep-state", "--wait"]);

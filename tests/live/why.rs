@@ -48,7 +48,9 @@ fn results_are_explained_on_threads_and_across_a_failover() {
     let (worker, _) = cluster.wait_placed(0, "fraud", "", PATIENCE);
     let mut pay =
         |user: &str, eur: u32| publisher.publish("payments", 1, json!({"user": user, "eur": eur}).to_string());
-    [("ada", 10), ("bob", 11), ("bob", 70), ("ada", 60)].into_iter().for_each(|(user, eur)| pay(user, eur));
+    for (user, eur) in [("ada", 10), ("bob", 11), ("bob", 70), ("ada", 60)] {
+        pay(user, eur);
+    }
     alerts.wait_for(1, PATIENCE);
     let of_alert = |index: usize| format!("{WHY}?result={}", alerts.seen()[index].id.as_deref().expect("a rarog-id"));
     assert_eq!(amounts(&rest, &of_alert(0)), [50, 10, 60]);

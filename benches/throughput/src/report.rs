@@ -120,11 +120,11 @@ impl Run<'_> {
         let all: Vec<&Workload> = WORKLOADS.iter().collect();
         let wanted = if self.options.workloads.is_empty() { all } else { self.options.workloads.clone() };
         let mut sets: Vec<&str> = Vec::new();
-        wanted.iter().for_each(|workload| {
+        for workload in &wanted {
             if !sets.contains(&workload.set) {
                 sets.push(workload.set)
             }
-        });
+        }
         for set in sets {
             let mut of_set = Vec::new();
             for workload in wanted.iter().filter(|workload| workload.set == set) {

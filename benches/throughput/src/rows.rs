@@ -77,7 +77,9 @@ mod tests {
 
     fn expected(rows: &[&str]) -> Rows {
         let mut all = Rows::default();
-        rows.iter().for_each(|row| all.add(row));
+        for row in rows {
+            all.add(row);
+        }
         all
     }
 

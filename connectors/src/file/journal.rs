@@ -65,7 +65,9 @@ impl Journal {
         if is_resumed {
             // Other programs may be able to write to the directory of the journal.
             let is_allowed = |entry: &&Entry| policy.check(Resource::File(Path::new(&entry.1))).is_ok();
-            undone.iter().rev().filter(is_allowed).try_for_each(undo)?;
+            for entry in undone.iter().rev().filter(is_allowed) {
+                undo(entry)?;
+            }
         }
         let file = rewrite(&path, kept)?;
         let entries = kept.to_vec();

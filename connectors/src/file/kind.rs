@@ -352,7 +352,9 @@ struct AppendedLines {
 impl LineWriter for AppendedLines {
     fn write(&mut self, output: &Output) -> io::Result<Outcome> {
         let Some(before) = self.header.before(&self.path, output)? else { return Ok(other_header(output)) };
-        [before, &output.payload, output.terminator()].iter().try_for_each(|part| self.file.write(part))?;
+        for part in &[before, &output.payload, output.terminator()] {
+            self.file.write(part)?;
+        }
         Ok(confirmed(output))
     }
 

@@ -202,7 +202,11 @@ impl RoutedWriter {
             drop(queue);
             match task {
                 WriterTask::Write(outputs) => self.write(&outputs)?,
-                WriterTask::Barrier(chunk) => self.journal.iter_mut().for_each(|journal| journal.barrier(chunk)),
+                WriterTask::Barrier(chunk) => {
+                    if let Some(journal) = &mut self.journal {
+                        journal.barrier(chunk);
+                    }
+                }
                 WriterTask::Stored(chunk) => self.journal.iter_mut().try_for_each(|journal| journal.stored(chunk))?,
                 WriterTask::Close => return self.journal.take().map_or(Ok(()), Journal::close),
             }
@@ -211,14 +215,18 @@ impl RoutedWriter {
 
     fn write(&mut self, outputs: &[Output]) -> io::Result<()> {
         let mut by_file: BTreeMap<&Arc<str>, Vec<&Output>> = BTreeMap::new();
-        outputs.iter().for_each(|output| by_file.entry(&output.topic).or_default().push(output));
+        for output in outputs {
+            by_file.entry(&output.topic).or_default().push(output);
+        }
         let mut outcomes = Vec::with_capacity(outputs.len());
         by_file.retain(|path, outputs| {
             let refusal = self.policy.check(Resource::File(Path::new(&***path))).err();
             outcomes.extend(refusal.iter().flat_map(|why| outputs.iter().map(|of| refused(of, why.to_string()))));
             refusal.is_none()
         });
-        self.journal.iter_mut().try_for_each(|journal| journal.log(by_file.keys().copied()))?;
+        if let Some(journal) = &mut self.journal {
+            journal.log(by_file.keys().copied())?;
+        }
         for (path, outputs) in by_file {
             let appended = self.append(Path::new(&**path), &outputs, &mut outcomes);
             appended.map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
@@ -249,7 +257,9 @@ impl RoutedWriter {
                 outcomes.push(other_header(output));
                 continue;
             };
-            [before, &output.payload, output.terminator()].iter().for_each(|part| bytes.extend_from_slice(part));
+            for part in &[before, &output.payload, output.terminator()] {
+                bytes.extend_from_slice(part);
+            }
             outcomes.push(confirmed(output));
         }
         file.write_all(&bytes)?;

@@ -72,7 +72,9 @@ impl FileSet {
             return Err(failed(io::Error::other(format!("more than {FILES_LIMIT} files match; narrow the glob"))));
         }
         paths.retain(|path| path.is_file());
-        paths.iter().try_for_each(|path| self.check(path))?;
+        for path in &paths {
+            self.check(path)?;
+        }
         Ok(paths)
     }
 }

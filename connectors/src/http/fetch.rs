@@ -91,15 +91,17 @@ impl KeyServer for HttpTarget {
 /// Gets `uri`, or posts JSON to it, over a connection of its own. `ca` names the setting for the certificates.
 pub(crate) async fn exchange(
     target: &HttpTarget,
-    (files, ca): (&TlsFiles, &'static str),
+    files: &TlsFiles,
+    ca: &'static str,
     uri: &str,
     json: Option<Bytes>,
 ) -> Result<(StatusCode, Bytes), TransportError> {
     let (host, port) = target.url.address();
     let stream = dial(host, port, &target.limit).await?;
     let mut connection = if target.url.is_secure() {
-        let config = (files.client()?.into(), TlsSettingNames { ca, ..tls::NAMES });
-        begin(TokioIo::new(tls::connect_with(config, host, stream).await?)).await?
+        let config = files.client()?.into();
+        let names = TlsSettingNames { ca, ..tls::NAMES };
+        begin(TokioIo::new(tls::connect_with(config, names, host, stream).await?)).await?
     } else {
         begin(TokioIo::new(stream)).await?
     };

@@ -93,7 +93,9 @@ mod tests {
             (&["{\n}", "{\n}"], "{\n}\n{\n}"),
         ] {
             let mut text = Vec::new();
-            pages.iter().for_each(|page| append_page(&mut text, page.as_bytes()));
+            for page in pages {
+                append_page(&mut text, page.as_bytes());
+            }
             assert_eq!(String::from_utf8_lossy(&text), joined);
         }
     }

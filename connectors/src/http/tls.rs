@@ -31,12 +31,13 @@ pub(crate) fn check() -> Result<(), TlsError> {
 
 /// Speaks TLS over a connection to this host.
 pub(crate) async fn connect(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, TransportError> {
-    connect_with((config()?, NAMES), host, stream).await
+    connect_with(config()?, NAMES, host, stream).await
 }
 
 /// Like [`connect`], with a configuration of its own.
 pub(super) async fn connect_with(
-    (config, names): (Arc<ClientConfig>, TlsSettingNames),
+    config: Arc<ClientConfig>,
+    names: TlsSettingNames,
     host: &str,
     stream: TcpStream,
 ) -> Result<TlsStream<TcpStream>, TransportError> {

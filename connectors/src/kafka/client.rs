@@ -204,7 +204,9 @@ pub(super) type KafkaConsumer = Arc<KafkaClient<BaseConsumer<KafkaContext>>>;
 impl<R: KafkaRole> Drop for KafkaClient<R> {
     fn drop(&mut self) {
         let client = self.0.take();
-        client.iter().for_each(R::abandon);
+        if let Some(client) = &client {
+            R::abandon(client);
+        }
         // Without a thread, the client is dropped here.
         _ = thread::Builder::new().name("kafka-close".into()).spawn(move || drop(client));
     }

@@ -81,14 +81,14 @@ impl KafkaConfig {
         let of_url = |part: fn(&ServerUrl) -> Option<String>| urls.iter().find_map(part);
         let username = settings.text("sasl_username")?.or_else(|| of_url(|url| url.username.clone()));
         let password = settings.text("sasl_password")?.or(settings.text("password")?);
-        let login = (username, password.or_else(|| of_url(|url| url.password.clone())));
-        let has_login = login.0.is_some();
+        let password = password.or_else(|| of_url(|url| url.password.clone()));
+        let has_login = username.is_some();
         let files = TlsFiles::of_settings(settings)?;
         let needs_tls = files != TlsFiles::default() || urls.iter().any(|url| url.scheme == "kafkas");
         let protocol = protocol(settings, needs_tls, has_login)?;
         let mut common =
             pairs([("security.protocol", &protocol), ("client.id", &client_id), ("socket.keepalive.enable", &true)]);
-        common.extend(login_settings(settings, login)?);
+        common.extend(login_settings(settings, username, password)?);
         let tls = protocol.ends_with("SSL").then_some(files);
         common.extend(tls.iter().flat_map(tls_settings));
         let config = KafkaConfig {
@@ -165,16 +165,17 @@ fn protocol(settings: &ConnectorSettings, needs_tls: bool, has_login: bool) -> R
 
 fn login_settings(
     settings: &ConnectorSettings,
-    login: (Option<String>, Option<String>),
+    username: Option<String>,
+    password: Option<String>,
 ) -> Result<ClientSettings, ConfigError> {
     let mechanism = settings.text("sasl_mechanism")?.map(|given| given.to_ascii_uppercase());
-    match (login, mechanism.as_deref()) {
-        ((None, None), None) => Ok(Vec::new()),
-        ((Some(user), Some(password)), None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => {
+    match (username, password, mechanism.as_deref()) {
+        (None, None, None) => Ok(Vec::new()),
+        (Some(user), Some(password), None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => {
             let mechanism = mechanism.as_deref().unwrap_or("PLAIN");
             Ok(pairs([("sasl.mechanism", &mechanism), ("sasl.username", &user), ("sasl.password", &password)]))
         }
-        ((Some(_), Some(_)), Some(other)) => Err(settings.invalid(format_args!(
+        (Some(_), Some(_), Some(other)) => Err(settings.invalid(format_args!(
             "sasl_mechanism {other} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
         ))),
         _ => Err(settings.invalid("a login needs both sasl_username and sasl_password")),

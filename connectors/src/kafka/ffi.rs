@@ -83,7 +83,8 @@ impl EventQueue {
     /// Takes the records of a partition out of the consumer's queue. Call it before the partition is assigned.
     pub fn of_partition(
         owner: &Arc<KafkaClient<impl KafkaRole>>,
-        (topic, partition): (&CStr, i32),
+        topic: &CStr,
+        partition: i32,
         wake: Wake,
     ) -> Option<EventQueue> {
         let client = owner.base().native_ptr();

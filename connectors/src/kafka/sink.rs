@@ -148,7 +148,9 @@ impl SinkSetup for KafkaSinkSetup {
     }
 
     fn set_schema_compiler(&mut self, compiler: SchemaCompiler) {
-        self.registry.iter_mut().for_each(|registry| registry.compiler = compiler);
+        if let Some(registry) = &mut self.registry {
+            registry.compiler = compiler;
+        }
     }
 
     fn sender_id(&self) -> String {
@@ -169,7 +171,9 @@ impl SinkSetup for KafkaSinkSetup {
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
-        self.transactions.iter_mut().for_each(|(_, writer)| writer.inherit(sender));
+        if let Some((_, writer)) = &mut self.transactions {
+            writer.inherit(sender);
+        }
         self.taken_over.extend(outputs);
         self.taken_over.sort_by_key(|output| output.tag);
         Vec::new()

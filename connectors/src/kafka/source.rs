@@ -217,7 +217,7 @@ impl PartitionLog for KafkaLog {
     ) -> Result<Box<dyn PartitionReader>, StepFailure> {
         let invalid = || ProbeStep::Topic.fails(format_args!("cannot read {id}"));
         let topic = CString::new(&*id.topic).map_err(|_| invalid())?;
-        let queue = EventQueue::of_partition(&self.consumer, (&topic, id.partition.cast_signed()), self.wake.clone());
+        let queue = EventQueue::of_partition(&self.consumer, &topic, id.partition.cast_signed(), self.wake.clone());
         let queue = queue.ok_or_else(invalid)?;
         let start = (id.clone(), Offset::Offset(next.cast_signed()));
         self.consumer
@@ -232,7 +232,9 @@ impl PartitionLog for KafkaLog {
         let partitions: Vec<PartitionId> = self.ends.iter().map(|(id, _)| id.clone()).collect();
         if !partitions.is_empty() {
             let ends = self.offsets(&partitions, StartPosition::Latest).await?;
-            self.ends.iter().zip(ends).for_each(|((_, shared), end)| shared.store(end, Ordering::Relaxed));
+            for ((_, shared), end) in self.ends.iter().zip(ends) {
+                shared.store(end, Ordering::Relaxed);
+            }
         }
         Ok(())
     }

@@ -184,7 +184,7 @@ impl TopicWriter {
         let Some(last) = batch.last().cloned() else { return Ok(()) };
         let undelivered = match &session.group {
             None => session.produce(batch, &framed, queue).await,
-            Some(group) => match self.transact((session, group), (batch, &last), &framed, queue).await {
+            Some(group) => match self.transact(session, group, batch, &last, &framed, queue).await {
                 Ok(undelivered) => undelivered,
                 Err(error) => return Err(self.interruption(session, "commit a transaction", &error).await),
             },
@@ -207,7 +207,7 @@ impl TopicWriter {
         let mut framed = Vec::new();
         for output in &*batch {
             results.push(match self.setup.framing(output) {
-                Some(framing) => schemas.frame((&output.topic, framing), &output.payload).await?,
+                Some(framing) => schemas.frame(&output.topic, framing, &output.payload).await?,
                 None => Ok(None),
             });
         }
@@ -226,8 +226,10 @@ impl TopicWriter {
     /// Commits all outputs, or aborts and returns those that have failed.
     async fn transact(
         &mut self,
-        (session, group): (&ProducerSession, &KafkaConsumer),
-        (batch, last): (&[Output], &Output),
+        session: &ProducerSession,
+        group: &KafkaConsumer,
+        batch: &[Output],
+        last: &Output,
         framed: &[Option<Vec<u8>>],
         queue: &SinkQueue,
     ) -> Result<Undelivered, KafkaError> {
@@ -277,7 +279,9 @@ impl TopicWriter {
     ) -> Result<(), Interruption> {
         let mut codes = vec![None; batch.len()];
         let is_alone = batch.len() == 1;
-        undelivered.iter().for_each(|(index, code)| codes[*index] = Some(*code));
+        for (index, code) in &undelivered {
+            codes[*index] = Some(*code);
+        }
         let fixed: HashSet<&str> = self.setup.targets.iter().filter_map(|(topic, _)| topic.as_deref()).collect();
         let mut confirmed = Vec::new();
         let mut trouble = None;

@@ -102,11 +102,15 @@ mod tests {
         let mut queued = backlog;
         for sample in 1..100_000_u32 {
             if sample.is_multiple_of(period) {
-                (0..watch.unacknowledged).for_each(|_| watch.acknowledged());
+                for _ in 0..watch.unacknowledged {
+                    watch.acknowledged();
+                }
             }
             queued += live;
             let sent = queued.min(window - watch.unacknowledged);
-            (0..sent).for_each(|_| watch.arrived(true));
+            for _ in 0..sent {
+                watch.arrived(true);
+            }
             queued -= sent;
             watch.sample(0);
             if watch.end.is_some() {

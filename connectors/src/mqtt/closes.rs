@@ -182,7 +182,9 @@ mod tests {
             let newest = |watch: &CloseWatch| oldest + (watch.limit.min(1024) as u64) - 1;
             let newest = newest(&watch);
             if newest < CAUSE {
-                (oldest..=newest).for_each(|ticket| watch.finished(ticket));
+                for ticket in oldest..=newest {
+                    watch.finished(ticket);
+                }
                 oldest = newest + 1;
                 continue;
             }

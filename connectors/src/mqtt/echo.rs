@@ -90,10 +90,12 @@ pub(super) fn options(of_publisher: &ClientOptions, config: &EchoConfig) -> Clie
 
 /// Connects, once the publisher of this name is connected.
 pub(super) async fn open(
-    (config, publisher): (&EchoConfig, &str),
+    config: &EchoConfig,
+    publisher: &str,
     options: ClientOptions,
     gate: &PermitCheck,
-    (shared, status): (&SharedOutputQueue, &LinkWatch),
+    shared: &SharedOutputQueue,
+    status: &LinkWatch,
 ) -> Result<(EchoRequests, Subscribing, EchoConnection), SessionEnd> {
     let (client, connection, accepted) = connect(options, REQUEST_QUEUE).await.map_err(SessionEnd::Lost)?;
     if let Some(end) = gate.bars().await {

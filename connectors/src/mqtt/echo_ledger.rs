@@ -139,7 +139,9 @@ mod tests {
     #[test]
     fn echoes_are_acknowledged_in_order_once_their_outputs_are_forgotten() {
         let mut ledger = EchoLedger::new("a");
-        [5, 6, 7].into_iter().for_each(|tag| ledger.sent(tag));
+        for tag in [5, 6, 7] {
+            ledger.sent(tag);
+        }
         for (packet_id, tag) in [(1, None), (2, Some(5)), (3, None), (4, Some(6)), (5, Some(99)), (6, Some(7))] {
             ledger.arrived(packet_id, tag);
         }
@@ -158,9 +160,13 @@ mod tests {
     #[test]
     fn what_is_confirmed_and_does_not_come_back_before_a_marker_is_missing() {
         let mut ledger = EchoLedger::new("a");
-        [1, 2, 3, 4].into_iter().for_each(|tag| ledger.sent(tag));
+        for tag in [1, 2, 3, 4] {
+            ledger.sent(tag);
+        }
         ledger.arrived(1, Some(1));
-        [1, 2, 3].into_iter().for_each(|tag| ledger.confirmed(tag));
+        for tag in [1, 2, 3] {
+            ledger.confirmed(tag);
+        }
         let missing = ledger.missing();
         assert_eq!(missing, HashSet::from([2, 3]));
         ledger.confirmed(4);

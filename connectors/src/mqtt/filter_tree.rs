@@ -136,7 +136,9 @@ mod tests {
     fn a_tree_finds_what_the_rules_for_two_filters_say() {
         let filters = filters();
         let mut tree = FilterTree::default();
-        filters.iter().enumerate().for_each(|(number, filter)| tree.insert(number, filter));
+        for (number, filter) in filters.iter().enumerate() {
+            tree.insert(number, filter);
+        }
         let those = |rule: &dyn Fn(&str) -> bool| {
             let all = filters.iter().enumerate().filter(|(_, other)| rule(other));
             all.map(|(number, _)| number).collect::<Vec<_>>()

@@ -238,7 +238,9 @@ impl ConnectorKind for MqttKind {
             }
         }
         let planned = |PublishingConnection { connector, mut config, destinations }: PublishingConnection| {
-            config.echo.iter_mut().for_each(|echo| echo.filters = uncovered(std::mem::take(&mut echo.filters)));
+            if let Some(echo) = &mut config.echo {
+                echo.filters = uncovered(std::mem::take(&mut echo.filters));
+            }
             PlannedSink { connector, setup: Box::new(MqttSinkEnd(config)), destinations }
         };
         Ok(connections.into_iter().map(planned).collect())
@@ -459,14 +461,18 @@ pub(super) fn uncovered(mut filters: Vec<String>) -> Vec<String> {
     filters.sort();
     filters.dedup();
     let mut tree = FilterTree::default();
-    filters.iter().enumerate().for_each(|(number, filter)| tree.insert(number, filter));
+    for (number, filter) in filters.iter().enumerate() {
+        tree.insert(number, filter);
+    }
     filters.iter().filter(|filter| tree.covering(filter).len() <= 1).cloned().collect()
 }
 
 /// Leaves out filters that another one covers: a broker may send two copies of what both match.
 fn leave_out_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut Warnings) {
     let mut tree = FilterTree::default();
-    routes.iter().enumerate().for_each(|(number, route)| tree.insert(number, &route.filter));
+    for (number, route) in routes.iter().enumerate() {
+        tree.insert(number, &route.filter);
+    }
     let mut covered = vec![false; routes.len()];
     for (number, route) in routes.iter().enumerate() {
         for wide in tree.covering(&route.filter).into_iter().filter(|wide| *wide != number) {

@@ -105,7 +105,9 @@ impl Ledger {
         let present = self.order.drain(..).map(|entry| entry.receipt);
         let unanswered: HashSet<Receipt> = present.chain(self.former.outstanding().map(|(of, _)| of)).collect();
         self.history.clear();
-        self.open.values_mut().for_each(|place| *place = AcknowledgementPlace::Former);
+        for place in self.open.values_mut() {
+            *place = AcknowledgementPlace::Former;
+        }
         if !session_present {
             // Nobody waits for these acknowledgements any more, and what comes from now on is something else.
             received.clear();
@@ -289,9 +291,15 @@ mod tests {
         for session_present in [false, true] {
             ledger.begin(session_present);
             let receipts = [1, 2].map(|id| deliver(&mut ledger, id, false));
-            (0..3).for_each(|_| [1, 2].iter().for_each(|id| redeliver(&mut ledger, *id)));
+            for _ in 0..3 {
+                for id in &[1, 2] {
+                    redeliver(&mut ledger, *id);
+                }
+            }
             assert_eq!(ledger.open(), 2);
-            receipts.iter().for_each(|receipt| _ = ledger.acknowledge(*receipt));
+            for receipt in &receipts {
+                ledger.acknowledge(*receipt);
+            }
             assert_eq!(due(&mut ledger), [1, 2]);
             redeliver(&mut ledger, 1); // it was on its way before the acknowledgement had arrived
             assert!(due(&mut ledger).is_empty());
@@ -372,7 +380,9 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let receipts: Vec<_> = (1..=6).map(|id| ledger.receive(id, false, id.into()).expect("it is new")).collect();
-        receipts[..3].iter().for_each(|receipt| _ = ledger.acknowledge(*receipt));
+        for receipt in &receipts[..3] {
+            ledger.acknowledge(*receipt);
+        }
         assert_eq!(due(&mut ledger), [1, 2, 3]);
         assert_eq!(redeliver(&mut ledger, &[3, 4]), 0, "the last PUBACK was lost");
         assert_eq!((due(&mut ledger), ledger.take_fault()), (vec![1], Some(RedeliveryFault::Renumbered)));

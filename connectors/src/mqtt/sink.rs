@@ -81,7 +81,9 @@ impl MqttSink {
             disconnect: false,
             counters: SinkCounters::default(),
         };
-        config.taken_over.into_iter().for_each(|(output, maybe_sent)| queue.take_over(output, maybe_sent));
+        for (output, maybe_sent) in config.taken_over {
+            queue.take_over(output, maybe_sent);
+        }
         let shared = Arc::new(SharedOutputQueue {
             inner: Mutex::new(queue),
             moved: Condvar::new(),
@@ -178,7 +180,9 @@ impl MqttSink {
 
     /// Releases the deduplication state for these tags, which no later process will send again.
     pub fn forget(&self, tags: &[u64]) {
-        self.shared.inner.lock().echoes.iter_mut().for_each(|echoes| echoes.forget(tags));
+        if let Some(echoes) = &mut self.shared.inner.lock().echoes {
+            echoes.forget(tags);
+        }
         self.shared.echoes_settled.notify_one();
     }
 
@@ -251,7 +255,9 @@ impl OutputQueue {
     /// An output is in the window, or will be.
     fn taken(&mut self, output: &Output) {
         self.counters.taken += 1;
-        self.echoes.iter_mut().for_each(|echoes| echoes.sent(output.tag));
+        if let Some(echoes) = &mut self.echoes {
+            echoes.sent(output.tag);
+        }
     }
 
     /// Those topics of unconfirmed outputs that are to be named.
@@ -262,7 +268,9 @@ impl OutputQueue {
 
     /// A new connection of the echo client.
     pub(super) fn restart_echoes(&mut self) {
-        self.echoes.iter_mut().for_each(EchoLedger::restart);
+        if let Some(echo) = &mut self.echoes {
+            echo.restart();
+        }
     }
 
     /// A message came over it, with this mark if it has one.
@@ -359,6 +367,13 @@ impl SharedOutputQueue {
     }
 }
 
+/// A connection that the broker has accepted.
+struct ConnectedSession<'c> {
+    client: Requests,
+    connection: &'c mut Connection,
+    accepted: Accepted,
+}
+
 struct SinkSession {
     shared: Arc<SharedOutputQueue>,
     status: Arc<LinkWatch>,
@@ -387,8 +402,15 @@ impl Session for SinkSession {
         }
         let mut outcomes = Vec::new();
         let end = match of_echo {
-            Some(of_echo) => {
-                self.run_with_echo((client, &mut connection, accepted), of_echo, gate, &mut outcomes).await
+            Some((config, options)) => {
+                self.run_with_echo(
+                    ConnectedSession { client, connection: &mut connection, accepted },
+                    config,
+                    options,
+                    gate,
+                    &mut outcomes,
+                )
+                .await
             }
             None => {
                 self.shared.inner.lock().window.restart(accepted.limits.packet_bytes, Instant::now());
@@ -432,17 +454,19 @@ impl SinkSession {
     /// Publishes what the broker does not have, once it is known what that is.
     async fn run_with_echo(
         &self,
-        (client, connection, accepted): (Requests, &mut Connection, Accepted),
-        (config, options): (&EchoConfig, ClientOptions),
+        session: ConnectedSession<'_>,
+        config: &EchoConfig,
+        options: ClientOptions,
         gate: &PermitCheck,
         outcomes: &mut Vec<Outcome>,
     ) -> SessionEnd {
+        let ConnectedSession { client, connection, accepted } = session;
         if accepted.limits.only_qos_0 {
             let reason = "the broker takes outputs with QoS 0 only, and delivery exactly_once needs QoS 1";
             return SessionEnd::Lost(ConnectionLoss::other(reason));
         }
         let shared = &*self.shared;
-        let opened = echo::open((config, &self.client_id), options, gate, (shared, &self.status)).await;
+        let opened = echo::open(config, &self.client_id, options, gate, shared, &self.status).await;
         let (echo, subscribing, echo_connection) = match opened {
             Ok(opened) => opened,
             Err(end) => return end,

@@ -338,7 +338,9 @@ impl Inbox {
     fn acknowledged(&mut self, count: u64) {
         self.taken = self.taken.saturating_sub(count);
         self.counters.acknowledged += count;
-        (0..count).for_each(|_| self.backlog.acknowledged());
+        for _ in 0..count {
+            self.backlog.acknowledged();
+        }
     }
 }
 
@@ -797,7 +799,9 @@ impl SourceSession {
     }
 
     fn take_in(&mut self, arrival: ReceivedMessage) -> bool {
-        self.config.marks.iter().for_each(|marking| marking.arrived(&arrival.topic));
+        if let Some(marking) = &self.config.marks {
+            marking.arrived(&arrival.topic);
+        }
         if arrival.retain {
             self.retained += 1;
             if self.retained == u64::from(self.receive_maximum) {

@@ -158,7 +158,9 @@ impl LinkWatch {
 
     /// Says what has happened.
     pub(crate) fn say(&self, text: &str) {
-        self.notice.iter().for_each(|notice| may_block(|| notice(text)));
+        if let Some(notice) = &self.notice {
+            may_block(|| notice(text));
+        }
     }
 
     pub(crate) fn get(&self) -> LinkState {

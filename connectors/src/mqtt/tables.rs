@@ -19,7 +19,9 @@ pub(super) const QUEUE_ADVICE: &str =
 /// Of the filters that are subscribed, those by which the messages of these come: they themselves, or what covers them.
 pub(super) fn feeding<'f>(config: &SourceConfig, of_tables: impl Iterator<Item = &'f str>) -> BTreeSet<String> {
     let mut tree = FilterTree::default();
-    config.topics.iter().enumerate().for_each(|(number, (filter, _))| tree.insert(number, filter));
+    for (number, (filter, _)) in config.topics.iter().enumerate() {
+        tree.insert(number, filter);
+    }
     let covering = of_tables.filter_map(|filter| tree.covering(filter).into_iter().min());
     covering.map(|number| config.topics[number].0.clone()).collect()
 }

@@ -118,7 +118,8 @@ impl JetStreamLog {
     /// Creates a consumer. With a group it is durable, and replaces the group's earlier ones.
     async fn create(
         &self,
-        (stream, filter): (&Stream, &str),
+        stream: &Stream,
+        filter: &str,
         group: Option<&str>,
         from: DeliverPolicy,
     ) -> Result<PullConsumer, StepFailure> {
@@ -154,9 +155,8 @@ impl JetStreamLog {
             StartPosition::Earliest => first,
             StartPosition::Latest => end,
             StartPosition::Time(time) => {
-                let consumer = self
-                    .create((&stream, filter), None, DeliverPolicy::ByStartTime { start_time: time.into() })
-                    .await?;
+                let consumer =
+                    self.create(&stream, filter, None, DeliverPolicy::ByStartTime { start_time: time.into() }).await?;
                 (consumer.cached_info().delivered.stream_sequence + 1).max(first)
             }
         })
@@ -244,7 +244,8 @@ impl PartitionLog for JetStreamLog {
                 None => {
                     let stream = stream_of(&self.connection, &id.topic).await?;
                     self.create(
-                        (&stream, &id.topic),
+                        &stream,
+                        &id.topic,
                         Some(group),
                         DeliverPolicy::ByStartSequence { start_sequence: *offset },
                     )
@@ -262,10 +263,10 @@ impl PartitionLog for JetStreamLog {
         let stream = stream_of(&self.connection, &id.topic).await?;
         let from =
             DeliverPolicy::ByStartSequence { start_sequence: if self.group.is_some() { committed } else { next } };
-        let consumer = self.create((&stream, &id.topic), self.group.as_deref(), from).await?;
+        let consumer = self.create(&stream, &id.topic, self.group.as_deref(), from).await?;
         let index = self.filters.iter().position(|filter| **filter == *id.topic).unwrap_or(0);
         let converter = Converter::new(&self.filters[..index], self.reads_headers);
-        let reader = PullReader::start((consumer.clone(), stream), converter, next, self.wake.clone());
+        let reader = PullReader::start(consumer.clone(), stream, converter, next, self.wake.clone());
         self.pullers.insert(id.topic, (consumer, reader.puller.clone()));
         Ok(Box::new(reader))
     }

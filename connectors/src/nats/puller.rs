@@ -106,7 +106,7 @@ impl Puller {
         }
     }
 
-    async fn pull(&self, (consumer, stream): (PullConsumer, Stream), mut converter: Converter) -> Result<(), String> {
+    async fn pull(&self, consumer: PullConsumer, stream: Stream, mut converter: Converter) -> Result<(), String> {
         let pulls = consumer
             .stream()
             .max_messages_per_batch(PULL_MESSAGES)
@@ -195,13 +195,13 @@ pub(super) struct PullReader {
 
 impl PullReader {
     /// Must be called on the runtime of the connections.
-    pub fn start(source: (PullConsumer, Stream), converter: Converter, next: u64, wake: Wake) -> PullReader {
+    pub fn start(consumer: PullConsumer, stream: Stream, converter: Converter, next: u64, wake: Wake) -> PullReader {
         let state = PullState {
             messages: VecDeque::new(),
             bytes: 0,
             next,
             delivered: 0,
-            pending: source.0.cached_info().num_pending,
+            pending: consumer.cached_info().num_pending,
             unacknowledged: VecDeque::new(),
             progressed: Instant::now(),
             fault: None,
@@ -209,7 +209,7 @@ impl PullReader {
         let puller = Arc::new(Puller { state: Mutex::new(state), room: Notify::new(), wake });
         let of_task = puller.clone();
         let task = tokio::spawn(async move {
-            let fault = of_task.pull(source, converter).await.err();
+            let fault = of_task.pull(consumer, stream, converter).await.err();
             of_task.state.lock().fault = fault;
             (of_task.wake)();
         });

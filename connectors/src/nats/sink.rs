@@ -151,7 +151,9 @@ fn subject(output: &Output, last: &mut Option<(Arc<str>, Subject)>) -> Subject {
 
 fn headers(output: &Output) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    output.metadata().headers.iter().for_each(|(name, value)| headers.append(&**name, &**value));
+    for (name, value) in &output.metadata().headers {
+        headers.append(&**name, &**value);
+    }
     headers
 }
 

@@ -41,7 +41,7 @@ fn offset(message: &Message) -> u64 {
 }
 
 impl Partition {
-    pub fn new(id: PartitionId, (next, reached): (u64, i64), now: Instant) -> Partition {
+    pub fn new(id: PartitionId, next: u64, reached: i64, now: Instant) -> Partition {
         Partition {
             id,
             reader: None,

@@ -223,7 +223,9 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
     }
 
     fn set_schema_compiler(&mut self, compiler: SchemaCompiler) {
-        self.registry.iter_mut().for_each(|registry| registry.compiler = compiler);
+        if let Some(registry) = &mut self.registry {
+            registry.compiler = compiler;
+        }
     }
 
     fn forget(&self, _timeout: Duration) -> Result<(), ConnectionError> {
@@ -240,7 +242,9 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
     }
 
     fn skip_snapshot(&mut self, filter: &str) {
-        self.config.filters.iter_mut().for_each(|of| of.resumes |= of.text == filter);
+        for of in &mut self.config.filters {
+            of.resumes |= of.text == filter;
+        }
     }
 
     fn overlaps(&self, filter: &str, other: &str) -> bool {

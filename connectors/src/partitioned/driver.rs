@@ -48,7 +48,9 @@ impl<S: LogServer> Driver<S> {
             };
             {
                 let mut buffers = shared.buffers.lock();
-                buffers.partitions.iter_mut().for_each(|partition| partition.reader = None);
+                for partition in &mut buffers.partitions {
+                    partition.reader = None;
+                }
                 buffers.confirmed = None;
             }
             if !shared.state.retry(&mut attempts, interruption).await {
@@ -167,7 +169,9 @@ impl<S: LogServer> Driver<S> {
         if !std::mem::replace(&mut self.has_started, true) {
             let is_unmatched = |filter: &&str| !listed.iter().any(|id| S::overlaps(filter, &id.topic));
             let patterns = config.filters.iter().map(|filter| &*filter.text).filter(|filter| filter.contains('*'));
-            patterns.filter(is_unmatched).for_each(|of| self.say(format!("warning: no topic matches {of} yet")));
+            for of in patterns.filter(is_unmatched) {
+                self.say(format!("warning: no topic matches {of} yet"));
+            }
         }
         Ok(())
     }
@@ -189,10 +193,9 @@ impl<S: LogServer> Driver<S> {
                     log.offsets(&own, if has_grown { StartPosition::Earliest } else { filter.start }).await?;
                 if let tail @ 1.. = self.shared.config.tail {
                     let firsts = log.offsets(&own, StartPosition::Earliest).await?;
-                    offsets
-                        .iter_mut()
-                        .zip(firsts)
-                        .for_each(|(offset, first)| *offset = offset.saturating_sub(tail).max(first));
+                    for (offset, first) in offsets.iter_mut().zip(firsts) {
+                        *offset = offset.saturating_sub(tail).max(first);
+                    }
                 }
                 starts.extend(own.into_iter().zip(offsets));
             }
@@ -215,7 +218,7 @@ impl<S: LogServer> Driver<S> {
         for ((index, id), (first, end)) in indices.into_iter().zip(ids).zip(firsts.into_iter().zip(ends)) {
             let next = self.shared.buffers.lock().partitions[index].progress.next;
             if !(first..=end).contains(&next) {
-                self.skip_gap(index, next, (first, end))?;
+                self.skip_gap(index, next, first, end)?;
             }
             let next = self.shared.buffers.lock().partitions[index].progress.next;
             let committed = self.shared.ledger.lock().acknowledged[index].0.min(next);
@@ -227,7 +230,7 @@ impl<S: LogServer> Driver<S> {
     }
 
     /// Applies `out_of_range` to a partition whose position `next` is not between `first` and `end`.
-    fn skip_gap(&self, index: usize, next: u64, (first, end): (u64, u64)) -> Result<(), Interruption> {
+    fn skip_gap(&self, index: usize, next: u64, first: u64, end: u64) -> Result<(), Interruption> {
         let mut buffers = self.shared.buffers.lock();
         let partition = &mut buffers.partitions[index];
         let cause = match first.checked_sub(next) {
@@ -281,7 +284,9 @@ impl<S: LogServer> Driver<S> {
             if offsets.iter().all(Option::is_none) {
                 return Ok(());
             }
-            limits.iter_mut().zip(offsets).for_each(|((_, limit), offset)| *limit = offset.unwrap_or(0).max(*limit));
+            for ((_, limit), offset) in limits.iter_mut().zip(offsets) {
+                *limit = offset.unwrap_or(0).max(*limit);
+            }
         }
         // Another replica may have read a partition that this one does not know yet.
         if log.list().await?.partitions.iter().any(|id| !ids.contains(id)) {

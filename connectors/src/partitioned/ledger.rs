@@ -50,7 +50,9 @@ impl OffsetLedger {
 
     pub fn acknowledge(&mut self, receipts: &mut dyn Iterator<Item = Receipt>) {
         for index in receipts.filter_map(|receipt| receipt.0.checked_sub(self.removed + 1)) {
-            self.entries.get_mut(index as usize).into_iter().for_each(|entry| entry.is_acknowledged = true);
+            if let Some(entry) = self.entries.get_mut(index as usize) {
+                entry.is_acknowledged = true;
+            }
         }
         while let Some(entry) = self.entries.front().filter(|entry| entry.is_acknowledged) {
             self.acknowledged[entry.partition as usize] = entry.mark;
@@ -63,7 +65,9 @@ impl OffsetLedger {
     pub fn marks(&self, until: Receipt) -> Vec<Mark> {
         let mut marks = self.acknowledged.clone();
         let covered = (self.removed + 1..).zip(&self.entries).take_while(|(at, of)| *at <= until.0 || !of.is_record);
-        covered.for_each(|(_, entry)| marks[entry.partition as usize] = entry.mark);
+        for (_, entry) in covered {
+            marks[entry.partition as usize] = entry.mark;
+        }
         marks
     }
 }

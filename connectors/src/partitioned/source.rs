@@ -35,7 +35,7 @@ pub(super) struct SharedPartitions {
 
 impl SharedPartitions {
     pub fn add(&self, id: PartitionId, mark: Mark) {
-        let mut partition = Partition::new(id, mark, Instant::now());
+        let mut partition = Partition::new(id, mark.0, mark.1, Instant::now());
         if self.config.handover.is_some() {
             partition.limit = mark.0;
         }
@@ -189,7 +189,9 @@ impl MessageSource for PartitionedSource {
             self.task.wait(timeout);
         }
         self.task.cut();
-        self.shared.buffers.lock().partitions.iter_mut().for_each(|partition| partition.reader = None);
+        for partition in &mut self.shared.buffers.lock().partitions {
+            partition.reader = None;
+        }
         self.shared.state.set(ConnectionState::Closed);
     }
 

@@ -99,7 +99,9 @@ impl<'o> RowChange<'o> {
         // A row that could not be written needs no deletion.
         let before = before.and_then(|row| cells(table, row).ok());
         if let (Some(written), Some(before)) = (&mut written, &before) {
-            written.iter_mut().zip(before).for_each(|(new, old)| *new = new.or(old.map(|_| NULL)));
+            for (new, old) in written.iter_mut().zip(before) {
+                *new = new.or(old.map(|_| NULL));
+            }
         }
         let deleted = before.and_then(|row| key(&row).ok()).filter(|old| Some(old) != new_key.as_ref());
         Ok(RowChange { deleted, written })
@@ -144,10 +146,14 @@ fn write_copy_row<'o>(values: impl Iterator<Item = Option<Cow<'o, str>>>, out: &
         match value {
             None => out.extend_from_slice(b"\\N"),
             Some(text) if text.bytes().all(|byte| escape(byte).is_none()) => out.extend_from_slice(text.as_bytes()),
-            Some(text) => text.bytes().for_each(|byte| match escape(byte) {
-                Some(letter) => out.extend_from_slice(&[b'\\', letter]),
-                None => out.push(byte),
-            }),
+            Some(text) => {
+                for byte in text.bytes() {
+                    match escape(byte) {
+                        Some(letter) => out.extend_from_slice(&[b'\\', letter]),
+                        None => out.push(byte),
+                    }
+                }
+            }
         }
         out.push(b'\t');
     }

@@ -208,7 +208,9 @@ impl TableWriter {
         let result = tokio::time::timeout(limit, session.connection.commit(transaction)).await;
         match result.map_err(|_| TransportError::Timeout { awaited: "commit", limit })?.map_err(transport_error)? {
             Ok(()) => {
-                self.position.iter_mut().for_each(|position| position.committed(&last));
+                if let Some(position) = &mut self.position {
+                    position.committed(&last);
+                }
                 Ok(Ok(()))
             }
             Err(rejected) if self.position.is_some() && rejected.statement == 0 && rejected.sqlstate == "23502" => {

@@ -127,7 +127,9 @@ impl TableTarget {
         table.key = key.collect::<Result<_, _>>()?;
         if table.key.is_empty() {
             // Null is their default anyway, and rows with the same columns share a statement.
-            table.columns.iter_mut().for_each(|column| column.is_always_written |= !column.has_default);
+            for column in &mut table.columns {
+                column.is_always_written |= !column.has_default;
+            }
             return Ok(table);
         }
         let name = quoted_table(&self.name);

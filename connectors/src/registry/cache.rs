@@ -49,7 +49,8 @@ impl SchemaCache {
     /// a schema has yet to be fetched.
     pub fn transcode(&self, message: &mut Message, reads_key: bool) -> bool {
         let key = message.key.as_deref().filter(|_| reads_key);
-        let converted = [Some(&*message.payload), key].map(|bytes| bytes.and_then(unframe).map(|of| self.convert(of)));
+        let converted = [Some(&*message.payload), key]
+            .map(|bytes| bytes.and_then(unframe).map(|(id, body)| self.convert(id, body)));
         if converted.iter().any(|of| matches!(of, Some(None))) {
             return false;
         }
@@ -66,7 +67,7 @@ impl SchemaCache {
         true
     }
 
-    fn convert(&self, (id, body): (u32, &[u8])) -> Option<Result<Vec<u8>, String>> {
+    fn convert(&self, id: u32, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
         let Some(schema) = self.known.lock().get(&id).cloned() else {
             if self.wanted.lock().insert(id) {
                 self.demand.notify_one();

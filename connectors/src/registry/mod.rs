@@ -138,7 +138,7 @@ impl RegistryConfig {
         let uri = format!("{}/{path}", self.target.url.target().trim_end_matches('/'));
         let limit = self.target.timeout;
         let answer =
-            tokio::time::timeout(limit, exchange(&self.target, (&self.tls, "registry_ca_file"), &uri, body)).await;
+            tokio::time::timeout(limit, exchange(&self.target, &self.tls, "registry_ca_file", &uri, body)).await;
         let answer = answer.unwrap_or(Err(TransportError::Timeout { awaited: "answer", limit }));
         let (status, body) = answer.map_err(StepFailure::from).map_err(|of| failed(of.step, &of.reason))?;
         let not_a_registry = || {

@@ -37,7 +37,8 @@ impl SubjectSchemas {
     /// Returns the framed payload for JSON, or `None` if it is sent as it is. The inner error makes it a dead letter.
     pub async fn frame(
         &mut self,
-        (topic, framing): (&Arc<str>, &OutputFraming),
+        topic: &Arc<str>,
+        framing: &OutputFraming,
         json: &[u8],
     ) -> Result<Result<Option<Vec<u8>>, String>, StepFailure> {
         let write = |version: &SubjectVersion| {

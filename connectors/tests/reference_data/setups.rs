@@ -50,7 +50,9 @@ fn a_name_is_called_only_at_addresses_that_the_policy_allows() {
     let policy = AccessPolicy::new(&[], &["127.9.0.0/16".into()], &[]).expect("it is a range");
     for kind in ["http", "postgres", "redis"] {
         let mut setup = requests(kind, &[("url", &format!("{kind}://localhost:{port}")), QUERY]).expect(kind);
-        setup.resources().into_iter().for_each(|resource| policy.check(resource).expect("its address decides"));
+        for resource in setup.resources() {
+            policy.check(resource).expect("its address decides");
+        }
         Client(setup.open(LIMIT, Box::new(|_| {})).expect("it opens")).assert_fails("k", "--allow-hosts");
     }
 }

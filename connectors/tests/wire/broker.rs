@@ -162,7 +162,11 @@ pub fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
 
 pub fn sink(config: MqttConfig) -> (MqttSink, Receiver<Outcome>) {
     let (sender, outcomes) = channel();
-    let report = move |list: &[Outcome]| list.iter().for_each(|outcome| _ = sender.send(outcome.clone()));
+    let report = move |list: &[Outcome]| {
+        for outcome in list {
+            _ = sender.send(outcome.clone());
+        }
+    };
     let sink = MqttSink::start(SinkConfig::new(config), report, None).expect("the configuration is valid");
     (sink, outcomes)
 }

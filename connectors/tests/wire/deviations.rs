@@ -30,13 +30,17 @@ fn renumbered_redeliveries_are_deduplicated_with_a_warning() {
     let (config, notices) = noting(config);
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
-    (1..).zip(["a", "b", "c"]).for_each(|(id, payload)| wire.publish(id, false, payload));
+    for (id, payload) in (1..).zip(["a", "b", "c"]) {
+        wire.publish(id, false, payload);
+    }
     let messages = receive(&source, 3);
     source.acknowledge([messages[0].receipt, messages[1].receipt]);
     assert_eq!([wire.read().acknowledged(), wire.read().acknowledged()], [1, 2]);
     drop(wire);
     let mut wire = Wire::accept(&listener, true, 10, true);
-    (1..).zip(["b", "c", "d"]).for_each(|(id, payload)| wire.publish(id, true, payload));
+    for (id, payload) in (1..).zip(["b", "c", "d"]) {
+        wire.publish(id, true, payload);
+    }
     assert_eq!(payloads(&receive(&source, 1)), "d");
     assert_eq!(wire.read().acknowledged(), 1);
     source.acknowledge([messages[2].receipt]);
@@ -50,14 +54,18 @@ fn identical_payloads_after_a_checkpoint_are_not_dropped_when_renumbered() {
     let (listener, config) = listen();
     let first = source(config.clone());
     let mut wire = Wire::accept(&listener, false, 10, true);
-    (1..=3).for_each(|id| wire.publish(id, false, "x"));
+    for id in 1..=3 {
+        wire.publish(id, false, "x");
+    }
     let seen = first.seen(receive(&first, 3)[2].receipt);
     drop(first);
     let (config, notices) = noting(config);
     let config = SourceConfig { seen, ..SourceConfig::new(config, ["t".into()]) };
     let second = MqttSource::start(config, || {}, None).expect("the configuration is valid");
     let mut wire = answer_connect(&listener, &WITHOUT_SHARING);
-    (1..=2).for_each(|id| wire.publish(id, true, "x"));
+    for id in 1..=2 {
+        wire.publish(id, true, "x");
+    }
     assert_eq!(payloads(&receive(&second, 2)), "xx");
     assert!(notices.recv_timeout(PATIENCE).expect("it warns").contains("another rarog-id"));
 }
@@ -83,7 +91,9 @@ fn a_broker_without_mqtt_5_gets_advice_on_the_protocol() {
         let source = source(config);
         let mut wire = Wire(listener.accept().expect("the client connects").0);
         assert_eq!(wire.read().kind, CONNECT);
-        connack.iter().for_each(|connack| wire.write(CONNACK, 0, connack));
+        if let Some(connack) = &connack {
+            wire.write(CONNACK, 0, connack);
+        }
         drop(wire);
         wait_for("the attempt fails", || source.state() != LinkState::Connecting);
         let state = source.state();
@@ -159,7 +169,11 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     let config =
         SinkConfig { echo: Some(of_echo), taken_over: (1..=3).map(output).collect(), ..SinkConfig::new(config) };
     let (sender, outcomes) = channel();
-    let report = move |list: &[Outcome]| list.iter().for_each(|outcome| _ = sender.send(outcome.clone()));
+    let report = move |list: &[Outcome]| {
+        for outcome in list {
+            _ = sender.send(outcome.clone());
+        }
+    };
     let sink = MqttSink::start(config, report, None).expect("the configuration is valid");
     let mut publisher = Wire::accept(&listener, false, 10, false);
     let mut echoes = Wire::accept(&listener, true, 10, true);

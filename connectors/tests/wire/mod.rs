@@ -43,7 +43,9 @@ fn a_broker_that_falls_silent_may_wait_for_acknowledgements() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
-    (1..=8).for_each(|id| wire.publish(id, false, "x"));
+    for id in 1..=8 {
+        wire.publish(id, false, "x");
+    }
     let messages = receive(&source, 8);
     let deadline = Instant::now() + PATIENCE;
     while !source.is_waited_for() {
@@ -222,9 +224,13 @@ fn as_many_outputs_are_in_flight_as_the_broker_allows() {
     send(&sink, &texts.iter().map(String::as_str).collect::<Vec<_>>());
     let first = read_published(&mut wire, 100);
     wire.assert_quiet(); // the Receive Maximum
-    first.iter().for_each(|(id, _)| wire.acknowledge(*id, 0));
+    for (id, _) in &first {
+        wire.acknowledge(*id, 0);
+    }
     let rest = read_published(&mut wire, 50);
-    rest.iter().for_each(|(id, _)| wire.acknowledge(*id, 0));
+    for (id, _) in &rest {
+        wire.acknowledge(*id, 0);
+    }
     assert!(first.iter().chain(&rest).map(|(id, _)| *id).eq(1..=150));
     assert!(first.iter().chain(&rest).map(|(_, text)| text).eq(&texts));
     assert!(sink.flush(PATIENCE));
@@ -288,7 +294,9 @@ fn text(number: u16) -> String {
 fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_fetched() {
     const COUNT: u16 = 30;
     let (listener, source, mut wire) = small_source(false);
-    (1..=COUNT).for_each(|id| wire.publish(id, false, &text(id)));
+    for id in 1..=COUNT {
+        wire.publish(id, false, &text(id));
+    }
     // Nobody empties the inbox, over more than two keep-alives.
     for _ in 0..2 {
         assert_eq!(wire.read().kind, PINGREQ);
@@ -301,7 +309,9 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
     drop(wire);
     // All of them are sent again, because none was acknowledged; those that are here are not delivered twice.
     let mut wire = Wire::accept(&listener, true, 10, true);
-    (1..=COUNT).for_each(|id| wire.publish(id, true, &text(id)));
+    for id in 1..=COUNT {
+        wire.publish(id, true, &text(id));
+    }
     let rest = usize::from(COUNT) - messages.len();
     messages.extend(receive(&source, rest));
     let payloads: Vec<String> = messages.iter().map(|m| String::from_utf8_lossy(&m.payload).into_owned()).collect();

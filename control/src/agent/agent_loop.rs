@@ -207,7 +207,7 @@ impl AgentLoop {
             }
             AgentStep::Message(AgentMessage::Down) => self.connect(None).await,
             AgentStep::Delivered((handover, result)) => {
-                self.assignments.handed_over((&handover.pipeline, handover.epoch), result, now_ms);
+                self.assignments.handed_over(&handover.pipeline, handover.epoch, result, now_ms);
             }
             AgentStep::Restored(progress) => self.assignments.restored(progress, now_ms),
             AgentStep::Prepared((planned, result)) => self.assignments.prepared(planned, result, now),
@@ -267,8 +267,12 @@ impl AgentLoop {
                 }
             }
         }
-        self.assignments.take_restores().into_iter().for_each(|request| self.restore(request));
-        self.assignments.take_moves().into_iter().for_each(|planned| self.prepare(planned));
+        for request in self.assignments.take_restores() {
+            self.restore(request);
+        }
+        for planned in self.assignments.take_moves() {
+            self.prepare(planned);
+        }
         for handover in self.assignments.take_handovers() {
             let http = self.parts.http.clone();
             let delivered = self.delivered.0.clone();
@@ -287,7 +291,7 @@ impl AgentLoop {
         let replicator = self.parts.replicator.clone();
         let told = self.restored.0.clone();
         let prepared = self.parts.prepared.clone();
-        tokio::spawn(async move { restore(request, (&sources, &prepared, &*engine), &replicator, &told).await });
+        tokio::spawn(async move { restore(request, &sources, &prepared, &*engine, &replicator, &told).await });
     }
 
     /// Has the successor of a pipeline get ready.
@@ -297,7 +301,7 @@ impl AgentLoop {
         let http = self.parts.http.clone();
         let prepared = self.prepared.0.clone();
         tokio::spawn(async move {
-            let result = preparations::prepare(&planned, (&http, &sources, &replicator)).await;
+            let result = preparations::prepare(&planned, &http, &sources, &replicator).await;
             // The agent loop has gone with the process.
             _ = prepared.send((planned, result)).await;
         });

@@ -138,7 +138,9 @@ impl Assignments {
                     assignment.filter(|it| has_failed || !matches!(it.phase, Phase::Restarting { .. }))
                 {
                     if phase == Phase::Running {
-                        assignment.restore.iter_mut().for_each(|restore| restore.end(now_ms));
+                        if let Some(restore) = &mut assignment.restore {
+                            restore.end(now_ms);
+                        }
                         self.committed.remove(&pipeline);
                         self.states.forget_before(&pipeline, epoch);
                     }
@@ -158,10 +160,12 @@ impl Assignments {
                 let assignment =
                     self.assignments.get_mut(&pipeline).filter(|assignment| assignment.is_installed(epoch));
                 // It goes with the next report.
-                assignment.into_iter().for_each(|assignment| assignment.note = Some(note.clone()));
+                if let Some(assignment) = assignment {
+                    assignment.note = Some(note.clone());
+                }
             }
             EngineEvent::Stopped { pipeline, epoch } => self.stopped(&pipeline, epoch, now, now_ms),
-            EngineEvent::Released { pipeline, epoch, state } => self.released((&pipeline, epoch), state, now, now_ms),
+            EngineEvent::Released { pipeline, epoch, state } => self.released(&pipeline, epoch, state, now, now_ms),
             EngineEvent::SessionRemoved { session, result } => {
                 if self.cleanups.ended(now, &session, &result) {
                     self.outbox.push(ToCoordinator::Buried { sessions: vec![session] });
@@ -185,7 +189,9 @@ impl Assignments {
             }
         }
         let is_due = |assignment: &TrackedAssignment| matches!(&assignment.stage, AssignmentStage::Recording { until, .. } if *until <= now);
-        self.keys_where(is_due).iter().for_each(|key| self.begin(key, now, now_ms));
+        for key in &self.keys_where(is_due) {
+            self.begin(key, now, now_ms);
+        }
     }
 
     /// A new socket is up, and its first frame has told the coordinator of the placements in `said`. Reports what has
@@ -196,10 +202,14 @@ impl Assignments {
             Some(known) => **known != assignment.held(),
             None => assignment.phase != Phase::Deploying,
         };
-        self.keys_where(is_news).iter().for_each(|key| self.report(key));
+        for key in &self.keys_where(is_news) {
+            self.report(key);
+        }
         let is_recording =
             |assignment: &TrackedAssignment| matches!(assignment.stage, AssignmentStage::Recording { .. });
-        self.keys_where(is_recording).iter().for_each(|key| self.begin(key, now, now_ms));
+        for key in &self.keys_where(is_recording) {
+            self.begin(key, now, now_ms);
+        }
     }
 
     /// A state has come from another worker; it is kept, or why not.
@@ -447,7 +457,9 @@ impl Assignments {
                 // What was prepared says nothing of a worker that dies.
                 assignment.restore = assignment.restore.take().filter(|_| prepared.is_none());
                 let bytes = state.as_ref().map_or(0, CheckpointContent::size);
-                assignment.restore.iter_mut().for_each(|restore| restore.has_come(bytes));
+                if let Some(restore) = &mut assignment.restore {
+                    restore.has_come(bytes);
+                }
                 self.give(&key, state.map(|state| (state, prepared)), now_ms);
             }
         }

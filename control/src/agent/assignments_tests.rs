@@ -234,7 +234,7 @@ async fn a_state_that_is_lost_is_said() {
 async fn a_released_pipeline_keeps_its_state_until_it_runs_elsewhere() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
-    bench.assignments.handed_over((&handover.pipeline, handover.epoch), Ok(()), 0);
+    bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(reported(&mut bench), [(1, Phase::Released)]);
     bench.install(after(1, false, order("p", 3)));
     let state = handover.state.to_vec();
@@ -270,14 +270,14 @@ async fn a_state_that_was_removed_with_its_pipeline_is_gone() {
 async fn one_whose_state_nobody_took_asks_for_a_new_placement() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
-    bench.assignments.handed_over((&handover.pipeline, handover.epoch), Err("nobody is there".into()), 0);
+    bench.assignments.handed_over(&handover.pipeline, handover.epoch, Err("nobody is there".into()), 0);
     let reason = "its state could not be handed over: nobody is there".to_owned();
     assert_eq!(reported(&mut bench), [(1, Phase::Stranded { reason })]);
     assert!(bench.runs().is_empty(), "it has stopped: only a higher epoch begins again");
     bench.install(after(1, false, order("p", 2)));
     assert_eq!(bench.engine.states().last(), Some(&(2, Some(handover.state.to_vec()))));
     // A late answer of the successor is about what does not exist any more.
-    bench.assignments.handed_over((&handover.pipeline, handover.epoch), Ok(()), 0);
+    bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(bench.assignments.held()[0].phase, Phase::Deploying);
 }
 
@@ -289,7 +289,7 @@ async fn one_whose_move_is_given_up_on_the_way_does_not_wait_for_its_end() {
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     let stranded = reported(&mut bench);
     assert!(matches!(&stranded[..], [(1, Phase::Stranded { .. })]), "{stranded:?}");
-    bench.assignments.handed_over((&handover.pipeline, handover.epoch), Ok(()), 0);
+    bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(reported(&mut bench), []);
 }
 

@@ -218,7 +218,7 @@ impl CoordinatorLink {
             if self.agent_loop.send(up).await.is_err() {
                 return None;
             }
-            let over = self.hold((&mut writer, &mut reader), outgoing, ping, candidates).await;
+            let over = self.hold(&mut writer, &mut reader, outgoing, ping, candidates).await;
             if let LinkEnd::Moved(to) = over {
                 candidates.is_at(&to.url);
                 tracing::info!(from = url, to = to.url, reason = to.reason, "switching to another coordinator");
@@ -252,7 +252,8 @@ impl CoordinatorLink {
     /// to be read.
     async fn hold(
         &mut self,
-        (writer, reader): (&mut SocketWriter, &mut SocketReader),
+        writer: &mut SocketWriter,
+        reader: &mut SocketReader,
         mut outgoing: mpsc::Receiver<ToCoordinator>,
         ping: Duration,
         candidates: &mut CoordinatorList,

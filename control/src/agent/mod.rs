@@ -144,7 +144,8 @@ impl Agent {
         config: AgentConfig,
         engine: Arc<dyn Engine>,
         seams: Seams,
-        (copies, objects): (CopyStore, ObjectStores),
+        copies: CopyStore,
+        objects: ObjectStores,
     ) -> io::Result<Agent> {
         let store = AssignmentStore::new(seams.disk.clone());
         let stored = store.load()?;
@@ -169,7 +170,9 @@ impl Agent {
             http: http.clone(),
         });
         let of_others = copies.clone();
-        stored.cluster.into_iter().for_each(|cluster| objects.join(cluster));
+        if let Some(cluster) = stored.cluster {
+            objects.join(cluster);
+        }
         let worker = config.worker.clone();
         let http_of_copies = http.clone();
         let copies = RestoreSources {

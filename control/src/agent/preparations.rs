@@ -83,7 +83,7 @@ impl PreparedPlacements {
         let pipeline = &order.pipeline;
         let epoch = order.epoch;
         let gone = |why: String| ApiError::new(StatusCode::CONFLICT, "conflict", why);
-        let found = newest_checkpoint(&self.sources, pipeline, epoch, &source, None, (&is_wanted, &|_| ())).await;
+        let found = newest_checkpoint(&self.sources, pipeline, epoch, &source, None, &is_wanted, &|_| ()).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;
         self.sources.keep_segments(&found.content).await;
         let prepared = self.engine.prepare(order.clone(), found.content).await;
@@ -128,7 +128,9 @@ async fn prepare_here(
 /// reached.
 pub async fn prepare(
     planned: &PlannedMove,
-    (http, sources, replicator): (&HttpClient, &RestoreSources, &CheckpointReplicator),
+    http: &HttpClient,
+    sources: &RestoreSources,
+    replicator: &CheckpointReplicator,
 ) -> Result<(), String> {
     let PlannedMove { order, successor } = planned;
     let Some(source) = replicator.committed(&order.pipeline).await else { return Ok(()) };

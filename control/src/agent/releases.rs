@@ -128,7 +128,8 @@ impl Assignments {
     /// The engine says what became of a release.
     pub(super) fn released(
         &mut self,
-        (key, epoch): (&PipelineKey, EpochNumber),
+        key: &PipelineKey,
+        epoch: EpochNumber,
         state: Result<ReleasedState, String>,
         now: Duration,
         now_ms: u64,
@@ -152,16 +153,16 @@ impl Assignments {
         }
         let Some(successor) = release.successor else {
             // Either a newer placement begins here, or other replicas go on with its last checkpoint.
-            return self.handed_over((key, epoch), Ok(()), now_ms);
+            return self.handed_over(key, epoch, Ok(()), now_ms);
         };
         match state {
             ReleasedState::Carried(state) => {
                 self.handovers.push(Handover { pipeline: key.clone(), epoch, successor, state });
             }
-            ReleasedState::Committed(_) if successor.restores => self.handed_over((key, epoch), Ok(()), now_ms),
+            ReleasedState::Committed(_) if successor.restores => self.handed_over(key, epoch, Ok(()), now_ms),
             ReleasedState::Committed(_) => {
                 let why = format!("{} runs a version that does not support checkpoints", successor.url);
-                self.handed_over((key, epoch), Err(why), now_ms);
+                self.handed_over(key, epoch, Err(why), now_ms);
             }
         }
     }
@@ -174,7 +175,7 @@ impl Assignments {
     }
 
     /// A state has reached the successor, or not.
-    pub fn handed_over(&mut self, (key, epoch): (&PipelineKey, EpochNumber), result: Result<(), String>, now_ms: u64) {
+    pub fn handed_over(&mut self, key: &PipelineKey, epoch: EpochNumber, result: Result<(), String>, now_ms: u64) {
         let waits = |assignment: &TrackedAssignment| {
             assignment.order.epoch == epoch && assignment.stage == AssignmentStage::HandingOver && !is_told(assignment)
         };

@@ -59,7 +59,9 @@ pub enum RestoreNews {
 /// Finds a checkpoint and tells of it, unless nobody waits for it any more.
 pub async fn restore(
     request: WaitingPlacement,
-    (sources, prepared, engine): (&RestoreSources, &PreparedPlacements, &dyn Engine),
+    sources: &RestoreSources,
+    prepared: &PreparedPlacements,
+    engine: &dyn Engine,
     replicator: &CheckpointReplicator,
     told: &mpsc::Sender<RestoreProgress>,
 ) {
@@ -67,7 +69,7 @@ pub async fn restore(
     let mut source = match source {
         StateSource::Own(source) => source,
         StateSource::Replicas(replicas) => {
-            return redistribute((&order, replicas, &waiting), (sources, engine), replicator, told).await;
+            return redistribute(&order, replicas, &waiting, sources, engine, replicator, told).await;
         }
     };
     let pipeline = order.pipeline.clone();
@@ -85,14 +87,14 @@ pub async fn restore(
     let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, news };
     // What cannot be said now is said the next time.
     let waits = |why| _ = told.try_send(progress(RestoreNews::Waits(why)));
-    let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), (&is_wanted, &waits)).await;
+    let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), &is_wanted, &waits).await;
     // It may have been started from a backup in the meantime.
     let Some(FoundCheckpoint { id, content, note }) = found.filter(|_| is_wanted()) else { return };
     replicator.adopt(&pipeline, &source);
     // Input that a checkpoint covers is acknowledged when it comes again. So one that may not have been committed is, first.
     let own = CheckpointId { epoch, chunk: id.chunk };
     let is_sure = id <= source.id;
-    if id.epoch > epoch || (!is_sure && !commit(replicator, (&pipeline, own, &content), &is_wanted).await) {
+    if id.epoch > epoch || (!is_sure && !commit(replicator, &pipeline, own, &content, &is_wanted).await) {
         // Only coordinators that do not know of the newer placement accept this report.
         _ = told.send(progress(RestoreNews::Waits(OUTDATED_EPOCH.into()))).await;
         return;
@@ -109,7 +111,9 @@ pub async fn restore(
 /// Stores a checkpoint until it is committed; false if it is not wanted any more, or another placement is.
 async fn commit(
     replicator: &CheckpointReplicator,
-    (pipeline, id, content): (&PipelineKey, CheckpointId, &CheckpointContent),
+    pipeline: &PipelineKey,
+    id: CheckpointId,
+    content: &CheckpointContent,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> bool {
     while is_wanted() {
@@ -129,8 +133,11 @@ async fn commit(
 /// Puts together what a placement begins with out of the last checkpoints of the replicas before it, and has it committed: those are
 /// not needed any more then.
 async fn redistribute(
-    (order, mut replicas, waiting): (&Arc<InstallOrder>, Vec<ReplicaCheckpoint>, &Weak<()>),
-    (sources, engine): (&RestoreSources, &dyn Engine),
+    order: &Arc<InstallOrder>,
+    mut replicas: Vec<ReplicaCheckpoint>,
+    waiting: &Weak<()>,
+    sources: &RestoreSources,
+    engine: &dyn Engine,
     replicator: &CheckpointReplicator,
     told: &mpsc::Sender<RestoreProgress>,
 ) {
@@ -150,7 +157,7 @@ async fn redistribute(
         let mut notes = Vec::new();
         let read = async {
             for ReplicaCheckpoint { pipeline: before, epoch, checkpoint } in &replicas {
-                let found = newest_checkpoint(sources, before, *epoch, checkpoint, None, (&is_wanted, &waits)).await;
+                let found = newest_checkpoint(sources, before, *epoch, checkpoint, None, &is_wanted, &waits).await;
                 let FoundCheckpoint { content, note, .. } = found?;
                 notes.extend(note);
                 states.insert(before.replica, content);
@@ -186,7 +193,7 @@ async fn redistribute(
         None => (None, None),
         Some(RedistributedContent { chunk, content, note }) => {
             sources.keep_segments(&content).await;
-            if !commit(replicator, (&pipeline, CheckpointId { epoch, chunk }, &content), &is_wanted).await {
+            if !commit(replicator, &pipeline, CheckpointId { epoch, chunk }, &content, &is_wanted).await {
                 return;
             }
             let notes: Vec<String> = notes.into_iter().chain(note).collect();

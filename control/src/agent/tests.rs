@@ -35,9 +35,8 @@ fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeEngine) {
         address: "http://w:9000".into(),
         capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 },
     };
-    let agent =
-        Agent::start(config, Arc::new(engine.clone()), seams, (CopyStore::in_memory(), ObjectStores::default()))
-            .expect("an empty disk can be read");
+    let agent = Agent::start(config, Arc::new(engine.clone()), seams, CopyStore::in_memory(), ObjectStores::default())
+        .expect("an empty disk can be read");
     (agent, engine)
 }
 

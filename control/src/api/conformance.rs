@@ -22,13 +22,13 @@ fn operation<'d>(document: &'d Value, method: &str, path: &str) -> Option<&'d Va
 
 /// Fails if the document does not say that a request can be answered like this.
 #[track_caller]
-pub fn check(document: &Value, (method, path): (&str, &str), status: u16, body: &Value) {
-    if let Err(why) = judge(document, (method, path), status, body) {
+pub fn check(document: &Value, method: &str, path: &str, status: u16, body: &Value) {
+    if let Err(why) = judge(document, method, path, status, body) {
         panic!("{method} {path} answers {status}, and that is not what the document says: {why}\n{body:#}");
     }
 }
 
-fn judge(document: &Value, (method, path): (&str, &str), status: u16, body: &Value) -> Result<(), String> {
+fn judge(document: &Value, method: &str, path: &str, status: u16, body: &Value) -> Result<(), String> {
     let Some(operation) = operation(document, method, path) else { return Ok(()) };
     // A wrong method or path was answered, not this operation.
     if [404, 405].contains(&status) && ["404", "405"].contains(&body["code"].as_str().unwrap_or_default()) {
@@ -106,7 +106,7 @@ fn answers_are_held_to_every_word() {
     let judged = |status: u16, member: &str, value: Value| {
         let mut body = worker.clone();
         body[member] = value;
-        judge(&document, ("GET", "/things/a"), status, &body)
+        judge(&document, "GET", "/things/a", status, &body)
     };
     assert_eq!(judged(200, "home", json!(1)), Ok(()));
     for (status, member, value) in [
@@ -119,5 +119,5 @@ fn answers_are_held_to_every_word() {
     ] {
         assert!(judged(status, member, value.clone()).is_err(), "{status} {member} {value}");
     }
-    assert!(judge(&document, ("GET", "/things/a"), 200, &json!({})).is_err());
+    assert!(judge(&document, "GET", "/things/a", 200, &json!({})).is_err());
 }

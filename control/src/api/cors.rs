@@ -146,7 +146,7 @@ mod tests {
     use axum::body::Body;
     use axum::http::HeaderName;
 
-    fn passes(origins: &PageOrigins, (method, upgrade): (&str, bool), origin: Option<&str>, host: &str) -> bool {
+    fn passes(origins: &PageOrigins, method: &str, upgrade: bool, origin: Option<&str>, host: &str) -> bool {
         let mut request = Request::builder().method(method).uri("/x").header(HOST, host);
         for (name, value) in [(ORIGIN, origin), (UPGRADE, upgrade.then_some("websocket"))] {
             request = value.into_iter().fold(request, |request, value| request.header(&name, value));
@@ -177,10 +177,14 @@ mod tests {
             (named("http://a"), Some("http://b"), "127.0.0.1:9100", false),
             (named("*"), Some("http://b"), "127.0.0.1:9100", true),
         ] {
-            for change in changes {
-                assert_eq!(passes(&origins, change, origin, host), expected, "{change:?} of {origin:?} to {host}");
+            for (method, upgrade) in changes {
+                assert_eq!(
+                    passes(&origins, method, upgrade, origin, host),
+                    expected,
+                    "{method} (upgrade: {upgrade}) of {origin:?} to {host}"
+                );
             }
-            assert!(passes(&origins, ("GET", false), origin, host), "the browser keeps the answer from the page");
+            assert!(passes(&origins, "GET", false, origin, host), "the browser keeps the answer from the page");
         }
     }
     #[test]

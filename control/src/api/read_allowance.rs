@@ -111,7 +111,9 @@ mod tests {
         ] {
             let allowance = ReadAllowance::default();
             let mut reads = AllowedReads::new(tokio::io::join(&sent[..], tokio::io::sink()), allowance.clone());
-            limit.into_iter().for_each(|limit| allowance.limit(limit));
+            if let Some(limit) = limit {
+                allowance.limit(limit);
+            }
             let mut read = 0;
             let mut buffer = [0; 10];
             let ended = loop {

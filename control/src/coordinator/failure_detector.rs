@@ -73,7 +73,9 @@ impl FailureDetector {
         inner.liveness.hear(report, now);
         let mut health = inner.liveness.health(self.node, inner.sweep, now);
         drop(inner);
-        health.workers.values_mut().filter(|_| is_brief).for_each(|worker| worker.metrics.abridge());
+        for worker in health.workers.values_mut().filter(|_| is_brief) {
+            worker.metrics.abridge();
+        }
         self.heard.notify_one();
         health
     }

@@ -35,7 +35,9 @@ pub struct AuditRecord {
 /// Pausing a group does not make a revision that it could return to.
 fn unpaused(settings: &GroupSettings) -> GroupSettings {
     let mut settings = settings.clone();
-    settings.values_mut().for_each(|of| of.retain(|setting| *setting != StoredSetting::Paused));
+    for of in settings.values_mut() {
+        of.retain(|setting| *setting != StoredSetting::Paused);
+    }
     settings.retain(|_, of| !of.is_empty());
     settings
 }
@@ -47,10 +49,16 @@ impl ClusterState {
     }
 
     /// Keeps the current revision of a group that is about to get this spec and these settings.
-    pub(super) fn keep_revision(&mut self, group: Uuid, next: (&GroupSpec, &GroupSettings), until_ms: u64) {
+    pub(super) fn keep_revision(
+        &mut self,
+        group: Uuid,
+        next_spec: &GroupSpec,
+        next_settings: &GroupSettings,
+        until_ms: u64,
+    ) {
         let Some(current) = self.groups.get(&group) else { return };
         let settings = self.settings.get(&group).map(unpaused).unwrap_or_default();
-        if current.spec == *next.0 && settings == unpaused(next.1) {
+        if current.spec == *next_spec && settings == unpaused(next_settings) {
             return;
         }
         let past = PastRevision { group, revision: current.revision, until_ms, spec: current.spec.clone(), settings };

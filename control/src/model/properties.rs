@@ -304,7 +304,9 @@ fn observed(state: &ClusterState, seen: u8) -> Observations {
 /// The same when there was time to find out.
 fn settled(state: &ClusterState, seen: u8) -> Observations {
     let mut observed = observed(state, seen);
-    observed.workers.values_mut().filter(|verdict| **verdict == Liveness::Unknown).for_each(|it| *it = Liveness::Alive);
+    for it in observed.workers.values_mut().filter(|verdict| **verdict == Liveness::Unknown) {
+        *it = Liveness::Alive;
+    }
     observed
 }
 

@@ -75,7 +75,7 @@ impl PipelineDemand {
         self.lag_ms > Some(LAG_MS) && self.busy_workers >= CPU_LOW * f64::from(self.workers)
     }
 
-    pub fn wanted(&self, (min, max): (u16, u16)) -> u16 {
+    pub fn wanted(&self, min: u16, max: u16) -> u16 {
         let wanted = match f64::from(self.workers) {
             workers if self.is_lagging() || self.busy_workers > CPU_HIGH * workers => self.workers + 1,
             workers if self.busy_workers < CPU_LOW * (workers - 1.0) => self.workers - 1,
@@ -132,7 +132,7 @@ pub struct ScalingStabilizer {
 }
 
 impl ScalingStabilizer {
-    pub fn target(&mut self, now_ms: u64, (current, wanted): (usize, usize), cooldown: Duration) -> usize {
+    pub fn target(&mut self, now_ms: u64, current: usize, wanted: usize, cooldown: Duration) -> usize {
         let streak = (current, wanted.cmp(&current));
         if self.streak.replace(streak) != Some(streak) {
             (self.since_ms, self.least) = (now_ms, wanted);
@@ -171,7 +171,7 @@ mod tests {
         ] {
             assert_eq!(policy.wanted(&load).0, wanted, "{load:?}");
         }
-        let pipeline = |busy_workers, lag_ms| PipelineDemand { workers: 2, busy_workers, lag_ms }.wanted((1, 4));
+        let pipeline = |busy_workers, lag_ms| PipelineDemand { workers: 2, busy_workers, lag_ms }.wanted(1, 4);
         assert_eq!(
             [pipeline(1.5, None), pipeline(1.0, None), pipeline(1.0, Some(60_000)), pipeline(0.1, Some(60_000))],
             [3, 2, 3, 1]
@@ -190,7 +190,7 @@ mod tests {
                 Some(policy.wanted(&ClusterLoad { workers: *workers, pipelines, busy_workers, ..Default::default() }).0)
             };
             let pipeline = |workers: &usize| {
-                Some(PipelineDemand { workers: *workers as u16, busy_workers, lag_ms: None }.wanted((1, 16)).into())
+                Some(PipelineDemand { workers: *workers as u16, busy_workers, lag_ms: None }.wanted(1, 16).into())
             };
             for step in [&cluster as &dyn Fn(&usize) -> Option<usize>, &pipeline] {
                 let steps: Vec<usize> = std::iter::successors(Some(start), step).take(12).collect();
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn spikes_change_nothing() {
         let mut stabilizer = ScalingStabilizer::default();
-        let mut target = |second: u64, wanted| stabilizer.target(second * 1000, (3, wanted), Duration::from_secs(60));
+        let mut target = |second: u64, wanted| stabilizer.target(second * 1000, 3, wanted, Duration::from_secs(60));
         assert!((0..1000).all(|second| target(second, if second % 100 < 59 { 9 } else { 1 }) == 3));
         assert_eq!([target(1000, 9), target(1030, 5), target(1060, 9)], [3, 3, 5]);
         assert_eq!([target(2000, 1), target(2299, 1), target(2300, 1)], [3, 3, 2]);

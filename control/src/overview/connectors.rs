@@ -97,7 +97,8 @@ pub(super) fn summaries<'p>(
     all
 }
 
-fn unused((name, kind, address): (String, String, String)) -> ConnectorSummary {
+fn unused(key: (String, String, String)) -> ConnectorSummary {
+    let (name, kind, address) = key;
     ConnectorSummary {
         name,
         kind,

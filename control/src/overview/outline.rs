@@ -114,7 +114,9 @@ fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
 fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
     // By connector, the parameters of each `.from` and `.to`.
     let mut uses: BTreeMap<u32, Vec<&[_]>> = BTreeMap::new();
-    plan.subscriptions.iter().for_each(|of| uses.entry(of.connector).or_default().push(&of.params));
+    for of in &plan.subscriptions {
+        uses.entry(of.connector).or_default().push(&of.params);
+    }
     for node in &plan.nodes {
         match &node.op {
             Op::Send { connector, params, .. } => uses.entry(*connector).or_default().push(params),

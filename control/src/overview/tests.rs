@@ -147,7 +147,7 @@ impl Watched {
         let status = response.status().as_u16();
         let body: Value =
             serde_json::from_slice(&response.into_body().collect().await.expect("a body").to_bytes()).expect("JSON");
-        conformance::check(&openapi("", calls()), ("GET", path.split('?').next().unwrap_or_default()), status, &body);
+        conformance::check(&openapi("", calls()), "GET", path.split('?').next().unwrap_or_default(), status, &body);
         assert!(!body.to_string().contains("SECRET"), "{body}");
         body
     }
@@ -190,10 +190,16 @@ async fn rates_go_by_the_clock_of_who_counts_and_end_when_nothing_is_heard() {
         json!([["plant", "mqtt://***@h:1", "connected", 30.0, 2], ["spare", "", "unused", 0.0, 0]])
     );
     assert_eq!(watched.get("/history").await["events_in_per_second"], json!([30.0, 30.0, 30.0]));
-    (0..4).for_each(|_| watched.second(|_| ()));
+    for _ in 0..4 {
+        watched.second(|_| ());
+    }
     assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
     assert_eq!(watched.get("").await["activity"], Value::Null);
-    watched.second(|observation| observation.pipelines.iter_mut().for_each(|of| of.status = PipelineStatus::Failed));
+    watched.second(|observation| {
+        for of in &mut observation.pipelines {
+            of.status = PipelineStatus::Failed;
+        }
+    });
     assert_eq!(watched.get("").await["activity"]["events_in_per_second"], 0.0);
 }
 
@@ -230,10 +236,9 @@ async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_
     watched.second(|observation| {
         observation.coordinators[0].id = 2;
         observation.problems = vec![Problem::worker_unhealthy("w", ": gone").since(Some(Moment(START_MS + 2000)))];
-        observation
-            .pipelines
-            .iter_mut()
-            .for_each(|of| (of.status, of.reason) = (PipelineStatus::Degraded, Some("why".into())));
+        for of in &mut observation.pipelines {
+            (of.status, of.reason) = (PipelineStatus::Degraded, Some("why".into()));
+        }
     });
     let status = watched.get("").await;
     assert_eq!((&status["problem_count"], status["problems"].as_array().map(Vec::len)), (&json!(31), Some(20)));
@@ -243,7 +248,9 @@ async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_
     );
     watched.second(|observation| {
         observation.problems.clear();
-        observation.pipelines.iter_mut().for_each(|of| of.status = PipelineStatus::Running);
+        for of in &mut observation.pipelines {
+            of.status = PipelineStatus::Running;
+        }
         let moved = |of: &ObservedPipeline| ObservedMove {
             id: of.id,
             pipeline: of.id,
@@ -275,7 +282,9 @@ async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_
     );
     assert_eq!(watched.get(&of(1)).await["pipeline"]["about"], "Other");
     assert_eq!(watched.get(&format!("{}/history", of(30))).await["code"], "pipeline_not_found");
-    (0..3601).for_each(|_| watched.second(|_| ()));
+    for _ in 0..3601 {
+        watched.second(|_| ());
+    }
     assert_eq!(watched.timeline("").await, [""; 0]);
 }
 
@@ -329,7 +338,9 @@ async fn requests_that_fail_are_one_problem_however_many_pipelines_make_them() {
             metrics.requests = vec![ConnectorHealth { connected: false, last_error, ..metrics.connectors[0].clone() }];
         }
     };
-    (0..3).for_each(|_| watched.second(fail));
+    for _ in 0..3 {
+        watched.second(fail);
+    }
     let status = watched.get("").await;
     assert_eq!(
         (&status["problem_count"], &status["problems"][0]["what"]),
@@ -345,7 +356,9 @@ async fn what_was_counted_before_a_coordinator_knew_the_cluster_is_not_new() {
         START_MS,
     ))));
     let watched = Watched(staged.clone(), Overview::new(staged.clone(), staged));
-    (0..20).for_each(|_| watched.second(|_| ()));
+    for _ in 0..20 {
+        watched.second(|_| ());
+    }
     watched.second(|observation| {
         *observation = Watched::new(1).0.observe();
         metrics(observation, 0).dead_letters = 500;

@@ -113,7 +113,9 @@ impl Tracker {
             tracked.follow(&mut observed, &mut self.timeline, now);
             dead_letters += tracked.count(&observed, &mut self.timeline, now);
             let snapshot = tracked.snapshot(observed, now);
-            snapshot.activity.into_iter().for_each(|activity| *all.get_or_insert_default() += activity);
+            if let Some(activity) = snapshot.activity {
+                *all.get_or_insert_default() += activity;
+            }
             self.pipelines.insert(snapshot.observed.id, tracked);
             pipelines.push(snapshot);
         }

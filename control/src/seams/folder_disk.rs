@@ -129,7 +129,7 @@ impl FolderDisk {
     }
 
     /// Writes what is to take the place of a file beside it, durably.
-    fn write_unfinished(&self, (name, number): (&str, u64), bytes: &[u8]) -> io::Result<()> {
+    fn write_unfinished(&self, name: &str, number: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.unfinished(name, number);
         let file = private::options().create(true).truncate(true).write(true).open(path);
         let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
@@ -181,7 +181,7 @@ impl FolderDisk {
             written.extend(content.as_deref().map(|bytes| ((name.as_str(), number), bytes)));
         }
         let write = |files: &[((&str, u64), &[u8])]| {
-            files.iter().try_for_each(|(place, bytes)| self.write_unfinished(*place, bytes))
+            files.iter().try_for_each(|((name, number), bytes)| self.write_unfinished(name, *number, bytes))
         };
         // Files that are flushed at the same time share the disk's work.
         let mut shares = written.chunks(written.len().div_ceil(FLUSHES).max(1));
@@ -232,7 +232,7 @@ impl Disk for FolderDisk {
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let replaced = self.write_unfinished((name, number), bytes).and_then(|()| self.put_in_place(name, number));
+        let replaced = self.write_unfinished(name, number, bytes).and_then(|()| self.put_in_place(name, number));
         if replaced.is_err() {
             self.discard(name, number);
         }

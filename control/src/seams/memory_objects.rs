@@ -87,6 +87,10 @@ impl ObjectStore for MemoryObjects {
     }
 
     fn remove(&self, names: Vec<String>) -> Pending<'_, io::Result<()>> {
-        self.call(move |objects| names.iter().for_each(|name| _ = objects.remove(name)))
+        self.call(move |objects| {
+            for name in &names {
+                objects.remove(name);
+            }
+        })
     }
 }

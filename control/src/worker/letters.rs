@@ -124,12 +124,16 @@ impl LetterList {
         for list in lists {
             all.total += list.total;
             all.has_more |= list.has_more;
-            list.reasons.iter().for_each(|sum| add(&mut all.reasons, sum));
-            list.dropped.iter().for_each(|sum| add(&mut all.dropped, sum));
+            for sum in &list.reasons {
+                add(&mut all.reasons, sum);
+            }
+            for sum in &list.dropped {
+                add(&mut all.dropped, sum);
+            }
             all.entries.extend(list.entries);
-            list.silent_workers
-                .into_iter()
-                .for_each(|silent| all.silent_workers.get_or_insert_default().extend(silent));
+            if let Some(silent) = list.silent_workers {
+                all.silent_workers.get_or_insert_default().extend(silent);
+            }
         }
         // Ids are times.
         all.entries.sort_by_key(|letter| letter.id);

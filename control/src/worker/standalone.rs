@@ -80,11 +80,13 @@ impl Standalone {
     /// in the folder.
     pub fn open(
         engine: Arc<dyn Engine>,
-        seams: (Arc<dyn Disk>, Arc<dyn Clock>, Arc<dyn Entropy>),
-        (limit, copies): (u32, CopyStore),
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        limit: u32,
+        copies: CopyStore,
         rules: ConnectorRules,
     ) -> io::Result<Standalone> {
-        let (disk, clock, entropy) = seams;
         let pipelines = standalone_files::load(&*disk)?;
         let standalone = Standalone {
             engine,
@@ -273,9 +275,16 @@ mod tests {
         let disk = Arc::new(MemoryDisk::new());
         let open = || {
             let engine = Arc::new(FakeEngine::default());
-            let seams = (disk.clone() as _, Arc::new(SystemClock) as _, Arc::new(SystemEntropy) as _);
-            Standalone::open(engine, seams, (2, CopyStore::in_memory()), ConnectorRules::default())
-                .expect("the folder can be read")
+            Standalone::open(
+                engine,
+                disk.clone(),
+                Arc::new(SystemClock),
+                Arc::new(SystemEntropy),
+                2,
+                CopyStore::in_memory(),
+                ConnectorRules::default(),
+            )
+            .expect("the folder can be read")
         };
         let program = |name: &str| format!("event E:\n    v: int\nstream {name} = E");
         let standalone = open();

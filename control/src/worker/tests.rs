@@ -116,7 +116,9 @@ impl Letters for Kept {
 
     fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
         let dead: Vec<Letter> = letters.into_iter().filter(|letter| letter.raw == "bad").collect();
-        dead.iter().for_each(|letter| self.add(&letter.reason, &letter.raw));
+        for letter in &dead {
+            self.add(&letter.reason, &letter.raw);
+        }
         Box::pin(std::future::ready(Ok(dead.len() as u64)))
     }
 }
@@ -155,7 +157,6 @@ fn keeping(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second:
 
 fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> WorkerApi {
     let engine = Arc::new(FakeEngine::default());
-    let parts = (disk as _, Arc::new(SystemClock) as _, Arc::new(SystemEntropy) as _);
     WorkerApi {
         name: "w".into(),
         engine: engine.clone(),
@@ -164,8 +165,16 @@ fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32
         letters,
         states: Arc::new(IdleEngine),
         transfers: Transfers::default(),
-        standalone: Standalone::open(engine, parts, (2, CopyStore::in_memory()), ConnectorRules::default())
-            .expect("the folder can be read"),
+        standalone: Standalone::open(
+            engine,
+            disk,
+            Arc::new(SystemClock),
+            Arc::new(SystemEntropy),
+            2,
+            CopyStore::in_memory(),
+            ConnectorRules::default(),
+        )
+        .expect("the folder can be read"),
         membership: Arc::new(OfCluster(vec![placed()])),
         keys,
         rate: Arc::new(RateLimit::new(per_second)),
@@ -189,7 +198,7 @@ async fn call(router: &Router, method: &str, path: &str, body: impl Into<Body>, 
     let bytes = response.into_body().collect().await.expect("a body").to_bytes();
     let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
     let path = path.split('?').next().unwrap_or_default();
-    crate::api::conformance::check(&openapi(), (method, path), status, &body);
+    crate::api::conformance::check(&openapi(), method, path, status, &body);
     (status, body)
 }
 

@@ -71,7 +71,7 @@ pub async fn run(
     let copies = CopyStore::open(disk.clone())?;
     let engine = Arc::new(ModelEngine::new(&name, broker, copies.clone(), seams.entropy.next_u64()));
     let listener = seams.net.listen(&format!("0.0.0.0:{PORT}")).await?;
-    let agent = Agent::start(config, engine, seams, (copies, objects))?;
+    let agent = Agent::start(config, engine, seams, copies, objects)?;
     let (_running, stop) = watch::channel(false);
     // States of pipelines and checkpoints arrive here.
     let router = over(disk, agent.routes().into_router());
@@ -92,7 +92,9 @@ async fn without_overruling(answer: Response) -> Response {
     let Ok(mut verdicts) = postcard::from_bytes::<Vec<CopyVerdict>>(&body) else {
         return Response::from_parts(head, body.into());
     };
-    verdicts.iter_mut().filter(|verdict| **verdict == CopyVerdict::Overruled).for_each(|it| *it = CopyVerdict::Stored);
+    for it in verdicts.iter_mut().filter(|verdict| **verdict == CopyVerdict::Overruled) {
+        *it = CopyVerdict::Stored;
+    }
     postcard::to_stdvec(&verdicts).expect("lengths are known").into_response()
 }
 

@@ -236,7 +236,9 @@ impl Broker {
     /// All connections end.
     pub fn disconnect(&self) {
         for session in self.state.lock().sessions.values_mut() {
-            session.connection.take().into_iter().for_each(|connection| connection.changed.notify_one());
+            if let Some(connection) = session.connection.take() {
+                connection.changed.notify_one();
+            }
         }
     }
 
@@ -271,7 +273,8 @@ impl Broker {
     pub async fn connect(
         self: &Arc<Broker>,
         pipeline: &PipelineKey,
-        (worker, epoch): (&str, EpochNumber),
+        worker: &str,
+        epoch: EpochNumber,
         keeps_state: bool,
     ) -> BrokerLink {
         let (accepted, is_accepted) = oneshot::channel();
@@ -317,7 +320,9 @@ impl BrokerState {
             let session = self.sessions.entry(pipeline).or_default();
             session.keeps_state = keeps_state;
             let before = session.connection.replace(connection);
-            before.into_iter().for_each(|before| before.changed.notify_one());
+            if let Some(before) = before {
+                before.changed.notify_one();
+            }
             // It has waited until now.
             _ = accepted.send(());
         }

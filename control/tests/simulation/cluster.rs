@@ -274,7 +274,9 @@ impl Cluster {
 
     /// Lets time pass.
     pub fn run(&mut self, ms: u64) {
-        (0..ms / TICK_MS).for_each(|_| self.step());
+        for _ in 0..ms / TICK_MS {
+            self.step();
+        }
     }
 
     fn step(&mut self) {

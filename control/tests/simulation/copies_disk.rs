@@ -60,7 +60,9 @@ impl CopiesDisk {
 
     /// There is another disk in its place, without files.
     pub fn lose(&self) {
-        self.names().iter().for_each(|name| self.put(name, None));
+        for name in &self.names() {
+            self.put(name, None);
+        }
     }
 
     /// One bit of one of its files is wrong.

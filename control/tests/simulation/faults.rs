@@ -133,7 +133,9 @@ fn deploy(it: &mut Cluster, workers: u16) {
     let stateful = STATEFUL.map(|name| json!({"name": name, "source": program("limit(9)")}));
     let stateless = json!({"name": STATELESS, "source": program("where(a > 1)")});
     let mut pipelines: Vec<_> = stateful.into_iter().chain([stateless]).collect();
-    pipelines.iter_mut().filter(|_| workers > 1).for_each(|pipeline| pipeline["workers"] = workers.into());
+    for pipeline in pipelines.iter_mut().filter(|_| workers > 1) {
+        pipeline["workers"] = workers.into();
+    }
     it.ask(Method::POST, "/pipeline-groups", json!({"name": "group", "pipelines": pipelines}));
     it.until("everything runs", PATIENCE_MS, is_whole);
 }
@@ -286,12 +288,24 @@ impl Fault {
                 it.broker.accept(false);
             }
             Fault::DiskIsFull(name) => it.copies(name).set_room(Some(it.draw.below(ROOM))),
-            Fault::AllDisksAreFull => WORKERS.into_iter().for_each(|name| it.copies(name).set_room(Some(0))),
+            Fault::AllDisksAreFull => {
+                for name in WORKERS {
+                    it.copies(name).set_room(Some(0));
+                }
+            }
             Fault::DiskIsSlow(name) => it.copies(name).set_delay(Duration::from_millis(it.draw.below(SLOW_MS))),
             Fault::CoordinatorDies(node) => it.crash_coordinator(node),
             Fault::CoordinatorHangs(node) => it.hold(&coordinator::name(node)),
-            Fault::AllCoordinatorsDie => it.nodes.iter().copied().for_each(|node| it.crash_coordinator(node)),
-            Fault::PowerFails => WORKERS.into_iter().for_each(|name| it.crash_worker(name)),
+            Fault::AllCoordinatorsDie => {
+                for node in it.nodes.iter().copied() {
+                    it.crash_coordinator(node);
+                }
+            }
+            Fault::PowerFails => {
+                for name in WORKERS {
+                    it.crash_worker(name);
+                }
+            }
             Fault::BrokerRestarts => {
                 it.broker.accept(false);
                 it.broker.disconnect();
@@ -322,11 +336,19 @@ impl Fault {
                 it.broker.accept(true);
             }
             Fault::DiskIsFull(name) => it.copies(name).set_room(None),
-            Fault::AllDisksAreFull => WORKERS.into_iter().for_each(|name| it.copies(name).set_room(None)),
+            Fault::AllDisksAreFull => {
+                for name in WORKERS {
+                    it.copies(name).set_room(None);
+                }
+            }
             Fault::DiskIsSlow(name) => it.copies(name).set_delay(Duration::ZERO),
             Fault::CoordinatorDies(node) => it.start(&coordinator::name(node)),
             Fault::CoordinatorHangs(node) => it.let_go_on(&coordinator::name(node)),
-            Fault::AllCoordinatorsDie => it.nodes.iter().copied().for_each(|node| it.start(&coordinator::name(node))),
+            Fault::AllCoordinatorsDie => {
+                for node in it.nodes.iter().copied() {
+                    it.start(&coordinator::name(node));
+                }
+            }
             Fault::PowerFails => {
                 for name in WORKERS {
                     it.start(name);

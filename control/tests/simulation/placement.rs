@@ -261,8 +261,8 @@ impl Owner {
         if !is_known && !self.is_owner().await {
             return None;
         }
-        let who = (self.engine.worker.as_str(), self.epoch);
-        let link = self.engine.broker.connect(&self.pipeline, who, self.keeper.is_some()).await;
+        let worker = self.engine.worker.as_str();
+        let link = self.engine.broker.connect(&self.pipeline, worker, self.epoch, self.keeper.is_some()).await;
         (is_known || self.is_owner().await).then_some(link)
     }
 
@@ -333,7 +333,9 @@ impl Progress {
         if Defect::ForgetsUnconfirmed.is_planted() {
             self.unconfirmed.clear();
         }
-        self.unconfirmed.values().for_each(|output| link.publish(*output));
+        for output in self.unconfirmed.values() {
+            link.publish(*output);
+        }
     }
 
     fn take(&mut self, number: u64, link: &BrokerLink) {
@@ -368,7 +370,9 @@ impl Progress {
     /// All that was taken up to this message is not to come again.
     fn acknowledge(&mut self, until: u64, link: &BrokerLink) {
         let later = self.taken.split_off(&(until + 1));
-        std::mem::replace(&mut self.taken, later).into_iter().for_each(|message| link.acknowledge(message));
+        for message in std::mem::replace(&mut self.taken, later) {
+            link.acknowledge(message);
+        }
     }
 
     fn begin_checkpoint(&mut self) {

@@ -101,7 +101,9 @@ impl Run {
         let this = std::env::current_exe().expect("it runs");
         let mut process = Command::new(this);
         process.args(["--exact", self.test, "--nocapture"]).env(PLAY, self.seed.to_string()).env(RECORD, &path);
-        self.defect.into_iter().for_each(|defect| _ = process.env(defects::VARIABLE, defect.name()));
+        if let Some(defect) = self.defect {
+            process.env(defects::VARIABLE, defect.name());
+        }
         let output = process.output().expect("it can be started again");
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
@@ -138,7 +140,11 @@ pub fn play_all(test: &'static str, seeds: &[u64]) {
             }
         }
     };
-    thread::scope(|scope| (0..processors()).for_each(|_| _ = scope.spawn(play)));
+    thread::scope(|scope| {
+        for _ in 0..processors() {
+            scope.spawn(play);
+        }
+    });
     let failures = failures.into_inner().unwrap_or_else(PoisonError::into_inner);
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

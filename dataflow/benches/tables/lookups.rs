@@ -119,7 +119,9 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
             std::fs::write(path, lines.join("\n")).expect("it can be written");
         }
         let output = Command::new("python3").args(["-c", include_str!("asof.py")]).args(&paths).output();
-        paths.iter().for_each(|path| std::fs::remove_file(path).expect("it was written"));
+        for path in &paths {
+            std::fs::remove_file(path).expect("it was written");
+        }
         let text = String::from_utf8(output.ok()?.stdout).ok()?;
         let (seconds, hot) = text.lines().last()?.split_once(' ')?;
         seconds.parse().ok().zip(hot.parse().ok())

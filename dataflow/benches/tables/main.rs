@@ -41,9 +41,12 @@ fn main() {
         [word, pipelines, groups] if word == memory::CHILD => {
             memory::child([pipelines, groups].map(|text| text.parse().expect("it is a number")))
         }
-        names => PARTS
-            .iter()
-            .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name))
-            .for_each(|(_, measure)| measure()),
+        names => {
+            for (_, measure) in
+                PARTS.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name))
+            {
+                measure();
+            }
+        }
     }
 }

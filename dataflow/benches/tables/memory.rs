@@ -23,7 +23,9 @@ pub fn child([pipelines, groups]: [usize; 2]) {
         (0..pipelines).map(|number| Pipeline::start(&thread, number % groups, &program("str"))).collect();
     for pipeline in &mut all {
         let line = |device| device_line(name(device), device);
-        (0..ROWS).step_by(CHUNK).for_each(|first| _ = pipeline.feed((first..ROWS).take(CHUNK).map(line)));
+        for first in (0..ROWS).step_by(CHUNK) {
+            pipeline.feed((first..ROWS).take(CHUNK).map(line));
+        }
         let reading = format!(r#"{{"type":"Reading","id":"{}","celsius":100}}"#, name(ROWS - 1));
         assert_eq!(pipeline.feed([reading].into_iter()), 1);
     }

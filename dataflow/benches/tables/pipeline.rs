@@ -111,7 +111,9 @@ impl Pipeline {
 
     fn give(&self, all: impl IntoIterator<Item = PullResult>) {
         self.ends.queue.lock().extend(all);
-        self.ends.wakers.lock().iter().for_each(|wake| wake());
+        for wake in self.ends.wakers.lock().iter() {
+            wake();
+        }
     }
 }
 

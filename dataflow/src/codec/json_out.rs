@@ -151,7 +151,9 @@ impl DecodedPayload {
     /// Appends an array of integers.
     pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
         self.open(b'[')?;
-        bytes.iter().for_each(|byte| self.int(*byte));
+        for byte in bytes {
+            self.int(*byte);
+        }
         self.close(b']')
     }
 }

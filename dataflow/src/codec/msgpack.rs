@@ -143,12 +143,16 @@ impl<'p> MsgpackReader<'p, '_> {
             Item::Bytes(bytes) | Item::Extension(_, bytes) => self.out.bytes(bytes)?,
             Item::Array(length) => {
                 self.out.open(b'[')?;
-                (0..length).try_for_each(|_| self.next().and_then(|item| self.value(item)))?;
+                for _ in 0..length {
+                    self.next().and_then(|item| self.value(item))?;
+                }
                 self.out.close(b']')?;
             }
             Item::Map(length) => {
                 self.out.open(b'{')?;
-                (0..length).try_for_each(|_| self.entry())?;
+                for _ in 0..length {
+                    self.entry()?;
+                }
                 self.out.close(b'}')?;
             }
         }
@@ -189,7 +193,9 @@ fn write(value: &Value, out: &mut Vec<u8>) -> io::Result<()> {
         Value::Time(_) | Value::Duration(_) => encode::write_str(out, &to_text(value))?,
         Value::Array(items) => {
             encode::write_array_len(out, items.len() as u32)?;
-            items.iter().try_for_each(|item| write(item, out))?;
+            for item in items.iter() {
+                write(item, out)?;
+            }
         }
         Value::Map(map) => {
             encode::write_map_len(out, map.len() as u32)?;

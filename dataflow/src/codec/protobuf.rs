@@ -125,7 +125,9 @@ fn write_value(value: &Value, field: &FieldDescriptor, out: &mut DecodedPayload)
         Value::Message(message) => write_message(message, out)?,
         Value::List(items) => {
             out.open(b'[')?;
-            items.iter().try_for_each(|item| write_value(item, field, out))?;
+            for item in items {
+                write_value(item, field, out)?;
+            }
             out.close(b']')?;
         }
         Value::Map(map) => {

@@ -83,18 +83,26 @@ pub(super) fn key_columns(plan: &Plan, layout: u32) -> Vec<u32> {
     };
     for node in &plan.nodes {
         if let Op::Distinct { by, .. } = &node.op {
-            by.iter().for_each(|value| take(node.inputs.first(), value));
+            for value in by {
+                take(node.inputs.first(), value);
+            }
         }
         let rarog_lang::plan::Distribution::ByKey(key) = node.op.properties().distribution else { continue };
         match key {
-            PartitionKey::Fields(keys) => keys.iter().for_each(|key| take(node.inputs.first(), &key.value)),
+            PartitionKey::Fields(keys) => {
+                for key in keys {
+                    take(node.inputs.first(), &key.value);
+                }
+            }
             PartitionKey::Sequence(keys) => {
                 for (port, value) in keys.iter().flat_map(|key| key.values.iter().enumerate()) {
                     take(node.inputs.get(port), value);
                 }
             }
             PartitionKey::Join(join) => {
-                join.equalities.iter().flatten().for_each(|(port, value)| take(node.inputs.get(*port as usize), value));
+                for (port, value) in join.equalities.iter().flatten() {
+                    take(node.inputs.get(*port as usize), value);
+                }
             }
         }
     }

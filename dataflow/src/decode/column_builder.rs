@@ -343,9 +343,10 @@ pub(super) fn push(
     action: Action,
     ty: &Type,
     token: JsonToken,
-    (texts, times): (&mut ChunkTexts<'_>, &TimeReader),
+    texts: &mut ChunkTexts<'_>,
+    times: &TimeReader,
 ) -> Option<()> {
-    push_plain(build, action, ty, token, (texts, times)).or_else(|| push_written(build, ty, token, (texts, times)))
+    push_plain(build, action, ty, token, texts, times).or_else(|| push_written(build, ty, token, texts, times))
 }
 
 /// Appends what is written in another way than its type, such as a number in a text; `None`: a misfit.
@@ -354,7 +355,8 @@ fn push_written(
     build: &mut ColumnBuilder,
     ty: &Type,
     token: JsonToken,
-    (texts, times): (&mut ChunkTexts<'_>, &TimeReader),
+    texts: &mut ChunkTexts<'_>,
+    times: &TimeReader,
 ) -> Option<()> {
     let value = value::read_as(token.json(texts.text), ty, times)?;
     match (build, value) {
@@ -378,7 +380,8 @@ fn push_plain(
     action: Action,
     ty: &Type,
     token: JsonToken,
-    (texts, times): (&mut ChunkTexts<'_>, &TimeReader),
+    texts: &mut ChunkTexts<'_>,
+    times: &TimeReader,
 ) -> Option<()> {
     match (action, &mut *build) {
         (Action::Any, _) => build.push_any(token, texts),

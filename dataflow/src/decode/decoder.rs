@@ -26,6 +26,13 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+/// The source of event times for records that have none of their own.
+#[derive(Clone, Copy)]
+struct ChunkTimes<'c> {
+    default_time: DefaultTime,
+    carry: Option<&'c TimeCarry>,
+}
+
 /// Decodes chunks for the inputs of a plan.
 pub struct Decoder {
     pub(super) tables: InputTables,
@@ -116,7 +123,9 @@ pub(super) fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)
         let part = &mut bytes[start..end];
         if std::str::from_utf8(part).is_err() {
             invalid.insert(start, part.to_vec());
-            part.iter_mut().filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = 1);
+            for byte in part.iter_mut().filter(|byte| !byte.is_ascii()) {
+                *byte = 1;
+            }
         }
     }
     (String::from_utf8(bytes).expect("all parts are UTF-8 now").into(), invalid)
@@ -168,8 +177,8 @@ impl Decoder {
             let (start, end) = refused.span;
             refused.into_dead(seq, &text.as_bytes()[start..end], invalid.get(&start))
         };
-        let times = (carry.default_time, Some(carry));
-        let chunk = match self.objects(chunk, (reading, &text), |_| None, times, dead) {
+        let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
+        let chunk = match self.objects(chunk, reading, &text, |_| None, times, dead) {
             Ok(decoded) => return decoded,
             Err(chunk) => *chunk,
         };
@@ -197,16 +206,23 @@ impl Decoder {
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
-        self.evt_at(reading, chunk, bytes, (batch, 0))
+        self.evt_at(reading, chunk, bytes, batch, 0)
     }
 
     /// `time` is the event time of lines that have none, in ns.
-    fn evt_at(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], (batch, time): (i64, i64)) -> DecodedChunk {
+    fn evt_at(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64, time: i64) -> DecodedChunk {
         assert!(bytes.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
         let (original, invalid) = utf8(bytes, line_spans);
         let translation =
             evt::translate(&original, batch, |start| invalid.contains_key(&start), |event| self.declares_data(event));
-        self.translated(reading, chunk, (original.as_bytes(), &invalid), translation, (DefaultTime::At(time), None))
+        self.translated(
+            reading,
+            chunk,
+            original.as_bytes(),
+            &invalid,
+            translation,
+            ChunkTimes { default_time: DefaultTime::At(time), carry: None },
+        )
     }
 
     /// Decodes records from a text file that replaces all sources; see [`Decoder::text_of`].
@@ -214,7 +230,7 @@ impl Decoder {
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`] / 8.
     pub fn text(&self, chunk: Chunk, part: &TextChunk, batch: i64, carry: &TimeCarry) -> DecodedChunk {
-        self.text_of(&self.all_lines, chunk, part, (batch, carry))
+        self.text_of(&self.all_lines, chunk, part, batch, carry)
     }
 
     /// Decodes records in any text format. Dead letters carry their offset in the original input. `batch` and `carry`
@@ -227,17 +243,18 @@ impl Decoder {
         reading: &TopicReading,
         chunk: Chunk,
         part: &TextChunk,
-        (batch, carry): (i64, &TimeCarry),
+        batch: i64,
+        carry: &TimeCarry,
     ) -> DecodedChunk {
-        let times = (carry.default_time, Some(carry));
+        let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
         let mut decoded = match &part.syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
-            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, (batch, carry.evt_time)),
+            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, carry.evt_time),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
             TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
                 let (translation, invalid) = self.translation(part);
-                self.translated(reading, chunk, (&part.text, &invalid), translation, times)
+                self.translated(reading, chunk, &part.text, &invalid, translation, times)
             }
         };
         let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
@@ -275,13 +292,7 @@ impl Decoder {
         }
     }
 
-    fn frames(
-        &self,
-        reading: &TopicReading,
-        chunk: Chunk,
-        part: &TextChunk,
-        times: (DefaultTime, Option<&TimeCarry>),
-    ) -> DecodedChunk {
+    fn frames(&self, reading: &TopicReading, chunk: Chunk, part: &TextChunk, times: ChunkTimes<'_>) -> DecodedChunk {
         let seq = chunk.seq;
         let spans = record_spans(&part.text, &part.ends, &part.syntax);
         let payload = |index: usize| &part.text[spans[index].0..spans[index].1];
@@ -301,7 +312,9 @@ impl Decoder {
             TextSyntax::Mixed(sources) => (self.translate_mixed(sources.iter().zip(records)), InvalidUtf8::new()),
             TextSyntax::Frames(_) => {
                 let mut translation = Translation::with_capacity(2 * part.text.len());
-                records.enumerate().for_each(|(at, bytes)| translation.push_payload((at, spans[at]), bytes, false));
+                for (at, bytes) in records.enumerate() {
+                    translation.push_payload(at, spans[at], bytes, false);
+                }
                 (translation, InvalidUtf8::new())
             }
             syntax => {
@@ -372,9 +385,10 @@ impl Decoder {
         &self,
         reading: &TopicReading,
         chunk: Chunk,
-        (original, invalid): (&[u8], &InvalidUtf8),
+        original: &[u8],
+        invalid: &InvalidUtf8,
         Translation { text, lines, refused, missing_cells }: Translation,
-        times: (DefaultTime, Option<&TimeCarry>),
+        times: ChunkTimes<'_>,
     ) -> DecodedChunk {
         let text = shared(&text);
         let seq = chunk.seq;
@@ -388,7 +402,7 @@ impl Decoder {
             InvalidRecord { index: line.index, span: line.span, ..refused }
         };
         let offset = |line: usize| lines[line].offset;
-        let decoded = self.objects(chunk, (reading, &text), offset, times, |refused| dead(of_json(refused), None));
+        let decoded = self.objects(chunk, reading, &text, offset, times, |refused| dead(of_json(refused), None));
         let mut decoded = decoded.unwrap_or_else(|chunk| {
             let recorded = RecordedLines::new(text.split_terminator('\n').map(str::as_bytes), &self.readings);
             let messages = recorded.messages(reading).map(|(line, message)| (line, message, offset(line)));
@@ -410,26 +424,27 @@ impl Decoder {
             DeadRecord { position: None, ..refused.into_dead(seq, &raw, None) }
         };
         let numbered = messages.iter().enumerate().map(|(index, message)| (index, *message, None));
-        self.take_apart(chunk, &numbered.collect::<Vec<_>>(), (arrival, None), dead)
+        self.take_apart(chunk, &numbered.collect::<Vec<_>>(), ChunkTimes { default_time: arrival, carry: None }, dead)
     }
 
     /// Lines that are JSON objects one by one; the chunk comes back if some are messages that have to be taken apart.
     fn objects(
         &self,
         chunk: Chunk,
-        (reading, text): (&TopicReading, &Arc<str>),
+        reading: &TopicReading,
+        text: &Arc<str>,
         offset: impl Fn(usize) -> Option<i64>,
-        (default_time, carry): (DefaultTime, Option<&TimeCarry>),
+        times: ChunkTimes<'_>,
         dead: impl Fn(InvalidRecord) -> DeadRecord,
     ) -> Result<DecodedChunk, Box<Chunk>> {
+        let ChunkTimes { default_time, carry } = times;
         let Some(reading) = reading.of_objects() else { return Err(Box::new(chunk)) };
         let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
         let mut builder = RowBuilder::new(&self.tables, text, &expected, default_time, chunk.now);
         if reading.is_of_source {
             builder.came_by(reading);
         }
-        let tables = (&self.tables, reading.untyped);
-        let Ok(refused) = each_line(&mut scanner, text, tables, offset, &mut builder) else {
+        let Ok(refused) = each_line(&mut scanner, text, &self.tables, reading.untyped, offset, &mut builder) else {
             drop(builder);
             self.lines.put(PooledScanner { scanner, expected });
             return Err(Box::new(chunk));
@@ -442,7 +457,7 @@ impl Decoder {
             dead(InvalidRecord::new(line, (start, start), Reason::BadEventTime, ""))
         };
         let letters = refused.into_iter().map(&dead).collect();
-        Ok(conclude(chunk, (builder, &place), text, letters, scanner, &self.lines))
+        Ok(conclude(chunk, builder, &place, text, letters, scanner, &self.lines))
     }
 
     /// Messages, or lines that are read like them, by their indices and the event times that stand beside them. `dead` is
@@ -451,14 +466,19 @@ impl Decoder {
         &self,
         chunk: Chunk,
         messages: &[PlacedMessage<'m>],
-        (default_time, carry): (DefaultTime, Option<&TimeCarry>),
+        times: ChunkTimes<'_>,
         dead: impl Fn(InvalidRecord, Option<Vec<u8>>) -> DeadRecord,
     ) -> DecodedMessages {
+        let ChunkTimes { default_time, carry } = times;
         let mut buffer = RecordBuffer::with_room(messages);
-        messages.iter().for_each(|message| buffer.add(*message));
+        for message in messages {
+            buffer.add(*message);
+        }
         let RecordBuffer { bytes, records, refused, notes, transcoding, .. } = buffer;
         let DecodedPayload { warnings, sequence_gaps, replies, .. } = transcoding.payload;
-        warnings.into_iter().for_each(|warning| self.tables.advice.add(warning));
+        for warning in warnings {
+            self.tables.advice.add(warning);
+        }
         assert!(bytes.len() <= CHUNK_BYTES, "a chunk's spans have 31 bits");
         let (text, invalid) = utf8(&bytes, |_| records.iter().map(|record| record.span).collect());
         let PooledScanner { mut scanner, expected } = self.messages.take(self.tables.inputs.len());
@@ -480,7 +500,7 @@ impl Decoder {
             let record = &records[records.partition_point(|record| record.span.1 <= start)];
             dead(InvalidRecord::new(record.message, record.span, Reason::BadEventTime, ""), None)
         };
-        let mut chunk = conclude(chunk, (builder, &place), &text, letters, scanner, &self.messages);
+        let mut chunk = conclude(chunk, builder, &place, &text, letters, scanner, &self.messages);
         if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
             let mut highest = i64::MIN;
             for (message, clock) in messages.iter().zip(&mut chunk.chunk.clocks) {
@@ -515,7 +535,8 @@ fn pass_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
 /// `place`: where the record is that begins at this byte, as its dead letter would say it.
 fn conclude(
     mut chunk: Chunk,
-    (builder, place): (RowBuilder<'_>, &dyn Fn(usize) -> DeadRecord),
+    builder: RowBuilder<'_>,
+    place: &dyn Fn(usize) -> DeadRecord,
     text: &Arc<str>,
     dead: Vec<DeadRecord>,
     scanner: Scanner,

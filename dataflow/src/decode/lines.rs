@@ -13,11 +13,19 @@ use super::{JSON_DEPTH, MESSAGE_BYTES};
 /// Some of the lines are messages that have to be taken apart first.
 pub(super) struct HasMessages;
 
+/// A scanned record and the byte offset at which it starts.
+#[derive(Clone, Copy)]
+pub(super) struct LocatedObject {
+    pub start: usize,
+    pub record: ScannedObject,
+}
+
 /// Decodes every line; `offset` has the event time that stands beside a line. Gives back what cannot be used.
 pub(super) fn each_line(
     scanner: &mut Scanner,
     text: &str,
-    (tables, untyped): (&InputTables, UntypedRecord),
+    tables: &InputTables,
+    untyped: UntypedRecord,
     offset: impl Fn(usize) -> Option<i64>,
     builder: &mut RowBuilder<'_>,
 ) -> Result<Vec<InvalidRecord>, HasMessages> {
@@ -26,7 +34,7 @@ pub(super) fn each_line(
     let mut start = 0;
     let mut index = 0;
     while start < bytes.len() {
-        if let Some(after) = follow::<true>(scanner, (start, None), bytes, offset(index), untyped, builder) {
+        if let Some(after) = follow::<true>(scanner, start, None, bytes, offset(index), untyped, builder) {
             (start, index) = (after + 1, index + 1);
             continue;
         }
@@ -36,7 +44,15 @@ pub(super) fn each_line(
                 if scanner.paths.end(record.end).recorded {
                     return Err(HasMessages);
                 }
-                let taken = take::<true>(scanner, text, (start, record), tables, untyped, offset(index), builder);
+                let taken = take::<true>(
+                    scanner,
+                    text,
+                    LocatedObject { start, record },
+                    tables,
+                    untyped,
+                    offset(index),
+                    builder,
+                );
                 if let Err(decode_error) = taken {
                     refused.push(InvalidRecord { index, span: (start, end_of_line(bytes, start)), decode_error });
                 }
@@ -48,7 +64,7 @@ pub(super) fn each_line(
                     return Err(HasMessages);
                 }
                 if bytes[start..end].iter().any(|byte| !matches!(byte, b' ' | b'\t' | b'\r')) {
-                    let decode_error = invalid::<true>(bytes, (start, end));
+                    let decode_error = invalid::<true>(bytes, start, end);
                     refused.push(InvalidRecord { index, span: (start, end), decode_error });
                 }
                 end
@@ -81,7 +97,8 @@ pub(super) fn end_of_line(bytes: &[u8], start: usize) -> usize {
 #[inline(always)]
 pub(super) fn follow<const LINES: bool>(
     scanner: &mut Scanner,
-    (start, end): (usize, Option<usize>),
+    start: usize,
+    end: Option<usize>,
     bytes: &[u8],
     offset: Option<i64>,
     untyped: UntypedRecord,
@@ -128,12 +145,13 @@ pub(super) fn follow<const LINES: bool>(
 pub(super) fn take<const LINES: bool>(
     scanner: &mut Scanner,
     text: &str,
-    (start, record): (usize, ScannedObject),
+    object: LocatedObject,
     tables: &InputTables,
     untyped: UntypedRecord,
     offset: Option<i64>,
     builder: &mut RowBuilder<'_>,
 ) -> Result<(), Box<DecodeError>> {
+    let LocatedObject { start, record } = object;
     if LINES && record.after - start > MESSAGE_BYTES {
         return Err(too_large(record.after - start));
     }
@@ -163,7 +181,7 @@ fn too_large(bytes: usize) -> Box<DecodeError> {
 
 /// Why a line or message that the scanner did not take cannot be used.
 #[cold]
-pub(super) fn invalid<const LINES: bool>(bytes: &[u8], (start, end): (usize, usize)) -> Box<DecodeError> {
+pub(super) fn invalid<const LINES: bool>(bytes: &[u8], start: usize, end: usize) -> Box<DecodeError> {
     if end - start > MESSAGE_BYTES {
         return too_large(end - start);
     }

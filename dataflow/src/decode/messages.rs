@@ -7,7 +7,7 @@
 use super::decoder::InvalidRecord;
 use super::envelope::BrokerEnvelope;
 use super::error::Reason;
-use super::lines::{follow, invalid, take};
+use super::lines::{LocatedObject, follow, invalid, take};
 use super::notes::DecodeNotes;
 use super::payload;
 use super::reading::{FormReading, TopicReading};
@@ -37,6 +37,13 @@ impl<'m> IncomingMessage<'m> {
 
 /// A message with its index and the event time that stands beside it, ns.
 pub(super) type PlacedMessage<'m> = (usize, IncomingMessage<'m>, Option<i64>);
+
+/// The index of a message in its chunk, and the event time that came with it, if any.
+#[derive(Clone, Copy)]
+pub(super) struct MessagePlace {
+    pub index: usize,
+    pub offset: Option<i64>,
+}
 
 /// JSON objects that will be records of one chunk.
 #[derive(Debug, Default)]
@@ -124,18 +131,19 @@ impl<'m> RecordBuffer<'m> {
             return self.refused.push((InvalidRecord::new(index, (0, 0), Reason::BadPayload, why), None));
         }
         for reading in &message.reading.0 {
-            payload::take_apart(self, (index, offset), message.payload, reading);
+            payload::take_apart(self, MessagePlace { index, offset }, message.payload, reading);
         }
     }
 
     /// Adds the text that `write` appends, with the fields that the topic gives.
     pub fn push(
         &mut self,
-        (message, offset): (usize, Option<i64>),
+        place: MessagePlace,
         reading: &'m FormReading,
         part: MessagePart,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
+        let MessagePlace { index: message, offset } = place;
         let start = self.bytes.len();
         write(&mut self.bytes);
         if !reading.fields.is_empty() {
@@ -177,11 +185,19 @@ pub(super) fn each_record<'m>(
         let offset = record.offset;
         builder.came_by(record.reading);
         builder.came_in(record.envelope);
-        if follow::<false>(scanner, (start, Some(end)), text.as_bytes(), offset, untyped, builder).is_none() {
+        if follow::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none() {
             let scanned = scanner.record::<false>(&text.as_bytes()[start..], text.len(), tables);
             let taken = match scanned.filter(|scanned| scanned.after == end) {
-                Some(scanned) => take::<false>(scanner, text, (start, scanned), tables, untyped, offset, builder),
-                None => Err(invalid::<false>(text.as_bytes(), (start, end))),
+                Some(scanned) => take::<false>(
+                    scanner,
+                    text,
+                    LocatedObject { start, record: scanned },
+                    tables,
+                    untyped,
+                    offset,
+                    builder,
+                ),
+                None => Err(invalid::<false>(text.as_bytes(), start, end)),
             };
             if let Err(decode_error) = taken {
                 refused.push(InvalidRecord { index, span: record.span, decode_error });

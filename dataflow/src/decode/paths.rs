@@ -165,7 +165,9 @@ impl Paths {
     #[cold]
     pub fn learn<const LINES: bool>(
         &mut self,
-        (here, opening, inside): (u32, bool, bool),
+        here: u32,
+        opening: bool,
+        inside: bool,
         rest: &[u8],
         tables: &InputTables,
     ) -> bool {

@@ -7,7 +7,7 @@ use super::csv::number::is_code;
 use super::csv::{self, CsvLayout, RowScan, RowScanner, WantedColumns};
 use super::decoder::InvalidRecord;
 use super::error::Reason;
-use super::messages::{MessagePart, RecordBuffer};
+use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::number::number;
 use super::reading::FormReading;
 use super::tables::TIME_NAMES;
@@ -33,7 +33,7 @@ type Members<'t> = IndexMap<String, &'t RawValue>;
 /// Adds the records that a message is, read in one way.
 pub(super) fn take_apart<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     payload: &[u8],
     reading: &'m FormReading,
 ) {
@@ -45,7 +45,7 @@ pub(super) fn take_apart<'m>(
     if let Err((reason, why)) = take_special(buffer, place, payload, reading) {
         buffer.records.truncate(before.0);
         buffer.bytes.truncate(before.1);
-        buffer.refused.push((InvalidRecord::new(place.0, (0, 0), reason, why), None));
+        buffer.refused.push((InvalidRecord::new(place.index, (0, 0), reason, why), None));
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) type Refusal = (Reason, String);
 
 fn take_special<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     payload: &[u8],
     reading: &'m FormReading,
 ) -> Result<(), Refusal> {
@@ -75,10 +75,14 @@ fn take_special<'m>(
         return Ok(());
     }
     if let Some(codec) = &reading.codec {
-        return super::transcode::add(buffer, place, payload, (reading, codec));
+        return super::transcode::add(buffer, place, payload, reading, codec);
     }
     if reading.form.format == MessageFormat::Hex && (reading.topic.is_some() || payload.first() != Some(&b'{')) {
-        let digits = |text: &mut String| payload.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+        let digits = |text: &mut String| {
+            for byte in payload {
+                _ = write!(text, "{byte:02x}");
+            }
+        };
         buffer.push(place, reading, MessagePart::Whole, |bytes| value_object(bytes, |text| quoted(text, digits)));
         return Ok(());
     }
@@ -96,7 +100,7 @@ fn take_special<'m>(
         }
         // No row begins like an object, and what is sent again is one.
         MessageFormat::Csv(names) if payload.trim_ascii_start().first() != Some(&b'{') => {
-            rows(buffer, place, &payload, (reading, names))
+            rows(buffer, place, &payload, reading, names)
         }
         _ => objects(buffer, place, &payload, reading),
     }
@@ -105,9 +109,10 @@ fn take_special<'m>(
 /// Adds a record for each row of a table.
 fn rows<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     payload: &[u8],
-    (reading, names): (&'m FormReading, &[Arc<str>]),
+    reading: &'m FormReading,
+    names: &[Arc<str>],
 ) -> Result<(), Refusal> {
     let Ok(text) = std::str::from_utf8(payload) else { return Err((Reason::BadText, "not UTF-8".into())) };
     let bad_line = |why: String| (Reason::BadLine, why);
@@ -174,7 +179,7 @@ fn scalar(out: &mut String, text: &str) {
 /// Adds an object, or those in an array.
 fn objects<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     payload: &[u8],
     reading: &'m FormReading,
 ) -> Result<(), Refusal> {
@@ -186,13 +191,13 @@ fn objects<'m>(
     {
         let start = buffer.bytes.len();
         for element in elements {
-            object(buffer, place, element.get(), (reading, MessagePart::Element))?;
+            object(buffer, place, element.get(), reading, MessagePart::Element)?;
             within_limit(buffer, start, text)?;
         }
         return Ok(());
     }
     match text {
-        Ok(text) => object(buffer, place, text, (reading, MessagePart::Whole)),
+        Ok(text) => object(buffer, place, text, reading, MessagePart::Whole),
         Err(_) => {
             buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
             Ok(())
@@ -203,9 +208,10 @@ fn objects<'m>(
 /// Adds one object, or a record for each element of the array that it is to be taken apart by.
 pub(super) fn object<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     text: &str,
-    (reading, part): (&'m FormReading, MessagePart),
+    reading: &'m FormReading,
+    part: MessagePart,
 ) -> Result<(), Refusal> {
     let as_it_is = |buffer: &mut RecordBuffer<'m>| {
         buffer.push(place, reading, part, |bytes| bytes.extend_from_slice(text.as_bytes()));

@@ -58,7 +58,9 @@ mod tests {
 
     fn of(count: usize) -> TemplateRanking {
         let mut order = TemplateRanking::default();
-        (0..count).for_each(|_| order.push());
+        for _ in 0..count {
+            order.push();
+        }
         order
     }
 

@@ -208,12 +208,16 @@ impl TopicReadings {
     /// Returns what the codecs have learned from the messages decoded so far.
     pub fn save(&self) -> CodecState {
         let mut state = CodecState::default();
-        self.codecs.iter().for_each(|(_, active)| active.decoder.save(&mut state));
+        for (_, active) in &self.codecs {
+            active.decoder.save(&mut state);
+        }
         state
     }
 
     pub fn restore(&self, state: &CodecState) {
-        self.codecs.iter().for_each(|(_, active)| active.decoder.restore(state));
+        for (_, active) in &self.codecs {
+            active.decoder.restore(state);
+        }
     }
 
     pub(super) fn declared_cells(&self) -> &DeclaredCells {

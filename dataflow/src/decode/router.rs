@@ -102,7 +102,9 @@ impl RecordRouter {
         for (slot, input) in chunk.inputs.iter_mut().zip(&self.inputs) {
             let Some(mut rows) = slot.take() else { continue };
             let hashes = take_hashes(&mut rows, input);
-            hashes.iter().for_each(|hashes| self.count(hashes));
+            if let Some(hashes) = &hashes {
+                self.count(hashes);
+            }
             let keeps = |row: usize| hashes.as_ref().is_none_or(|hashes| self.owns(hashes[row]));
             let mut kept = Vec::new();
             for (row, pos) in rows.pos.iter().enumerate() {

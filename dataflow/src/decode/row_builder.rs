@@ -306,8 +306,7 @@ impl<'t> RowBuilder<'t> {
             let fits = match step.column {
                 NO_COLUMN => fits(step.action, ty, token, &self.texts, times),
                 column => {
-                    let texts = (&mut self.texts, times);
-                    push(&mut taken.columns[column as usize], step.action, ty, token, texts).is_some()
+                    push(&mut taken.columns[column as usize], step.action, ty, token, &mut self.texts, times).is_some()
                 }
             };
             if !fits {
@@ -509,7 +508,9 @@ impl InputRows {
     #[cold]
     fn truncate(&mut self) {
         let rows = self.pos.len();
-        self.columns.iter_mut().for_each(|column| column.truncate(rows));
+        for column in &mut self.columns {
+            column.truncate(rows);
+        }
     }
 
     fn finish(self, table: &InputTable, text: &Arc<str>, extra: &Arc<str>, declared: &DeclaredInputs) -> Option<Rows> {

@@ -137,8 +137,8 @@ impl Scanner {
                     return Some(ScannedObject { end, closed, after: total - after.len() });
                 }
                 ScanStop::Unknown => {
-                    let place = (walk.here, walk.opening, walk.data.is_some());
-                    if !self.paths.learn::<LINES>(place, walk.rest, tables) {
+                    let inside = walk.data.is_some();
+                    if !self.paths.learn::<LINES>(walk.here, walk.opening, inside, walk.rest, tables) {
                         return None;
                     }
                 }

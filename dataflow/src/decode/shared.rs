@@ -14,7 +14,9 @@ pub fn shared(text: &str) -> Arc<str> {
     let mut copy = Arc::<[u8]>::new_uninit_slice(text.len());
     let places = Arc::get_mut(&mut copy).expect("nobody else has it yet");
     for (to, from) in places.chunks_mut(PIECE).zip(text.as_bytes().chunks(PIECE)) {
-        to.iter_mut().zip(from).for_each(|(to, from)| _ = to.write(*from));
+        for (to, from) in to.iter_mut().zip(from) {
+            to.write(*from);
+        }
     }
     // SAFETY: the pieces of both sides have the same lengths, so every byte was written.
     let bytes = unsafe { copy.assume_init() };

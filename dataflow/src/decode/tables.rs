@@ -132,7 +132,7 @@ impl InputTables {
             .zip(&plan.inputs)
             .map(|(id, input)| {
                 let read = plan.nodes.iter().any(|node| node.op == Op::Input(id));
-                input_table(plan, (id, input), read, &mut keys)
+                input_table(plan, id, input, read, &mut keys)
             })
             .collect();
         let events = (0..).zip(&plan.inputs).map(|(id, input)| (input.event.clone(), id)).collect();
@@ -205,7 +205,8 @@ fn declared_fields(plan: &Plan, input: &Input) -> Option<Vec<(Arc<str>, Type)>> 
 
 fn input_table(
     plan: &Plan,
-    (id, input): (InputId, &Input),
+    id: InputId,
+    input: &Input,
     read: bool,
     keys: &mut HashMap<Arc<str>, KeyId, foldhash::fast::RandomState>,
 ) -> InputTable {

@@ -112,21 +112,22 @@ impl Decoder {
         let mut end = 0;
         for (index, (source, bytes)) in records.enumerate() {
             end += bytes.len();
-            let place = (index, (end - bytes.len(), end));
+            let span = (end - bytes.len(), end);
             match &source.file.syntax {
-                TextSyntax::JsonLines => to.push_payload(place, bytes, true),
-                TextSyntax::Frames(_) | TextSyntax::Mixed(_) => to.push_payload(place, bytes, false),
+                TextSyntax::JsonLines => to.push_payload(index, span, bytes, true),
+                TextSyntax::Frames(_) | TextSyntax::Mixed(_) => to.push_payload(index, span, bytes, false),
                 TextSyntax::Evt => {
                     let line = String::from_utf8_lossy(bytes);
                     let is_invalid = |_| str::from_utf8(bytes).is_err();
                     to.append(
-                        place,
+                        index,
+                        span,
                         evt::translate(&line, source.batch, is_invalid, |event| self.declares_data(event)),
                     );
                 }
                 syntax @ (TextSyntax::Json | TextSyntax::Csv(_)) => {
                     let syntax = fitted.entry(Arc::as_ptr(&source.file)).or_insert_with(|| self.fitted(syntax));
-                    to.push(place, str::from_utf8(bytes).ok(), syntax);
+                    to.push(index, span, str::from_utf8(bytes).ok(), syntax);
                 }
             }
         }

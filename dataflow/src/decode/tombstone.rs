@@ -1,7 +1,7 @@
 //! A record without a value: it deletes the row of a table that its key names.
 
 use super::error::Reason;
-use super::messages::{MessagePart, RecordBuffer};
+use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::number::number;
 use super::payload::Refusal;
 use super::reading::FormReading;
@@ -11,12 +11,7 @@ use rarog_lang::value::Type;
 use serde::de::IgnoredAny;
 
 /// Adds a deletion with these further members, each preceded by a comma.
-pub(super) fn delete<'m>(
-    buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
-    reading: &'m FormReading,
-    members: &str,
-) {
+pub(super) fn delete<'m>(buffer: &mut RecordBuffer<'m>, place: MessagePlace, reading: &'m FormReading, members: &str) {
     let deletion =
         format!("{{\"{TABLE_MEMBER}\":\"\",\"{CHANGE_MEMBER}\":\"{}\"{members}}}", TableCommand::Delete.name());
     buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(deletion.as_bytes()));
@@ -25,7 +20,7 @@ pub(super) fn delete<'m>(
 /// A key that is a JSON object provides its members. Any other is the value of the table's only key field.
 pub(super) fn add<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     reading: &'m FormReading,
     key: &[u8],
 ) -> Result<(), Refusal> {

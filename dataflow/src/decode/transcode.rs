@@ -3,7 +3,7 @@
 use super::decoder::InvalidRecord;
 use super::entries::entries;
 use super::error::Reason;
-use super::messages::{MessagePart, RecordBuffer};
+use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::payload::{Refusal, object, size_limit};
 use super::reading::{ActiveCodec, FormReading};
 use super::tables::TIME_NAMES;
@@ -34,23 +34,24 @@ pub(super) fn marked(object: &[u8]) -> Vec<u8> {
 
 pub(super) fn add<'m>(
     buffer: &mut RecordBuffer<'m>,
-    place: (usize, Option<i64>),
+    place: MessagePlace,
     payload: &[u8],
-    (reading, active): (&'m FormReading, &ActiveCodec),
+    reading: &'m FormReading,
+    active: &ActiveCodec,
 ) -> Result<(), Refusal> {
     // A line without a topic that is an object has been decoded before.
     let unmarked = payload.strip_prefix(MARK.as_bytes()).filter(|_| !active.codec.is_verbatim);
     let members =
         unmarked.or_else(|| payload.trim_ascii_start().strip_prefix(b"{").filter(|_| reading.topic.is_none()));
     if let Some(members) = members.and_then(|members| str::from_utf8(members).ok()) {
-        return object(buffer, place, &format!("{{{members}"), (reading, MessagePart::Whole));
+        return object(buffer, place, &format!("{{{members}"), reading, MessagePart::Whole);
     }
     let mut transcoding = std::mem::take(&mut buffer.transcoding);
     let is_decoded = transcoding.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &active.decoder));
     let mut result = Ok(());
     if !is_decoded {
         transcoding.by = Some(active.decoder.clone());
-        result = decode(buffer, place.0, (payload, reading.topic.as_deref()), active, &mut transcoding.payload);
+        result = decode(buffer, place.index, payload, reading.topic.as_deref(), active, &mut transcoding.payload);
     }
     let result = result.and_then(|()| add_records(buffer, place, &transcoding.payload, reading));
     buffer.transcoding = transcoding;
@@ -60,7 +61,8 @@ pub(super) fn add<'m>(
 fn decode(
     buffer: &mut RecordBuffer<'_>,
     index: usize,
-    (payload, topic): (&[u8], Option<&str>),
+    payload: &[u8],
+    topic: Option<&str>,
     active: &ActiveCodec,
     out: &mut DecodedPayload,
 ) -> Result<(), Refusal> {
@@ -83,22 +85,23 @@ fn decode(
 
 fn add_records<'m>(
     buffer: &mut RecordBuffer<'m>,
-    (index, offset): (usize, Option<i64>),
+    place: MessagePlace,
     decoded: &DecodedPayload,
     reading: &'m FormReading,
 ) -> Result<(), Refusal> {
+    let MessagePlace { index, offset } = place;
     let has_rejected_part = buffer.refused.last().is_some_and(|(refused, _)| refused.index == index);
     let part =
         if decoded.records().len() == 1 && !has_rejected_part { MessagePart::Whole } else { MessagePart::Element };
     for record in decoded.records() {
         if offset.is_none() && reading.form.each.is_none() {
-            buffer.push((index, None), reading, part, |bytes| bytes.extend_from_slice(record));
+            buffer.push(MessagePlace { index, offset: None }, reading, part, |bytes| bytes.extend_from_slice(record));
             continue;
         }
         let record = str::from_utf8(record).expect("codecs write JSON");
         // A recording gives every binary message its arrival time, which must not replace the time in the payload.
         let has_time = || !reading.by_arrival && entries(record).any(|(name, _)| TIME_NAMES.contains(&name));
-        object(buffer, (index, offset.filter(|_| !has_time())), record, (reading, part))?;
+        object(buffer, MessagePlace { index, offset: offset.filter(|_| !has_time()) }, record, reading, part)?;
     }
     Ok(())
 }

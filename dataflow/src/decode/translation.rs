@@ -35,7 +35,7 @@ impl Translation {
     }
 
     /// Adds a row of CSV or a JSON value, which is `None` if it is not UTF-8.
-    pub fn push(&mut self, (index, span): (usize, (usize, usize)), record: Option<&str>, syntax: &TextSyntax) {
+    pub fn push(&mut self, index: usize, span: (usize, usize), record: Option<&str>, syntax: &TextSyntax) {
         let mut refuse = |reason, detail: &str| self.refused.push(InvalidRecord::new(index, span, reason, detail));
         if span.1 - span.0 > MESSAGE_BYTES || self.text.len() > TRANSLATED_BYTES {
             let detail = "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote";
@@ -57,7 +57,7 @@ impl Translation {
     }
 
     /// Adds a line as it is, or any bytes as a recorded message.
-    pub fn push_payload(&mut self, (index, span): (usize, (usize, usize)), payload: &[u8], is_line: bool) {
+    pub fn push_payload(&mut self, index: usize, span: (usize, usize), payload: &[u8], is_line: bool) {
         match str::from_utf8(payload) {
             Ok(line) if is_line => self.text += line,
             // The scanner recognizes a recorded message by `@payload`.
@@ -68,7 +68,7 @@ impl Translation {
     }
 
     /// Adds the translation of a single record.
-    pub fn append(&mut self, (index, span): (usize, (usize, usize)), other: Translation) {
+    pub fn append(&mut self, index: usize, span: (usize, usize), other: Translation) {
         self.text += &other.text;
         self.lines.extend(other.lines.into_iter().map(|line| TranslatedLine { index, span, ..line }));
         self.refused.extend(other.refused.into_iter().map(|refused| InvalidRecord { index, span, ..refused }));
@@ -100,7 +100,7 @@ pub(super) fn translate(
 ) -> Translation {
     let mut to = Translation::with_capacity(text.len() * 2);
     for (index, &span) in spans.iter().enumerate() {
-        to.push((index, span), Some(&text[span.0..span.1]).filter(|_| !invalid(span.0)), syntax);
+        to.push(index, span, Some(&text[span.0..span.1]).filter(|_| !invalid(span.0)), syntax);
     }
     to
 }

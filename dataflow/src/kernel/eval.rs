@@ -149,15 +149,25 @@ impl Evaluation<'_> {
             match self.holds(b, want, scope) {
                 Mask::All(flag) if flag == either => return Mask::All(flag),
                 Mask::All(_) => {}
-                Mask::Rows(others) if either => flags.iter_mut().zip(others).for_each(|(flag, other)| *flag |= other),
-                Mask::Rows(others) => flags.iter_mut().zip(others).for_each(|(flag, other)| *flag &= other),
+                Mask::Rows(others) if either => {
+                    for (flag, other) in flags.iter_mut().zip(others) {
+                        *flag |= other;
+                    }
+                }
+                Mask::Rows(others) => {
+                    for (flag, other) in flags.iter_mut().zip(others) {
+                        *flag &= other;
+                    }
+                }
             }
             return Mask::Rows(flags);
         }
         let picked: Vec<bool> = flags.iter().map(|flag| *flag != either).collect();
         self.picking(&picked, scope, |run, inner, places| {
             let mask = run.holds(b, want, inner).into_flags(inner.len());
-            places.iter().zip(mask).for_each(|(&place, flag)| flags[place as usize] = flag);
+            for (&place, flag) in places.iter().zip(mask) {
+                flags[place as usize] = flag;
+            }
         });
         Mask::Rows(flags)
     }
@@ -194,7 +204,9 @@ impl Evaluation<'_> {
             operand = match run.eval(node, inner) {
                 Operand::Column(column) if places.len() < flags.len() => {
                     let mut from = vec![0; flags.len()];
-                    places.iter().enumerate().for_each(|(index, &place)| from[place as usize] = index as u32);
+                    for (index, &place) in places.iter().enumerate() {
+                        from[place as usize] = index as u32;
+                    }
                     Operand::Column(column.take(&from))
                 }
                 operand => operand,
@@ -249,7 +261,9 @@ impl Evaluation<'_> {
             return connect(absorbing, &a, &truth(&b, rows));
         }
         let mut open = matching(&a.values, &a.valid, absorbing);
-        open.iter_mut().for_each(|flag| *flag = !*flag);
+        for flag in &mut open {
+            *flag = !*flag;
+        }
         let b = self.eval_where(b, &open, scope);
         connect(absorbing, &a, &truth(&b, rows))
     }

@@ -68,7 +68,9 @@ impl Kernel {
             return column;
         }
         let mut values: Vec<Value> = (0..rows.len()).map(|row| column.get(row)).collect();
-        self.hits.iter().for_each(|&row| values[row as usize] = Value::Null);
+        for &row in &self.hits {
+            values[row as usize] = Value::Null;
+        }
         from_values(values)
     }
 
@@ -82,7 +84,9 @@ impl Kernel {
             mask => mask,
         };
         let mut mask = mask.into_flags(rows.len());
-        self.hits.iter().for_each(|&row| mask[row as usize] = false);
+        for &row in &self.hits {
+            mask[row as usize] = false;
+        }
         select::indices(&mask)
     }
 

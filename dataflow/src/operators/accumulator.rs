@@ -191,7 +191,9 @@ impl Accumulators {
             (Accumulators::Edge(_, all), SavedAccumulator::Edge(edge)) => all[slot] = edge.into_owned(),
             (Accumulators::Distinct(all), SavedAccumulator::Distinct(keys)) => {
                 all[slot] = KeyTable::default();
-                keys.into_iter().for_each(|key| _ = all[slot].restore(key));
+                for key in keys {
+                    all[slot].restore(key);
+                }
             }
             (Accumulators::Values(_, all), SavedAccumulator::Values(values)) => all[slot] = values.into_owned(),
             (Accumulators::Sketch(all), SavedAccumulator::Sketch(sketch)) => all[slot] = sketch.into_owned(),
@@ -214,7 +216,11 @@ impl Accumulators {
     /// Takes rows `first..first + slots.len()`, the i-th for group `slots[i]`.
     pub fn add_rows(&mut self, slots: &[u32], first: usize, argument: &Argument, rank: &impl Fn(usize) -> Rank) {
         match (&mut *self, argument) {
-            (Accumulators::Count(all), Argument::None) => slots.iter().for_each(|&slot| all[slot as usize] += 1),
+            (Accumulators::Count(all), Argument::None) => {
+                for &slot in slots {
+                    all[slot as usize] += 1;
+                }
+            }
             (Accumulators::Sum(all), Argument::Column(Column::Float(floats))) => {
                 for (offset, &slot) in slots.iter().enumerate() {
                     if valid(floats, first + offset) {
@@ -230,22 +236,36 @@ impl Accumulators {
                 }
             }
             (Accumulators::Edge(last, all), Argument::Column(column)) => {
-                slots.iter().for_each(|slot| prefetch_all(&all[*slot as usize]));
+                for slot in slots {
+                    prefetch_all(&all[*slot as usize]);
+                }
                 for (row, &slot) in (first..).zip(slots) {
                     edge(*last, &mut all[slot as usize], |into| column.read_into(row, into), rank(row));
                 }
             }
             (Accumulators::Extreme(max, all), Argument::Column(Column::Float(floats))) if floats.valid.is_none() => {
-                slots.iter().for_each(|slot| prefetch(&all[*slot as usize]));
+                for slot in slots {
+                    prefetch(&all[*slot as usize]);
+                }
                 let values = slots.iter().zip(&floats.values[first..]);
-                values.for_each(|(slot, float)| extreme_float(*max, &mut all[*slot as usize], *float));
+                for (slot, float) in values {
+                    extreme_float(*max, &mut all[*slot as usize], *float);
+                }
             }
             (Accumulators::Extreme(max, all), Argument::Column(Column::Int(ints))) if ints.valid.is_none() => {
-                slots.iter().for_each(|slot| prefetch(&all[*slot as usize]));
+                for slot in slots {
+                    prefetch(&all[*slot as usize]);
+                }
                 let values = slots.iter().zip(&ints.values[first..]);
-                values.for_each(|(slot, int)| extreme_int(*max, &mut all[*slot as usize], *int));
+                for (slot, int) in values {
+                    extreme_int(*max, &mut all[*slot as usize], *int);
+                }
             }
-            _ => (first..).zip(slots).for_each(|(row, slot)| self.add(*slot as usize, argument, row, rank(row))),
+            _ => {
+                for (row, slot) in (first..).zip(slots) {
+                    self.add(*slot as usize, argument, row, rank(row));
+                }
+            }
         }
     }
 
@@ -255,7 +275,9 @@ impl Accumulators {
             (Accumulators::Count(all), Argument::None) => all[0] += rows.len() as u64,
             (Accumulators::Sum(all), Argument::Column(Column::Float(floats))) if floats.valid.is_none() => {
                 let mut sum = all[0];
-                floats.values[rows].iter().for_each(|float| sum.add_float(*float));
+                for float in &floats.values[rows] {
+                    sum.add_float(*float);
+                }
                 all[0] = sum;
             }
             _ => return false,
@@ -324,7 +346,7 @@ impl Accumulators {
             }
             Accumulators::Values(kind, all) => match (*kind, pair(&value)) {
                 (AccumulatorKind::Ranking { largest, k }, Some((by, _))) if *by != Value::Null => {
-                    rank_pair((largest, k), &mut all[slot], (rank, value));
+                    rank_pair(largest, k, &mut all[slot], (rank, value));
                 }
                 (AccumulatorKind::TimedNumbers, Some((Value::Time(time), value))) if number(value).is_some() => {
                     all[slot].push(((*time, rank.1, rank.2), value.clone()));
@@ -371,12 +393,16 @@ impl Accumulators {
             }
             Accumulators::Distinct(all) => {
                 if let Accumulators::Distinct(more) = other {
-                    (0..more[from].slots()).for_each(|key| _ = all[slot].slot_of(&more[from], key));
+                    for key in 0..more[from].slots() {
+                        all[slot].slot_of(&more[from], key);
+                    }
                 }
             }
             Accumulators::Values(kind, all) => match (*kind, other) {
                 (AccumulatorKind::Ranking { largest, k }, Accumulators::Values(_, more)) => {
-                    more[from].iter().for_each(|pair| rank_pair((largest, k), &mut all[slot], pair.clone()));
+                    for pair in &more[from] {
+                        rank_pair(largest, k, &mut all[slot], pair.clone());
+                    }
                 }
                 (_, Accumulators::Values(_, more)) => all[slot].extend(more[from].iter().cloned()),
                 _ => {}
@@ -390,7 +416,7 @@ impl Accumulators {
     }
 
     /// For `time_avg`, sets a group to the value of another group that holds at `time`. Returns whether there is one.
-    pub fn hold(&mut self, slot: usize, (other, from): (&Accumulators, usize), time: i64) -> bool {
+    pub fn hold(&mut self, slot: usize, other: &Accumulators, from: usize, time: i64) -> bool {
         let (Accumulators::Values(AccumulatorKind::TimedNumbers, all), Accumulators::Values(_, values)) = (self, other)
         else {
             return false;
@@ -403,7 +429,7 @@ impl Accumulators {
     }
 
     /// The value of `time_avg` over a group, for the window with these bounds.
-    pub fn time_average(&self, slot: usize, (start, end): (i64, i64)) -> Value {
+    pub fn time_average(&self, slot: usize, start: i64, end: i64) -> Value {
         let Accumulators::Values(_, all) = self else { return Value::Null };
         let mut ordered: Vec<&(Rank, Value)> = all[slot].iter().collect();
         ordered.sort_by_key(|(rank, _)| *rank);
@@ -414,7 +440,9 @@ impl Accumulators {
         if total == 0.0 {
             return numbers.into_iter().next_back().map_or(Value::Null, finite);
         }
-        numbers.enumerate().for_each(|(place, number)| sum.add(number * time(place + 1).abs_diff(time(place)) as f64));
+        for (place, number) in numbers.enumerate() {
+            sum.add(number * time(place + 1).abs_diff(time(place)) as f64);
+        }
         finite(sum.value() / total)
     }
 
@@ -441,7 +469,9 @@ impl Accumulators {
 pub fn aggregate_of(function: AggregateFn, values: impl Iterator<Item = Value>) -> Value {
     let mut state = Accumulators::new(function.accumulator());
     state.grow(1);
-    values.zip(0..).for_each(|(value, place)| state.add_value(0, value, (0, place, 0)));
+    for (value, place) in values.zip(0..) {
+        state.add_value(0, value, (0, place, 0));
+    }
     state.result(function, 0)
 }
 
@@ -452,7 +482,7 @@ pub fn pair(value: &Value) -> Option<(&Value, &Value)> {
 }
 
 /// Inserts a pair into a ranking of at most `k`. Among equals, the earlier record comes first.
-fn rank_pair((largest, k): (bool, u64), ranking: &mut Vec<(Rank, Value)>, new: (Rank, Value)) {
+fn rank_pair(largest: bool, k: u64, ranking: &mut Vec<(Rank, Value)>, new: (Rank, Value)) {
     let precedes = |(rank, value): &(Rank, Value)| {
         let order = pair(value).zip(pair(&new.1)).map_or(Ordering::Equal, |(old, new)| compare(old.0, new.0));
         if largest { order.reverse() } else { order }.then(rank.cmp(&new.0)).is_le()

@@ -171,19 +171,25 @@ impl Groups {
     pub fn grow(&mut self, slots: usize) {
         if slots > self.slots {
             self.slots = slots;
-            self.states.iter_mut().for_each(|states| states.grow(slots));
+            for states in &mut self.states {
+                states.grow(slots);
+            }
         }
     }
 
     /// Forgets what a group has seen.
     pub fn reset(&mut self, slot: usize) {
-        self.states.iter_mut().for_each(|states| states.reset(slot));
+        for states in &mut self.states {
+            states.reset(slot);
+        }
     }
 
     /// Keeps the groups of slots that were used.
     pub fn give_back(&mut self, moved: &Moved) {
         self.slots = moved.len();
-        self.states.iter_mut().for_each(|states| states.give_back(moved));
+        for states in &mut self.states {
+            states.give_back(moved);
+        }
     }
 
     /// What a group has seen, to be written down.
@@ -214,9 +220,9 @@ impl Groups {
     }
 
     /// Sets a group to the values of another one that `time_avg` carries past `time`. Returns whether there are any.
-    pub fn hold(&mut self, slot: usize, (other, from): (&Groups, usize), time: i64) -> bool {
+    pub fn hold(&mut self, slot: usize, other: &Groups, from: usize, time: i64) -> bool {
         let states = self.states.iter_mut().zip(&other.states);
-        states.fold(false, |holds, (states, other)| states.hold(slot, (other, from), time) | holds)
+        states.fold(false, |holds, (states, other)| states.hold(slot, other, from, time) | holds)
     }
 
     /// Adds rows, the i-th to the group in `slots[i]`.
@@ -354,7 +360,7 @@ impl AggregateResults {
         for (column, (function, state)) in self.calls.iter_mut().zip(&calls.calls) {
             let states = &group.groups.states[*state];
             column.push(match (function, group.window) {
-                (AggregateFn::TimeAvg, Some(window)) => states.time_average(group.slot, (window.start, window.end)),
+                (AggregateFn::TimeAvg, Some(window)) => states.time_average(group.slot, window.start, window.end),
                 _ => states.result(*function, group.slot),
             });
         }

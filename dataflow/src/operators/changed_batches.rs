@@ -32,7 +32,9 @@ pub fn take_changed(mut batches: Vec<WrittenBatch<'_>>, into: &mut SnapshotWrite
     order.truncate(count);
     let written = order.iter().map(|place| batches[*place].records).sum();
     into.samples(EntrySample::of_all(written, all));
-    order.iter().for_each(|place| *batches[*place].written = Some(snapshot));
+    for place in &order {
+        *batches[*place].written = Some(snapshot);
+    }
     order
 }
 

@@ -53,7 +53,9 @@ impl ChangedKeys {
     /// The same for several; costs nothing unless somebody wants to know.
     pub fn touch_all(&mut self, slots: &[u32]) {
         if let Some(changes) = &mut self.changes {
-            slots.iter().for_each(|slot| changes.list(*slot as usize));
+            for slot in slots {
+                changes.list(*slot as usize);
+            }
         }
     }
 
@@ -69,7 +71,9 @@ impl ChangedKeys {
         if let Some(changes) = &mut self.changes {
             changes.is_listed.clear();
             let slots = std::mem::take(&mut changes.slots);
-            slots.into_iter().filter_map(|slot| to(slot as usize)).for_each(|slot| changes.list(slot));
+            for slot in slots.into_iter().filter_map(|slot| to(slot as usize)) {
+                changes.list(slot);
+            }
             // What was written in this round may be behind its place now.
             changes.round.restart();
         }
@@ -93,7 +97,9 @@ impl ChangedKeys {
         }
         let first = || Box::new(KeyChanges::new(RewriteRound::first()));
         let changes = self.changes.get_or_insert_with(first);
-        changes.gone.drain(..).for_each(|id| into.gone(part.map_or(id, |part| id.within(part))));
+        for id in changes.gone.drain(..) {
+            into.gone(part.map_or(id, |part| id.within(part)));
+        }
         let round = changes.round.advance(0..slots, changes.slots.len(), into);
         let is_listed = |slot: usize| changes.is_listed.get(slot).copied().unwrap_or_default();
         let mut written: Vec<usize> = round.filter(|slot| !is_listed(*slot)).collect();
@@ -102,7 +108,9 @@ impl ChangedKeys {
         written.retain(|slot| is_used(*slot));
         into.samples(EntrySample { entries: written.len(), looked_at, all });
         written.extend(changes.slots.iter().map(|slot| *slot as usize));
-        changes.slots.drain(..).for_each(|slot| changes.is_listed[slot as usize] = false);
+        for slot in changes.slots.drain(..) {
+            changes.is_listed[slot as usize] = false;
+        }
         written.retain(|slot| is_used(*slot));
         written
     }

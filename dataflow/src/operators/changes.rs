@@ -70,7 +70,9 @@ impl TableChanges {
             let first = results.len();
             net.retain(|_, [before, after]| before != after);
             if self.plan.snapshots && !net.is_empty() {
-                net.into_iter().for_each(|(key, [_, after])| set(&mut self.rows, key, after));
+                for (key, [_, after]) in net {
+                    set(&mut self.rows, key, after);
+                }
                 net = self.rows.iter().map(|(key, row)| (key.clone(), [None, Some(row.clone())])).collect();
             }
             results.extend(net.into_iter().map(|(key, [before, after])| RowChange {
@@ -130,7 +132,9 @@ fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
 impl Operator for TableChanges {
     fn begin(&mut self, context: &OperatorContext) {
         if self.plan.snapshots {
-            context.table(0).read().insertions().into_iter().for_each(|of| set(&mut self.rows, of.key, of.after));
+            for of in context.table(0).read().insertions() {
+                set(&mut self.rows, of.key, of.after);
+            }
             for (key, [before, _]) in self.intervals.values().rev().flatten() {
                 set(&mut self.rows, key.clone(), before.clone());
             }
@@ -141,7 +145,9 @@ impl Operator for TableChanges {
         let changes = context.table(0).write().pass(chunk.seq);
         if chunk.restores {
             let rows = changes.iter().filter(|_| self.plan.snapshots).cloned();
-            rows.for_each(|change| set(&mut self.rows, change.key, change.after));
+            for change in rows {
+                set(&mut self.rows, change.key, change.after);
+            }
             return None;
         }
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
@@ -155,7 +161,9 @@ impl Operator for TableChanges {
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
         into.common(&(self.watermark.saved(), &self.format));
         for (end, net) in &self.intervals {
-            net.iter().for_each(|(key, rows)| into.keyed(0, &(end, key, rows)));
+            for (key, rows) in net {
+                into.keyed(0, &(end, key, rows));
+            }
         }
     }
 

@@ -127,7 +127,9 @@ impl Combiner {
         let mut sizes = vec![0; kept.len()];
         groups.grow(kept.len());
         groups.add_rows(&slots, 0..rows.len(), &arguments, &|row| (rows.time[row], chunk.order(), rows.pos[row]));
-        slots.iter().for_each(|group| sizes[*group as usize] += 1);
+        for group in &slots {
+            sizes[*group as usize] += 1;
+        }
         Some((rows.clone().select(&kept)?, CombinedGroups(groups, sizes)))
     }
 }

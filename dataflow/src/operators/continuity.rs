@@ -31,6 +31,14 @@ pub struct ReportedKey {
 
 pub type SavedContinuity<'s> = (SavedKey, ReportedKey, Vec<SavedAccumulator<'s>>);
 
+/// The window that ends at `end`, for the key in `slot` of `keys`.
+#[derive(Clone, Copy)]
+pub struct KeyWindow<'k> {
+    pub keys: &'k KeyTable,
+    pub slot: usize,
+    pub end: i128,
+}
+
 pub struct Continuity {
     grid: Grid,
     /// `empty:` in ns, and the index of [`AggregateCall::LATEST_TIME`].
@@ -70,10 +78,13 @@ impl Continuity {
     /// Reports a window with records of the key that `keys` has in `slot`.
     pub fn report(
         &mut self,
-        (keys, slot, end): (&KeyTable, usize, i128),
-        (pos, group): (u64, GroupResult),
-        (calls, results): (&AggregateCalls, &mut AggregateResults),
+        window: KeyWindow<'_>,
+        pos: u64,
+        group: GroupResult,
+        calls: &AggregateCalls,
+        results: &mut AggregateResults,
     ) {
+        let KeyWindow { keys, slot, end } = window;
         let slot = self.table.slot_of(keys, slot);
         self.grow();
         self.combined.reset(0);
@@ -84,7 +95,7 @@ impl Continuity {
             Some((empty, Value::Time(latest))) => i128::from(latest) + i128::from(empty),
             _ => end,
         };
-        let has_values = self.held.hold(slot, (&self.combined, 0), clamp(self.grid.start(self.grid.first_end(end))));
+        let has_values = self.held.hold(slot, &self.combined, 0, clamp(self.grid.start(self.grid.first_end(end))));
         self.keys[slot] = ReportedKey { key: group.key.into(), rank: group.rank, end, last_end, has_values };
         self.schedule(slot);
     }
@@ -92,7 +103,9 @@ impl Continuity {
     /// Reports the window with this end for the keys that had no record in it, unless it starts after `horizon`.
     pub fn report_empty(
         &mut self,
-        (end, horizon, pos): (i128, i64, u64),
+        end: i128,
+        horizon: i64,
+        pos: u64,
         calls: &AggregateCalls,
         results: &mut AggregateResults,
     ) {
@@ -132,7 +145,9 @@ impl Continuity {
         let Some(moved) = self.table.give_back(records) else { return };
         moved.keep(&mut self.keys);
         self.held.give_back(&moved);
-        self.due.values_mut().for_each(|slots| *slots = slots.iter().filter_map(|slot| moved.to(*slot)).collect());
+        for slots in self.due.values_mut() {
+            *slots = slots.iter().filter_map(|slot| moved.to(*slot)).collect();
+        }
     }
 
     /// Writes the tombstones of a snapshot, and returns the entries that it needs.

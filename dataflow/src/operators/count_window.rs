@@ -184,7 +184,9 @@ impl KeyPanes {
         let mut merged = PartialAggregate::nothing(calls);
         let panes = self.panes.len() as u64;
         if panes <= MERGED_AT_ONCE || !calls.merge_cheaply() {
-            self.panes.iter().for_each(|pane| merged.add(pane));
+            for pane in &self.panes {
+                merged.add(pane);
+            }
             return merged;
         }
         let end = self.seen / width;
@@ -223,7 +225,9 @@ impl KeyPanes {
         let anew = || Box::new(CountPrefix { block, until: block, part: PartialAggregate::nothing(calls) });
         let mut prefix = known.unwrap_or_else(anew);
         let new = (end - prefix.until) as usize;
-        self.panes.range(self.panes.len() - new..).for_each(|pane| prefix.part.add(pane));
+        for pane in self.panes.range(self.panes.len() - new..) {
+            prefix.part.add(pane);
+        }
         prefix.until = end;
         self.prefix = Some(prefix);
     }
@@ -273,7 +277,9 @@ impl CountWindow {
         }
         let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.held(held)).collect();
         // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
-        records.iter_mut().for_each(|held| held.rank.0 = held.rank.0.max(min).min(max));
+        for held in &mut records {
+            held.rank.0 = held.rank.0.max(min).min(max);
+        }
         Ok(CountPane { count, key, min, max, groups, rest: None, records })
     }
 }

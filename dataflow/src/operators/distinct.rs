@@ -43,8 +43,10 @@ impl Distinct {
     /// Compiles the values; none: the whole record.
     pub fn new(
         by: &[Expr],
-        (within, corrected): (Option<i64>, Option<i64>),
-        (per_window, forgets): (bool, bool),
+        within: Option<i64>,
+        corrected: Option<i64>,
+        per_window: bool,
+        forgets: bool,
         context: &OperatorContext,
     ) -> Distinct {
         let layout = context.input_layout(0);

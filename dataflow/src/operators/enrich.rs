@@ -135,7 +135,9 @@ impl StatelessOperator for Enrich {
         let keys = (0..rows.len()).map(|row| key_text(&keys.get(row)));
         let reply = Box::new(move |all| {
             _ = answers.set(all);
-            shared.upgrade().iter().for_each(|shared| shared.wake_sources());
+            if let Some(shared) = shared.upgrade() {
+                shared.wake_sources();
+            }
         });
         context.shared.host.enrich(EnrichRequest { node: context.node, chunk: chunk.seq, keys: keys.collect(), reply });
     }
@@ -148,7 +150,9 @@ impl StatelessOperator for Enrich {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
         let rows = ports.pop().flatten()?;
         let answers = answers.get().expect("it is applied when it is ready");
-        context.shared.counters.retention.iter().for_each(|of| of.add_answers(chunk.seq, context.node, answers));
+        if let Some(of) = &context.shared.counters.retention {
+            of.add_answers(chunk.seq, context.node, answers);
+        }
         let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
         let failed = answers.iter().filter(|answer| answer.fields.is_err()).count();
         context.shared.counters.no_answer.fetch_add(failed as u64, Ordering::Relaxed);
@@ -158,7 +162,7 @@ impl StatelessOperator for Enrich {
                 (Err(why), None) => {
                     let connector = &context.plan().connectors[self.plan.connector as usize].name;
                     let detail = format!("{connector}: {why}; set fallback: to keep such records");
-                    context.dead(("no_answer", detail), chunk, (&rows, context.input_layout(0)), row);
+                    context.dead("no_answer", detail, chunk, &rows, context.input_layout(0), row);
                 }
                 _ => kept.push(row as u32),
             }

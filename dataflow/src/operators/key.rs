@@ -187,8 +187,10 @@ impl KeyColumns {
     /// Prefetches the text of a row's key.
     #[inline]
     pub fn prefetch(&self, row: usize) {
-        if let [Column::Str(texts)] = &self.columns[..] {
-            texts.bytes(row).into_iter().for_each(prefetch);
+        if let [Column::Str(texts)] = &self.columns[..]
+            && let Some(entry) = texts.bytes(row)
+        {
+            prefetch(entry);
         }
     }
 
@@ -296,7 +298,7 @@ impl KeyTable {
     pub fn slot(&mut self, columns: &KeyColumns, row: usize) -> (usize, bool) {
         match self.find(columns, row) {
             Some(slot) => (slot, false),
-            None => (self.insert_row(columns, row, (0, Arrival::default()), None), true),
+            None => (self.insert_row(columns, row, 0, Arrival::default(), None), true),
         }
     }
 
@@ -306,7 +308,8 @@ impl KeyTable {
         &mut self,
         columns: &KeyColumns,
         row: usize,
-        (time, began): (i64, Arrival),
+        time: i64,
+        began: Arrival,
         known: Option<&KeyTable>,
     ) -> usize {
         let shared = known.and_then(|known| known.find(columns, row).map(|slot| known.key(slot)));
@@ -331,14 +334,19 @@ impl KeyTable {
         slots.reserve(rows.len());
         let is_large = self.entries.len() >= MANY_KEYS;
         for row in rows.clone().take(looked_up) {
-            if let Some(hash) = columns.hashes.get(row + AHEAD).filter(|_| is_large) {
-                self.table.find(*hash, |_| true).into_iter().for_each(|slot| self.prefetch(*slot as usize));
+            if let Some(hash) = columns.hashes.get(row + AHEAD).filter(|_| is_large)
+                && let Some(slot) = self.table.find(*hash, |_| true)
+            {
+                self.prefetch(*slot as usize);
             }
             let found = self.find(columns, row);
             if let Some(slot) = found.filter(|_| varies) {
                 self.show_earlier(slot, columns, row, at(row).0);
             }
-            slots.push(found.unwrap_or_else(|| self.insert_row(columns, row, at(row), known)) as u32);
+            slots.push(found.unwrap_or_else(|| {
+                let (time, began) = at(row);
+                self.insert_row(columns, row, time, began, known)
+            }) as u32);
         }
         slots.resize(rows.len(), slots.first().copied().unwrap_or_default());
     }
@@ -446,7 +454,9 @@ impl KeyTable {
     /// Slots that have a key.
     pub fn used(&self) -> Vec<usize> {
         let mut used = vec![true; self.entries.len()];
-        self.free.iter().for_each(|&slot| used[slot as usize] = false);
+        for &slot in &self.free {
+            used[slot as usize] = false;
+        }
         (0..used.len()).filter(|&slot| used[slot]).collect()
     }
 

@@ -16,6 +16,7 @@ use crate::column::Column;
 use crate::encode::Encoder;
 use crate::result_rank::ResultRank;
 use crate::run_state::DeadRecord;
+use crate::trace::TracePoint;
 use crate::whole::Whole;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{NodeId, Op, Plan};
@@ -82,7 +83,9 @@ impl OperatorContext {
         if let Some(tracer) = self.tracer() {
             for LateRows { port, rows, late } in &noted {
                 let input = self.node().inputs[*port];
-                late.iter().for_each(|row| tracer.late((chunk.seq, self.node), input, rows, *row as usize));
+                for row in late {
+                    tracer.late(TracePoint { chunk: chunk.seq, node: self.node }, input, rows, *row as usize);
+                }
             }
         }
         let order = (self.node().inputs.len() > 1).then(|| self.arrival_order());

@@ -67,7 +67,7 @@ impl Lookup {
                 let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
                 for row in waiting {
                     let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
-                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], (number, ()));
+                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], number, ());
                 }
                 rows.select(&late)
             }
@@ -91,16 +91,18 @@ impl Lookup {
         let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
         if let Some((fields, residual)) = self.plan.search.as_deref().map(|fields| (fields, self.residual.as_mut())) {
             let search = RowSearch { lookup: &self.plan, chunk, table, context };
-            return search.rows(&rows, (fields, &KeyColumns::new(keys, rows.len())), residual);
+            return search.rows(&rows, fields, &KeyColumns::new(keys, rows.len()), residual);
         }
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
         let at = moments(chunk, &rows, table);
         // Of the records for which `counts` is true: those that have a row, and all records with what they have got.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
             table.look_up(&keys, at, |mut found| {
-                counts
-                    .into_iter()
-                    .for_each(|counts| (0..found.len()).filter(|row| !counts(*row)).for_each(|row| found[row] = None));
+                if let Some(counts) = counts {
+                    for row in (0..found.len()).filter(|row| !counts(*row)) {
+                        found[row] = None;
+                    }
+                }
                 let matched: Vec<u32> = (0..found.len() as u32).filter(|row| found[*row as usize].is_some()).collect();
                 (
                     matched,

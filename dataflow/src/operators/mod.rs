@@ -257,13 +257,7 @@ impl OperatorContext {
     }
 
     /// Makes a dead letter of a record.
-    fn dead(
-        &self,
-        (reason, detail): (&'static str, String),
-        chunk: &Chunk,
-        (rows, layout): (&Rows, &Layout),
-        row: usize,
-    ) {
+    fn dead(&self, reason: &'static str, detail: String, chunk: &Chunk, rows: &Rows, layout: &Layout, row: usize) {
         self.report_dead(DeadRecord {
             reason,
             chunk: chunk.seq,
@@ -286,7 +280,7 @@ impl OperatorContext {
     fn limit_hits_over(&self, layout: &Layout, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
         for &row in hits {
             let detail = format!("an expression hit a limit: {}; its value is null", limits());
-            self.dead(("eval_limit", detail), chunk, (rows, layout), row as usize);
+            self.dead("eval_limit", detail, chunk, rows, layout, row as usize);
         }
     }
 }
@@ -431,7 +425,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
             Box::new(aggregate_running::AggregateRunning::new(key, aggregate, context))
         }
         Op::Distinct { by, within, per_window, corrected, forgets } => {
-            Box::new(distinct::Distinct::new(by, (*within, *corrected), (*per_window, *forgets), context))
+            Box::new(distinct::Distinct::new(by, *within, *corrected, *per_window, *forgets, context))
         }
         Op::Limit(n) => Box::new(limit::Limit::new(*n)),
         Op::Process { function, args, carried } => Box::new(process::Process::new(*function, args, carried, context)),
@@ -469,11 +463,11 @@ fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator +
         }
         Window::LimitedSession { gap, max } => {
             let bounds = SegmentBounds { gap: Some(*gap), max: Some(*max) };
-            return Ok(Box::new(SegmentWindow::new((bounds, None), key, aggregate, context)));
+            return Ok(Box::new(SegmentWindow::new(bounds, None, key, aggregate, context)));
         }
         Window::WhileSame { value, max } => {
             let bounds = SegmentBounds { gap: None, max: *max };
-            return Ok(Box::new(SegmentWindow::new((bounds, Some(value)), key, aggregate, context)));
+            return Ok(Box::new(SegmentWindow::new(bounds, Some(value), key, aggregate, context)));
         }
         Window::Count { size, slide } => {
             return Ok(Box::new(count_window::CountWindow::new(*size, *slide, key, aggregate, context)));
@@ -485,7 +479,7 @@ fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator +
             Box::new(time_window::TimeWindow::new(grid, key, aggregate, context))
         }
         Some(aggregate) => {
-            Box::new(sliding_window::SlidingWindow::new(grid, (lateness, *empty), key, aggregate, context))
+            Box::new(sliding_window::SlidingWindow::new(grid, lateness, *empty, key, aggregate, context))
         }
         None => Box::new(time_release::TimeRelease::new(grid, lateness, *releases_again, key, context)),
     })

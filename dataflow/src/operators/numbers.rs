@@ -61,7 +61,9 @@ mod tests {
         let numbers = [3.5, -2.0, 8.0, 8.0, 1e3, 0.25];
         let of = |part: &[f64]| {
             let mut moments = Moments::default();
-            part.iter().for_each(|number| moments.add(*number));
+            for number in part {
+                moments.add(*number);
+            }
             moments
         };
         let Value::Float(whole) = of(&numbers).variance(false) else { panic!("six numbers have a variance") };
@@ -77,7 +79,9 @@ mod tests {
     #[test]
     fn what_lies_beyond_all_floats_is_null() {
         let mut moments = Moments::default();
-        [1e200, -1e200, 1.0].iter().for_each(|number| moments.add(*number));
+        for number in &[1e200, -1e200, 1.0] {
+            moments.add(*number);
+        }
         assert_eq!((moments.variance(false), moments.variance(true)), (Value::Null, Value::Null));
     }
 
@@ -86,9 +90,13 @@ mod tests {
         let far = [1e9 + 1.0, 1e9 + 2.0, 1e9 + 4.0];
         for cut in 0..=far.len() {
             let mut parts = Moments::default();
-            far[..cut].iter().for_each(|number| parts.add(*number));
+            for number in &far[..cut] {
+                parts.add(*number);
+            }
             let mut rest = Moments::default();
-            far[cut..].iter().for_each(|number| rest.add(*number));
+            for number in &far[cut..] {
+                rest.add(*number);
+            }
             parts.merge(&rest);
             let Value::Float(variance) = parts.variance(false) else { panic!("three numbers have a variance") };
             assert!((variance - 7.0 / 3.0).abs() < 1e-12, "{cut}: {variance}");

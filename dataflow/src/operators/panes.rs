@@ -56,6 +56,14 @@ pub struct PaneRecord {
     pub began: Arrival,
 }
 
+/// The pane that receives a record: the key's slot, the pane's start and the current watermark `w`.
+#[derive(Clone, Copy)]
+pub struct PaneTarget {
+    pub slot: usize,
+    pub start: i128,
+    pub w: i128,
+}
+
 /// All keys.
 pub struct Panes<P> {
     grid: Grid,
@@ -152,17 +160,21 @@ impl<P> Panes<P> {
     /// Prefetches the newest pane of a key.
     #[inline]
     pub fn prefetch(&self, slot: usize) {
-        self.contents[slot].panes.back().into_iter().for_each(prefetch_all);
+        if let Some(entry) = self.contents[slot].panes.back() {
+            prefetch_all(entry);
+        }
     }
 
     /// The pane of a key that begins at `start`, with a record more, at w; `state` makes what a new one keeps.
     pub fn pane(
         &mut self,
-        (slot, start, w): (usize, i128, i128),
+        target: PaneTarget,
         record: &PaneRecord,
-        (columns, row): (&KeyColumns, usize),
+        columns: &KeyColumns,
+        row: usize,
         state: impl FnOnce() -> P,
     ) -> &mut P {
+        let PaneTarget { slot, start, w } = target;
         self.keys.touch(slot);
         let panes = &mut self.contents[slot].panes;
         let found = match panes.back() {
@@ -247,7 +259,9 @@ impl<P> Panes<P> {
             let lateness = self.lateness;
             let closed = |pane: &Pane<P>, at: i128| grid.last_end(pane.start) <= at;
             let done = content.panes.partition_point(|pane| closed(pane, end - lateness));
-            content.panes.drain(..done).for_each(|pane| gone(slot as usize, pane.state));
+            for pane in content.panes.drain(..done) {
+                gone(slot as usize, pane.state);
+            }
             content.fired.retain(|(fired, _)| fired + lateness > end);
             let first = content.panes.get(content.panes.partition_point(|pane| closed(pane, end)));
             match first.and_then(|pane| grid.next_end(pane.start, end)) {
@@ -292,7 +306,9 @@ impl<P> Panes<P> {
         moved.keep(&mut self.contents);
         let to = |slots: &[u32]| slots.iter().filter_map(|slot| Some(moved.to(*slot as usize)? as u32)).collect();
         self.waiting = to(&self.waiting);
-        self.leaving.values_mut().for_each(|slots| *slots = to(slots));
+        for slots in self.leaving.values_mut() {
+            *slots = to(slots);
+        }
         Some(moved)
     }
 
@@ -390,7 +406,13 @@ mod tests {
         let columns = KeyColumns::new(vec![from_values(vec![Value::Int(key)])], 1);
         let slot = panes.slot(&columns, 0);
         let start = Grid::new(10, 5).pane(time);
-        *panes.pane((slot, start, w), &PaneRecord { time, began: Arrival::default() }, (&columns, 0), || 0) += 1;
+        *panes.pane(
+            PaneTarget { slot, start, w },
+            &PaneRecord { time, began: Arrival::default() },
+            &columns,
+            0,
+            || 0,
+        ) += 1;
     }
 
     /// Fires and frees everything up to w; the ends that fired, with how many keys were reported.
@@ -409,7 +431,9 @@ mod tests {
         for (lateness, freed) in [(0, 20), (7, 27)] {
             let mut panes = Panes::new(Grid::new(10, 5), lateness);
             let mut gone = 0;
-            (0..100).for_each(|key| add(&mut panes, key, 12, 0));
+            for key in 0..100 {
+                add(&mut panes, key, 12, 0);
+            }
             assert_eq!(advance(&mut panes, 19, &mut gone), [(15, 100)]);
             add(&mut panes, 7, 31, 19);
             assert_eq!(advance(&mut panes, freed - 1, &mut gone).len(), usize::from(lateness > 0));
@@ -426,14 +450,20 @@ mod tests {
     fn slots_of_a_flood_of_keys_are_given_back() {
         let mut panes = Panes::new(Grid::new(10, 5), 0);
         let mut gone = 0;
-        (0..9_000).for_each(|key| add(&mut panes, key, 2, 0));
+        for key in 0..9_000 {
+            add(&mut panes, key, 2, 0);
+        }
         advance(&mut panes, 10, &mut gone);
-        (8_990..9_002).for_each(|key| add(&mut panes, key, 12, 10));
+        for key in 8_990..9_002 {
+            add(&mut panes, key, 12, 10);
+        }
         assert!((0..9).all(|_| panes.give_back(0).is_none()), "records pay for it");
         assert_eq!(panes.keys.slots(), 9_000);
         let moved = (0..9_000).find_map(|_| panes.give_back(100)).expect("few slots are used");
         assert_eq!((moved.len(), panes.keys.slots(), panes.contents.len()), (12, 12, 12));
-        (8_980..8_992).for_each(|key| add(&mut panes, key, 13, 10));
+        for key in 8_980..8_992 {
+            add(&mut panes, key, 13, 10);
+        }
         assert_eq!(panes.keys.len(), 22, "two of them are known");
         assert_eq!(advance(&mut panes, i128::MAX, &mut gone), [(15, 22), (20, 22)]);
         assert_eq!((panes.keys.len(), gone), (0, 9_024));

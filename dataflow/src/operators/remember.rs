@@ -56,7 +56,9 @@ impl Remember {
             next.reserve_exact(self.plan.previous.len());
             next.extend(self.plan.previous.iter().map(|expr| self.evaluator.eval(expr, &record)));
             std::mem::swap(previous, &mut next);
-            columns.iter_mut().zip(items.drain(..)).for_each(|(column, value)| column.push(value));
+            for (column, value) in columns.iter_mut().zip(items.drain(..)) {
+                column.push(value);
+            }
             if self.evaluator.limit_hit() {
                 self.evaluator.reset();
                 hits.push(row as u32);
@@ -74,7 +76,9 @@ impl Operator for Remember {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
         into.common(&self.watermark.saved());
-        self.values.take_changed(into).into_iter().for_each(|(id, entry)| into.entry(id, &entry));
+        for (id, entry) in self.values.take_changed(into) {
+            into.entry(id, &entry);
+        }
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {

@@ -41,7 +41,7 @@ impl Reorder {
                 _ if !self.is_keyed => (row - first_of_record) as u64,
                 numbers => numbers.as_ref().map_or(0, |numbers| numbers[row].into()),
             };
-            self.waiting.hold(rows, row, keys.hashes[row], (Some(chunk.order()), index << 32 | number));
+            self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), index << 32 | number);
         }
     }
 }

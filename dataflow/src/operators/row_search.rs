@@ -32,7 +32,8 @@ impl RowSearch<'_> {
     pub fn rows(
         &self,
         rows: &Rows,
-        (fields, values): (&[Arc<str>], &KeyColumns),
+        fields: &[Arc<str>],
+        values: &KeyColumns,
         mut condition: Option<&mut Kernel>,
     ) -> Option<Rows> {
         let mut keys: HashMap<u64, Vec<Packed>> = HashMap::new();
@@ -88,7 +89,9 @@ impl RowSearch<'_> {
         let no_key = Packed::join(&[]);
         let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.unwrap_or(&no_key)));
         self.table.look_up(&keys, moments(self.chunk, &records, self.table), |mut found| {
-            found.iter_mut().zip(pairs).for_each(|(row, (_, key))| *row = key.and(*row));
+            for (row, (_, key)) in found.iter_mut().zip(pairs) {
+                *row = key.and(*row);
+            }
             let with_rows = (0..).zip(&found).filter_map(|(place, row)| row.and(Some(place))).collect();
             (
                 extended(records.clone(), columns, |source| self.table.format.column(source, &found), self.context),

@@ -48,13 +48,17 @@ impl StatelessOperator for Score {
         let mut outputs = vec![Vec::new(); self.model.outputs];
         let check = |valid: &mut [bool], numbers: &[f32]| {
             for column in numbers.chunks_exact(valid.len()) {
-                valid.iter_mut().zip(column).for_each(|(valid, number)| *valid &= number.is_finite());
+                for (valid, number) in valid.iter_mut().zip(column) {
+                    *valid &= number.is_finite();
+                }
             }
         };
         let block = self.model.block_rows();
         for (first, valid) in (0..).step_by(block).zip(valid.chunks_mut(block)) {
             let fill = |numbers: &mut Vec<f32>| {
-                inputs.iter().for_each(|column| append(column, first..first + valid.len(), numbers));
+                for column in &inputs {
+                    append(column, first..first + valid.len(), numbers);
+                }
                 check(valid, numbers);
             };
             let scores = self.model.evaluate(fill, &mut self.registers);

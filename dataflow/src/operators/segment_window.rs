@@ -114,7 +114,8 @@ struct SegmentRows<'r> {
 
 impl SegmentWindow {
     pub fn new(
-        (bounds, value): (SegmentBounds, Option<&Expr>),
+        bounds: SegmentBounds,
+        value: Option<&Expr>,
         key: &[Key],
         aggregate: Option<&Aggregate>,
         context: &OperatorContext,
@@ -136,7 +137,9 @@ impl SegmentWindow {
 
     fn grow(&mut self) {
         self.segments.resize_with(self.table.slots(), KeySegments::default);
-        self.aggregate.iter_mut().for_each(|(_, groups)| groups.grow(self.table.slots()));
+        if let Some((_, groups)) = &mut self.aggregate {
+            groups.grow(self.table.slots());
+        }
     }
 
     fn schedule(&mut self, slot: usize) {
@@ -158,7 +161,9 @@ impl SegmentWindow {
             if self.bounds.due(key) == Some(due) {
                 let touched = if key.touched.0 == turn.chunk.seq { key.touched.1 } else { 0 };
                 let end = key.open.as_ref().and_then(|open| self.bounds.end(open));
-                end.into_iter().for_each(|end| self.close(slot, end, turn.progress.reaches(due).max(touched), turn));
+                if let Some(end) = end {
+                    self.close(slot, end, turn.progress.reaches(due).max(touched), turn);
+                }
                 if end.is_none() || self.bounds.gap.is_none() {
                     self.segments[slot] = KeySegments::default();
                     self.table.remove(slot);
@@ -169,7 +174,8 @@ impl SegmentWindow {
     }
 
     /// Reports a key's window after the record at `index`.
-    fn close(&mut self, slot: usize, (due, end): (i128, i64), index: usize, turn: &mut SegmentChunk) {
+    fn close(&mut self, slot: usize, closing: (i128, i64), index: usize, turn: &mut SegmentChunk) {
+        let (due, end) = closing;
         let Some(mut segment) = self.segments[slot].open.take() else { return };
         self.segments[slot].closed = self.bounds.gap.and(Some(due));
         self.table.touch(slot);
@@ -209,7 +215,9 @@ impl SegmentWindow {
         if let Some(open) = &self.segments[slot].open {
             let by_time = self.bounds.end(open).filter(|(due, _)| *due <= time.into());
             let by_value = (!same_key(&open.value, &value)).then_some((time.into(), time.max(open.last)));
-            by_time.or(by_value).into_iter().for_each(|end| self.close(slot, end, index, turn));
+            if let Some(end) = by_time.or(by_value) {
+                self.close(slot, end, index, turn);
+            }
         }
         self.segments[slot].touched = (turn.chunk.seq, index);
         let segment = self.segments[slot].open.get_or_insert_with(|| {
@@ -233,7 +241,9 @@ impl SegmentWindow {
     fn give_back(&mut self, records: usize) {
         let Some(moved) = self.table.give_back(records) else { return };
         moved.keep(&mut self.segments);
-        self.aggregate.iter_mut().for_each(|(_, groups)| groups.give_back(&moved));
+        if let Some((_, groups)) = &mut self.aggregate {
+            groups.give_back(&moved);
+        }
         let queued = self.segments.iter().enumerate().filter_map(|(slot, key)| Some(Reverse((key.queued?, slot))));
         self.ends = queued.collect();
     }
@@ -283,7 +293,9 @@ impl Operator for SegmentWindow {
             let values = self.value.as_mut().map(|value| context.eval(value, chunk, rows));
             let arguments = self.aggregate.as_mut().map(|(calls, _)| calls.arguments(chunk, rows, context));
             let input = SegmentRows { rows, keys: self.keys.of(rows), values, arguments };
-            (0..rows.len()).for_each(|row| self.add(&input, row, &mut turn, context));
+            for row in 0..rows.len() {
+                self.add(&input, row, &mut turn, context);
+            }
         }
         self.fire(turn.progress.reached(), &mut turn);
         self.watermark.pass(chunk);

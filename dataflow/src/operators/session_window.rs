@@ -116,7 +116,7 @@ impl SessionWindow {
 
     /// Closes every session whose end lies before w, which is the watermark before the record `next`.
     #[inline(never)]
-    fn close(&mut self, (w, next): (i128, usize), progress: &Progress, closed: &mut Vec<ClosedSession>) {
+    fn close(&mut self, w: i128, next: usize, progress: &Progress, closed: &mut Vec<ClosedSession>) {
         while let Some(bound) = self.next_end().filter(|end| i128::from(*end) < w) {
             let first = closed.len();
             let mut met = None;
@@ -175,7 +175,9 @@ impl SessionWindow {
             self.table.prefetch(heap[index].0.1);
             next += 1;
         }
-        due.iter().filter_map(|index| self.open[heap[*index].0.1].front()).for_each(prefetch_all);
+        for entry in due.iter().filter_map(|index| self.open[heap[*index].0.1].front()) {
+            prefetch_all(entry);
+        }
     }
 
     /// A lower bound of the ends of the open sessions.
@@ -199,8 +201,12 @@ impl SessionWindow {
     fn report(&mut self, closed: Vec<ClosedSession>, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
         let mut results = self.states.as_ref().map(|states| AggregateResults::new(&states.calls));
         let mut releases = ReleasedRows::new(context);
-        closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_shared(&of.session.key));
-        closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_texts(&of.session.key));
+        for of in closed.iter().take(MOST_PREFETCHED) {
+            prefetch_shared(&of.session.key);
+        }
+        for of in closed.iter().take(MOST_PREFETCHED) {
+            prefetch_texts(&of.session.key);
+        }
         for ClosedSession { mut session, slot, end, pos } in closed {
             let rank = session.began.rank(self.table.hash(slot));
             let window = Released::first(session.first, end);
@@ -231,7 +237,7 @@ impl SessionWindow {
 
     /// Merges the key's sessions that a record at `time` touches, and returns the index of the result, or `None` for a late record.
     #[inline(never)]
-    fn session(&mut self, input: &mut SessionInput, (row, slot): (usize, usize), time: i64, w: i64) -> Option<usize> {
+    fn session(&mut self, input: &mut SessionInput, row: usize, slot: usize, time: i64, w: i64) -> Option<usize> {
         let began = Arrival::of(input.chunk.seq, input.rows, row);
         let low = time.saturating_sub(self.gap);
         let high = time.saturating_add(self.gap);
@@ -330,13 +336,17 @@ impl SessionWindow {
         self.open.resize_with(self.table.slots(), VecDeque::new);
         self.prefetch_due(input.progress.last());
         for (row, ((&slot, &time), &pos)) in slots.iter().zip(&*rows.time).zip(&*rows.pos).enumerate() {
-            slots.get(row + 2 * AHEAD).into_iter().for_each(|slot| prefetch(&self.open[*slot as usize]));
-            slots.get(row + AHEAD).and_then(|slot| self.open[*slot as usize].back()).into_iter().for_each(prefetch_all);
+            if let Some(slot) = slots.get(row + 2 * AHEAD) {
+                prefetch(&self.open[*slot as usize]);
+            }
+            if let Some(entry) = slots.get(row + AHEAD).and_then(|slot| self.open[*slot as usize].back()) {
+                prefetch_all(entry);
+            }
             let slot = slot as usize;
             let record = (pos >> phase::BITS) as usize;
             let w = input.progress.before(record);
             if self.is_due(w.into()) {
-                self.close((w.into(), record), input.progress, closed);
+                self.close(w.into(), record, input.progress, closed);
             }
             let extends =
                 |of: &OpenSession| of.before < time && of.last <= time && time.saturating_sub(self.gap) <= of.last;
@@ -346,7 +356,7 @@ impl SessionWindow {
                     newest
                 }
                 _ => {
-                    let Some(index) = self.session(input, (row, slot), time, w) else {
+                    let Some(index) = self.session(input, row, slot, time, w) else {
                         self.aggregate(input, row);
                         input.late_slots.push(slot);
                         context.late(0, rows, row);
@@ -423,8 +433,10 @@ impl SessionWindow {
     fn restore_session(
         &mut self,
         slot: usize,
-        (before, saved): (i64, SavedSession<'_>),
-        (realign, from): (&ColumnAlignment, &SnapshotReader<'_>),
+        before: i64,
+        saved: SavedSession<'_>,
+        realign: &ColumnAlignment,
+        from: &SnapshotReader<'_>,
     ) -> Result<(), SnapshotError> {
         let index = self.open[slot].partition_point(|session| session.last < saved.last);
         self.begin(slot, index, saved.last, saved.began, saved.key);
@@ -472,7 +484,9 @@ impl Operator for SessionWindow {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
                 self.open.resize_with(self.table.slots(), VecDeque::new);
-                sessions.into_iter().try_for_each(|saved| self.restore_session(slot, saved, (&realign, from)))
+                sessions
+                    .into_iter()
+                    .try_for_each(|(before, saved)| self.restore_session(slot, before, saved, &realign, from))
             }
             // The watermark says which ones are not known any more.
             SavedKeySessions::Closed(_, end) if i128::from(end) < forgotten => Ok(()),
@@ -508,9 +522,11 @@ impl Operator for SessionWindow {
             self.add(&mut input, &mut closed, context);
             late_slots = input.late_slots;
         }
-        self.close((progress.reached(), 0), &progress, &mut closed);
+        self.close(progress.reached(), 0, &progress, &mut closed);
         let results = self.report(closed, chunk, context);
-        late_slots.into_iter().for_each(|slot| self.remove_if_empty(slot));
+        for slot in late_slots {
+            self.remove_if_empty(slot);
+        }
         self.watermark.pass(chunk);
         self.give_back(rows.as_ref().map_or(0, Rows::len));
         results

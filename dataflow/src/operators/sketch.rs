@@ -45,7 +45,9 @@ impl Sketch {
     fn use_registers(&mut self) {
         (self.registers, self.histogram) = (vec![0; REGISTERS], vec![0; MAX_RANK + 1]);
         self.histogram[0] = REGISTERS as u32;
-        std::mem::take(&mut self.hashes).into_iter().for_each(|hash| self.insert(hash));
+        for hash in std::mem::take(&mut self.hashes) {
+            self.insert(hash);
+        }
     }
 
     fn raise(&mut self, register: usize, rank: u8) {
@@ -59,8 +61,12 @@ impl Sketch {
         if self.registers.is_empty() && !other.registers.is_empty() {
             self.use_registers();
         }
-        other.hashes.iter().for_each(|hash| self.insert(*hash));
-        other.registers.iter().enumerate().for_each(|(register, rank)| self.raise(register, *rank));
+        for hash in &other.hashes {
+            self.insert(*hash);
+        }
+        for (register, rank) in other.registers.iter().enumerate() {
+            self.raise(register, *rank);
+        }
     }
 
     /// The improved raw estimator of Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017), without
@@ -83,7 +89,9 @@ mod tests {
 
     fn sketch(values: impl Iterator<Item = Value>) -> Sketch {
         let mut sketch = Sketch::default();
-        values.for_each(|value| sketch.add(hash_value(&value)));
+        for value in values {
+            sketch.add(hash_value(&value));
+        }
         sketch
     }
 

@@ -14,10 +14,10 @@
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
-use super::continuity::{Continuity, SavedContinuity};
+use super::continuity::{Continuity, KeyWindow, SavedContinuity};
 use super::grid::{Grid, clamp};
 use super::key::{KeyEvaluator, prefetch_texts};
-use super::panes::{Pane, PaneRecord, Panes, SavedPanes};
+use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
 use super::window_input::WindowInput;
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::arrival::Arrival;
@@ -95,7 +95,8 @@ impl SlidingWindow {
     /// Lateness and `empty:` in ns.
     pub fn new(
         grid: Grid,
-        (lateness, empty): (i64, Option<i64>),
+        lateness: i64,
+        empty: Option<i64>,
         key: &[Key],
         aggregate: &Aggregate,
         context: &OperatorContext,
@@ -132,13 +133,17 @@ impl SlidingWindow {
         for (index, &slot) in reported.iter().enumerate() {
             let slot = slot as usize;
             let key = |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize));
-            key(2 * AHEAD).into_iter().for_each(prefetch_shared);
-            key(AHEAD).into_iter().for_each(|key| prefetch_texts(key));
+            if let Some(key) = key(2 * AHEAD) {
+                prefetch_shared(key);
+            }
+            if let Some(key) = key(AHEAD) {
+                prefetch_texts(key);
+            }
             if self.prepares {
                 self.prepare(slot, end);
             }
             let cause = FiringCause { pos, rank: None, revision: 0, prepared: self.prepares };
-            self.report((slot, end), &cause, results);
+            self.report(slot, end, &cause, results);
         }
         let SlidingWindow { panes, parts, merged, .. } = self;
         panes.fired(end, |_, part| free(part, parts, merged));
@@ -152,7 +157,7 @@ impl SlidingWindow {
                 self.fire_panes(end, pos, results);
             }
             if let Some(continuity) = &mut self.continuity {
-                continuity.report_empty((end, self.horizon, pos), &self.calls, results);
+                continuity.report_empty(end, self.horizon, pos, &self.calls, results);
             }
         }
         let SlidingWindow { panes, parts, merged, prefixes, .. } = self;
@@ -207,7 +212,7 @@ impl SlidingWindow {
     }
 
     /// The result of a key's window.
-    fn report(&mut self, (slot, end): (usize, i128), cause: &FiringCause, results: &mut AggregateResults) {
+    fn report(&mut self, slot: usize, end: i128, cause: &FiringCause, results: &mut AggregateResults) {
         let start = self.grid.start(end);
         let content = self.panes.content(slot);
         let window = content.between(start, end);
@@ -241,7 +246,9 @@ impl SlidingWindow {
         let window = Some(Released { revision: cause.revision, ..Released::first(clamp(start), time) });
         let result = GroupResult { key: &first.key, groups, slot: group, window, time, rank };
         match &mut self.continuity {
-            Some(of) => of.report((&self.panes.keys, slot, end), (cause.pos, result), (&self.calls, results)),
+            Some(of) => {
+                of.report(KeyWindow { keys: &self.panes.keys, slot, end }, cause.pos, result, &self.calls, results)
+            }
             None => results.push(&self.calls, cause.pos, &result),
         }
     }
@@ -267,7 +274,7 @@ impl SlidingWindow {
                 continue;
             }
             if self.panes.has_fired(start, w) {
-                self.add_behind(input, row, (start, w), results);
+                self.add_behind(input, row, start, w, results);
                 row += 1;
             } else {
                 reached = reached.min(reaches(Some(self.grid.first_end(start))));
@@ -285,11 +292,14 @@ impl SlidingWindow {
     fn add(&mut self, input: &WindowInput, run: Range<usize>, start: i128, w: i128) {
         self.panes.slots_of(&input.columns, run.clone(), &mut self.slots);
         for (index, row) in run.clone().enumerate() {
-            self.slots.get(index + AHEAD).into_iter().for_each(|key| self.panes.prefetch(*key as usize));
+            if let Some(key) = self.slots.get(index + AHEAD) {
+                self.panes.prefetch(*key as usize);
+            }
             let key = self.slots[index] as usize;
             let parts = &mut self.parts;
             let new = || PaneSlots { slot: parts.take(), rest: None };
-            let part = self.panes.pane((key, start, w), &pane_record(input, row), (&input.columns, row), new);
+            let part =
+                self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), &input.columns, row, new);
             self.slots[index] = part.slot as u32;
         }
         let rows = input.rows;
@@ -299,13 +309,7 @@ impl SlidingWindow {
     }
 
     /// Adds a row to a pane some of whose windows have fired, and corrects those that may be.
-    fn add_behind(
-        &mut self,
-        input: &WindowInput,
-        row: usize,
-        (start, w): (i128, i128),
-        results: &mut AggregateResults,
-    ) {
+    fn add_behind(&mut self, input: &WindowInput, row: usize, start: i128, w: i128, results: &mut AggregateResults) {
         let key = self.panes.slot(&input.columns, row);
         let grid = &self.grid;
         let corrected: Vec<i128> = self.panes.corrected(start, w).filter(|_| self.lateness > 0).collect();
@@ -315,24 +319,28 @@ impl SlidingWindow {
             corrected.iter().map(|end| self.panes.times_fired(key, *end, held(&self.panes, end))).collect();
         self.add(input, row..row + 1, start, w);
         if self.prepares {
-            self.amend(input, (key, row), start);
+            self.amend(input, key, row, start);
         }
         for ((end, revision), number) in corrected.into_iter().zip(times).zip(0..) {
             let pos = input.rows.pos[row];
             let rank = result_rank::corrected(input.rows, row, number);
-            self.report((key, end), &FiringCause { pos, rank, revision, prepared: false }, results);
+            self.report(key, end, &FiringCause { pos, rank, revision, prepared: false }, results);
             self.panes.note_fired(key, end, revision + 1);
         }
     }
 
     /// Gives back what a flood of keys or panes has left, behind a chunk of so many records.
     fn give_back(&mut self, records: usize) {
-        self.continuity.iter_mut().for_each(|continuity| continuity.give_back(records));
+        if let Some(continuity) = &mut self.continuity {
+            continuity.give_back(records);
+        }
         if let Some(moved) = self.panes.give_back(records) {
             moved.keep(&mut self.prefixes);
         }
         if let Some(moved) = self.parts.shrink(records) {
-            self.panes.states_mut().for_each(|part| part.slot = moved.to(part.slot).expect("a pane has its slot"));
+            for part in self.panes.states_mut() {
+                part.slot = moved.to(part.slot).expect("a pane has its slot");
+            }
         }
         if let Some(moved) = self.merged.shrink(records) {
             let rests = self.panes.states_mut().filter_map(|part| part.rest.as_mut());
@@ -342,7 +350,7 @@ impl SlidingWindow {
     }
 
     /// Keeps what was made ready right when a row has come into a pane that is in it.
-    fn amend(&mut self, input: &WindowInput, (key, row): (usize, usize), start: i128) {
+    fn amend(&mut self, input: &WindowInput, key: usize, row: usize, start: i128) {
         let rows = input.rows;
         let seq = input.chunk.order();
         if let Some(prefix) = self.prefixes.get(key).and_then(Option::as_ref)

@@ -52,7 +52,9 @@ impl Moved {
     /// So many slots, of which these are free.
     pub fn without(slots: usize, free: impl IntoIterator<Item = usize>) -> Moved {
         let mut to = vec![0; slots];
-        free.into_iter().for_each(|slot| to[slot] = GONE);
+        for slot in free {
+            to[slot] = GONE;
+        }
         let mut used = 0;
         for slot in to.iter_mut().filter(|slot| **slot != GONE) {
             *slot = used;

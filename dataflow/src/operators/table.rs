@@ -122,7 +122,9 @@ impl Table {
             self.warnings.check_member_digits(others, context);
         }
         let fields: Vec<Column> = self.fields.iter_mut().map(eval).chain(others).collect();
-        self.undeclared.iter().for_each(|(index, name)| self.warnings.check_digits(name, &fields[*index], context));
+        for (index, name) in &self.undeclared {
+            self.warnings.check_digits(name, &fields[*index], context);
+        }
         let [addressees, names, deletes] = self.meaning.each_mut().map(eval);
         let [counts, clears] = [&mut self.condition, &mut self.clears].map(|kernel| kernel.as_mut().map(eval));
         let table = context.stream();
@@ -148,9 +150,9 @@ impl Table {
                     Some(format!("{part} is missing, and it is the key of table {table}"))
                 }
             });
-            detail.into_iter().for_each(|detail| {
-                context.dead(("no_key", detail), chunk, (&records, context.input_layout(0)), record)
-            });
+            if let Some(detail) = detail {
+                context.dead("no_key", detail, chunk, &records, context.input_layout(0), record)
+            }
             requests.push(RowRequest {
                 record,
                 command,
@@ -180,7 +182,8 @@ impl Updates {
     fn write(
         &self,
         writer: &mut TableWriter<'_>,
-        (refresh, warnings): (&mut Option<OpenRefresh>, &mut TableWarnings),
+        refresh: &mut Option<OpenRefresh>,
+        warnings: &mut TableWarnings,
         clocks: &mut TableClocks<'_>,
         context: &OperatorContext,
     ) {
@@ -216,7 +219,9 @@ impl Updates {
                     refresh.has_keys = Some(true);
                 }
                 (Some(TableCommand::Clear), None) => {
-                    writer.clear(pos, time).into_iter().for_each(|why| warnings.superseded(why, time, context));
+                    if let Some(why) = writer.clear(pos, time) {
+                        warnings.superseded(why, time, context);
+                    }
                 }
                 _ if !has_key || is_ignored => {}
                 (Some(TableCommand::Update), _) => writer.update(pos, key, time, row),
@@ -224,7 +229,9 @@ impl Updates {
                 (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
                 (None, None) => {
                     let superseded = writer.put(pos, key, time, (!deletes).then_some(row));
-                    superseded.into_iter().for_each(|why| warnings.superseded(why, time, context));
+                    if let Some(why) = superseded {
+                        warnings.superseded(why, time, context);
+                    }
                 }
             }
         }
@@ -303,7 +310,7 @@ impl Operator for Table {
             writer.note_tolerance(self.tolerance.filter(|_| chunk.now.is_some() && !chunk.loading));
             writer.note_wall_clock(chunk.now.filter(|_| self.has_future_rows));
             if let Some(updates) = &updates {
-                updates.write(writer, (&mut self.refresh, &mut self.warnings), &mut clocks, context);
+                updates.write(writer, &mut self.refresh, &mut self.warnings, &mut clocks, context);
             }
             clocks.advance(writer, records, FOREVER);
         });

@@ -79,7 +79,9 @@ impl TableWarnings {
         let Column::Any(records) = records else { return };
         for record in records.iter() {
             let Value::Map(members) = record else { continue };
-            members.iter().filter(|(_, value)| is_inexact(value)).for_each(|(name, _)| self.lost_digits(name, context));
+            for (name, _) in members.iter().filter(|(_, value)| is_inexact(value)) {
+                self.lost_digits(name, context);
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::grid::{Grid, clamp};
 use super::key::{KeyColumns, KeyEvaluator};
-use super::panes::{Pane, PaneRecord, Panes, SavedPanes};
+use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
@@ -15,6 +15,21 @@ use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::plan::Key;
 use std::sync::Arc;
+
+/// The input rows of a chunk, with their key columns.
+#[derive(Clone, Copy)]
+struct KeyedInput<'c> {
+    chunk: &'c Chunk,
+    rows: &'c Rows,
+    columns: &'c KeyColumns,
+}
+
+/// The sort order of released rows in the output.
+#[derive(Clone, Copy)]
+struct ReleaseOrder {
+    pos: u64,
+    rank: Option<ResultRank>,
+}
 
 /// The operator.
 pub struct TimeRelease {
@@ -47,7 +62,7 @@ impl TimeRelease {
         while let Some(end) = self.panes.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
             for slot in self.panes.reported(end) {
-                self.release((slot as usize, end), 0, (pos, None), None, releases);
+                self.release(slot as usize, end, 0, ReleaseOrder { pos, rank: None }, None, releases);
             }
             self.panes.fired(end, |_, _| {});
         }
@@ -57,12 +72,14 @@ impl TimeRelease {
     /// Releases a key's window, or of its records only one; without a rank it goes by the window.
     fn release(
         &mut self,
-        (slot, end): (usize, i128),
+        slot: usize,
+        end: i128,
         revision: u64,
-        (pos, rank): (u64, Option<ResultRank>),
+        order: ReleaseOrder,
         only: Option<&WindowRecord>,
         releases: &mut ReleasedRows,
     ) {
+        let ReleaseOrder { pos, rank } = order;
         self.instances += 1;
         let start = self.grid.start(end);
         let time = clamp(end);
@@ -81,13 +98,8 @@ impl TimeRelease {
         }
     }
 
-    fn add(
-        &mut self,
-        (chunk, rows, columns): (&Chunk, &Rows, &KeyColumns),
-        (row, time): (usize, i64),
-        w: i128,
-        releases: &mut ReleasedRows,
-    ) {
+    fn add(&mut self, input: KeyedInput<'_>, row: usize, time: i64, w: i128, releases: &mut ReleasedRows) {
+        let KeyedInput { chunk, rows, columns } = input;
         let pos = rows.pos[row];
         let start = self.grid.pane(time);
         let slot = self.panes.slot(columns, row);
@@ -104,10 +116,10 @@ impl TimeRelease {
         let held = WindowRecord::placed(rows, row, time, chunk.order());
         let arrived = PaneRecord { time, began: Arrival::of(chunk.seq, rows, row) };
         let only = (!corrected.is_empty() && !self.again).then(|| held.clone());
-        self.panes.pane((slot, start, w), &arrived, (columns, row), Vec::new).push(held);
+        self.panes.pane(PaneTarget { slot, start, w }, &arrived, columns, row, Vec::new).push(held);
         for ((end, times), number) in corrected.into_iter().zip(times).zip(0..) {
             let rank = result_rank::corrected(rows, row, number);
-            self.release((slot, end), times, (pos, rank), only.as_ref(), releases);
+            self.release(slot, end, times, ReleaseOrder { pos, rank }, only.as_ref(), releases);
             self.panes.note_fired(slot, end, times + 1);
         }
     }
@@ -154,7 +166,7 @@ impl Operator for TimeRelease {
                 if self.panes.is_late(self.grid.pane(instant), w) {
                     context.late(0, rows, row);
                 } else {
-                    self.add((chunk, rows, &columns), (row, instant), w, &mut releases);
+                    self.add(KeyedInput { chunk, rows, columns: &columns }, row, instant, w, &mut releases);
                 }
             }
         }

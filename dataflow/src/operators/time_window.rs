@@ -60,13 +60,13 @@ impl TimeWindow {
         while let Some(end) = self.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
             if let Some((start, content)) = self.windows.pop_first() {
-                self.report((start, end), &content, pos, results);
+                self.report(start, end, &content, pos, results);
             }
         }
         self.closed = self.closed.max(w);
     }
 
-    fn report(&self, (start, end): (i128, i128), content: &WindowGroups, pos: u64, results: &mut AggregateResults) {
+    fn report(&self, start: i128, end: i128, content: &WindowGroups, pos: u64, results: &mut AggregateResults) {
         let time = clamp(end);
         let window = Some(Released::first(clamp(start), time));
         for slot in content.keys.in_order() {
@@ -161,7 +161,9 @@ impl Operator for TimeWindow {
             let slot = content.keys.restore(key);
             content.groups.restore(slot, states, from)
         })?;
-        self.windows.values_mut().for_each(|content| content.keys.go_on_since(from.goes_on_since()));
+        for content in self.windows.values_mut() {
+            content.keys.go_on_since(from.goes_on_since());
+        }
         Ok(())
     }
 

@@ -67,7 +67,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
     }
 
     /// Holds a row whose key has this hash. Its number is the next one, unless one is given.
-    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, (number, tie): (Option<u64>, T)) {
+    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, number: Option<u64>, tie: T) {
         let record = WindowRecord::of(rows, row, (rows.time[row], number.unwrap_or(self.next), hash));
         self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]), tie });
     }
@@ -116,7 +116,9 @@ impl<T: TieBreaker> WaitingRecords<T> {
     /// Writes them down.
     pub fn save(&mut self, into: &mut SnapshotWriter) {
         let changed = self.changed.take(self.slots.len(), |slot| self.slots[slot].is_some(), None, into);
-        changed.into_iter().flat_map(|slot| &self.slots[slot]).for_each(|waiting| into.entry(waiting.id(), waiting));
+        for waiting in changed.into_iter().flat_map(|slot| &self.slots[slot]) {
+            into.entry(waiting.id(), waiting);
+        }
     }
 
     /// Takes them over. `is_same`: have they the columns that they had?

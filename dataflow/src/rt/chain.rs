@@ -9,6 +9,7 @@ use crate::batch::{Barrier, Batch, Chunk, Rows};
 use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
 use crate::operators::{Operator, OperatorContext, PartialAggregates};
 use crate::snapshot::SnapshotWriter;
+use crate::trace::TracePoint;
 use rarog_lang::plan::{NodeId, Op};
 use std::sync::Arc;
 use std::time::Instant;
@@ -49,7 +50,9 @@ impl OperatorRunner {
             }
             retain_state(&mut **operator, chunk.seq, context);
             let mut rows = operator.apply(&chunk, ports, context);
-            context.tracer().iter().for_each(|of| of.output(context.plan(), (chunk.seq, context.node), &mut rows));
+            if let Some(of) = context.tracer() {
+                of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
+            }
             let late = context.late_rows(&chunk);
             let gauges = &context.shared.counters.gauges;
             let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return (rows, late) };
@@ -71,9 +74,9 @@ impl OperatorRunner {
             };
             let began = Instant::now();
             operator.snapshot(&mut snapshot, context);
-            let took = (peer.0, began.elapsed());
+            let took = began.elapsed();
             size_meter.known(gauges, context.node, snapshot.state_bytes());
-            context.shared.put_snapshot(chunk.seq, context.node, snapshot, took);
+            context.shared.put_snapshot(chunk.seq, context.node, snapshot, peer.0, took);
             (rows, late)
         });
         let (rows, late) = applied.unwrap_or_default();
@@ -89,7 +92,9 @@ impl OperatorRunner {
             let mut all = shared.counters.run_ends.lock();
             let totals = all.entry(*node).or_default();
             totals.resize(totals.len().max(state + 1), Default::default());
-            totals[state].iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+            for (total, count) in totals[state].iter_mut().zip(counts) {
+                *total += count;
+            }
         }
     }
 }
@@ -139,7 +144,9 @@ impl OperatorChain {
 
     /// It will get chunks.
     pub fn begin(&mut self) {
-        self.runners.iter_mut().for_each(|of| of.operator.begin(&of.context));
+        for of in &mut self.runners {
+            of.operator.begin(&of.context);
+        }
     }
 
     /// A chunk is complete: lets the first node ask for what it needs.
@@ -174,7 +181,7 @@ impl OperatorChain {
             self.turn.begin(node, stopwatch.last());
             batch = turns.turn(batch.chunk, ports);
             let gauges = &turns.context.shared.counters.gauges;
-            gauges.passed((node, &batch.chunk), taken, batch.rows.as_ref(), stopwatch.lap());
+            gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
             self.turn.end();
             ports = vec![batch.rows.take()];
         }
@@ -183,7 +190,9 @@ impl OperatorChain {
 
     /// Nothing follows.
     pub fn end(&self) {
-        self.runners.iter().for_each(OperatorRunner::end);
+        for runner in &self.runners {
+            runner.end();
+        }
     }
 }
 

@@ -34,7 +34,7 @@ impl<'scope> CollectorInputs<'scope> {
     }
 
     fn connect(&mut self, edge: BatchStream<'scope>, to: usize, output: Option<NodeId>) {
-        self.edges.push(enclose(edge, (self.nodes.len() as u32, to), output.is_some(), self.shared.layout));
+        self.edges.push(enclose(edge, self.nodes.len() as u32, to, output.is_some(), self.shared.layout));
         self.nodes.push(output);
     }
 
@@ -94,7 +94,14 @@ impl Collector {
         mail.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
             move |(from, frontier), _| {
                 from.for_each(|_, data| {
-                    shared.guard(|| "an output".into(), || data.drain(..).for_each(|envelope| self.push(envelope)));
+                    shared.guard(
+                        || "an output".into(),
+                        || {
+                            for envelope in data.drain(..) {
+                                self.push(envelope);
+                            }
+                        },
+                    );
                 });
                 if open && frontier.is_empty() {
                     open = false;
@@ -121,7 +128,9 @@ impl Collector {
             let written = (chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
             let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
             let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
-            self.shared.counters.retention.iter().for_each(|retention| retention.complete(chunk.seq));
+            if let Some(retention) = &self.shared.counters.retention {
+                retention.complete(chunk.seq);
+            }
             let mut completed = CompletedChunk { chunk, outputs, states, pause };
             completed.add_outputs(of_rules);
             self.shared.host.completed(completed);

@@ -68,8 +68,14 @@ impl CombiningExchange {
                 let mut capability = Some(capability);
                 move |(from, frontier), to| {
                     let mut envelopes = Vec::new();
-                    from.for_each(|_, data| data.drain(..).for_each(|input| self.take(input, &mut envelopes)));
-                    capability.iter().for_each(|capability| to.session(capability).give_iterator(envelopes.drain(..)));
+                    from.for_each(|_, data| {
+                        for input in data.drain(..) {
+                            self.take(input, &mut envelopes);
+                        }
+                    });
+                    if let Some(capability) = &capability {
+                        to.session(capability).give_iterator(envelopes.drain(..));
+                    }
                     match (frontier.frontier().first(), &mut capability) {
                         (None, _) => capability = None,
                         (Some(tick), Some(capability)) if self.waiting.is_empty() => capability.downgrade(tick),

@@ -38,7 +38,9 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
         move |from, to| {
             from.for_each(|time, data| {
                 let mut session = to.session(&time);
-                data.drain(..).for_each(|item| map(item, &mut |mapped| session.give(mapped)));
+                for item in data.drain(..) {
+                    map(item, &mut |mapped| session.give(mapped));
+                }
             });
         }
     })
@@ -55,7 +57,8 @@ pub(super) fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>,
 /// Sends all batches to one peer. Without `with_rows`, they only say that their chunk is done.
 pub fn enclose<'scope>(
     edge: BatchStream<'scope>,
-    (port, to): (u32, usize),
+    port: u32,
+    to: usize,
     with_rows: bool,
     layout: PeerLayout,
 ) -> EnvelopeStream<'scope> {
@@ -66,19 +69,20 @@ pub fn enclose<'scope>(
 
 /// Sends the batches of an input, which are where `spread` says, to the peers that take them.
 pub fn address<'scope>(
-    (edge, spread): (BatchStream<'scope>, Spread),
+    input: (BatchStream<'scope>, Spread),
     port: u32,
     take: InputRouting,
     context: &OperatorContext,
 ) -> EnvelopeStream<'scope> {
+    let (edge, spread) = input;
     let layout = context.shared.layout;
     let numbering = context.numbering();
     match take {
         _ if spread == Spread::Replicated || layout.peers() == 1 => {
-            enclose(edge, (port, layout.first_peer()), true, layout)
+            enclose(edge, port, layout.first_peer(), true, layout)
         }
-        InputRouting::InPlace => enclose(edge, (port, layout.first_peer()), true, layout),
-        InputRouting::Single => enclose(edge, (port, 0), true, layout),
+        InputRouting::InPlace => enclose(edge, port, layout.first_peer(), true, layout),
+        InputRouting::Single => enclose(edge, port, 0, true, layout),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
             let numbered = numbering.as_ref().zip(batch.rows.as_ref());
             let places = numbered.map(|(order, rows)| Arc::new(arrival::places(order, port as usize, rows)));
@@ -96,7 +100,9 @@ pub fn address<'scope>(
             let mut scatter = KeyScatter::new(port as usize, context);
             let shared = context.shared.clone();
             flat_map(edge, "address", move |Batch { chunk, rows, .. }, give| {
-                scatter.envelopes(&chunk, rows, None, &shared).for_each(give);
+                for batch in scatter.envelopes(&chunk, rows, None, &shared) {
+                    give(batch);
+                }
             })
         }
     }

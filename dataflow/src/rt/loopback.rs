@@ -38,7 +38,9 @@ impl Intake for IntakeOfProcess {
             PullResult::End => None,
             PullResult::Pending | PullResult::Later(_) => return pulled,
         };
-        turns.wakers.lock().iter().for_each(|wake| wake());
+        for wake in turns.wakers.lock().iter() {
+            wake();
+        }
         let (PullResult::Chunk(decode), process) = (pulled, *process as u16) else { return PullResult::End };
         PullResult::Chunk(Box::new(move || {
             let mut decoded = decode();
@@ -71,15 +73,15 @@ impl Host for HostOfProcess {
         let merged = parts.iter_mut().filter_map(VecDeque::pop_front).reduce(|mut merged, part| {
             merged.add_outputs(part.outputs);
             for (node, state) in part.states.into_iter().flatten() {
-                merged
-                    .states
-                    .iter_mut()
-                    .filter_map(|states| states.get_mut(&node))
-                    .for_each(|of| of.merge(state.clone()));
+                for of in merged.states.iter_mut().filter_map(|states| states.get_mut(&node)) {
+                    of.merge(state.clone());
+                }
             }
             merged
         });
-        merged.into_iter().for_each(|merged| self.host.completed(merged));
+        if let Some(merged) = merged {
+            self.host.completed(merged);
+        }
     }
 
     fn dead(&self, record: DeadRecord) {

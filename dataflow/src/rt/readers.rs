@@ -16,7 +16,9 @@ impl Readers {
     pub fn of(plan: &Plan) -> Readers {
         let mut readers = vec![Vec::new(); plan.nodes.len()];
         for (id, node) in (0..).zip(&plan.nodes) {
-            node.inputs.iter().for_each(|&input| readers[input as usize].push(id));
+            for &input in &node.inputs {
+                readers[input as usize].push(id);
+            }
         }
         Readers(readers)
     }

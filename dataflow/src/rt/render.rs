@@ -19,6 +19,7 @@ use crate::gauge::Lap;
 use crate::operators::{self, ClockMode, OperatorContext, PartialAggregates};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
+use crate::trace::TracePoint;
 use rarog_lang::plan::{NodeId, Op};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -69,8 +70,10 @@ pub fn render<'scope>(
             _ => graph.operator(id)?,
         };
         let end = chain[chain.len() - 1];
-        let of_rules = graph.rules((end, &last), gathered, &mut collected)?;
-        chain.iter().chain(&of_rules).for_each(|&node| done[node as usize] = true);
+        let of_rules = graph.rules(end, &last, gathered, &mut collected)?;
+        for &node in chain.iter().chain(&of_rules) {
+            done[node as usize] = true;
+        }
         graph.rendered[end as usize] = Some(last);
     }
     graph.collector(collected, gathered);
@@ -92,8 +95,10 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let of = shared.plan.nodes[id as usize].inputs.first().and_then(|of| self.rendered.get(*of as usize)?.clone());
         let (edge, spread) = of.ok_or("a late() of the plan reads nothing")?;
         let edge = flat_map(edge, "late", move |Batch { chunk, mut late, .. }, give| {
-            shared.counters.tracer.iter().for_each(|tracer| tracer.output(&shared.plan, (chunk.seq, id), &mut late));
-            shared.counters.gauges.passed((id, &chunk), count(&late), late.as_ref(), Lap::default());
+            if let Some(tracer) = &shared.counters.tracer {
+                tracer.output(&shared.plan, TracePoint { chunk: chunk.seq, node: id }, &mut late);
+            }
+            shared.counters.gauges.passed(id, &chunk, count(&late), late.as_ref(), Lap::default());
             give(Batch { chunk, rows: late, late: None });
         });
         Ok((edge, spread))
@@ -114,7 +119,11 @@ impl<'scope> GraphBuilder<'scope, '_> {
             }
             let is_first = layout.process == 0;
             Ok((
-                flat_map(edge, "first copy", move |batch, give| is_first.then_some(batch).into_iter().for_each(give)),
+                flat_map(edge, "first copy", move |batch, give| {
+                    if let Some(batch) = is_first.then_some(batch) {
+                        give(batch);
+                    }
+                }),
                 Spread::One,
             ))
         };
@@ -191,9 +200,11 @@ impl<'scope> GraphBuilder<'scope, '_> {
         if let Some(chunks) = self.chunks.clone().filter(|_| is_exchanged) {
             let runs_here = take.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
-                runs_here.then_some(batch).into_iter().for_each(give)
+                if let Some(batch) = runs_here.then_some(batch) {
+                    give(batch);
+                }
             });
-            mail.push(enclose(chunks, (0, peer), false, layout));
+            mail.push(enclose(chunks, 0, peer, false, layout));
             expected += 1;
         }
         let mail = self.scope.concatenate(mail);
@@ -224,7 +235,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
     /// Builds one operator for the rules that read a node, if there are many, and returns their nodes.
     fn rules(
         &self,
-        (id, (edge, spread)): (NodeId, &RenderedNode<'scope>),
+        id: NodeId,
+        (edge, spread): &RenderedNode<'scope>,
         gathered: &[NodeId],
         collected: &mut CollectorInputs<'scope>,
     ) -> Result<Vec<NodeId>, String> {

@@ -49,7 +49,9 @@ pub fn join_watermarks(
             *known = (*known).max((now, replica));
         }
     }
-    spans.values_mut().for_each(|span| span.lowest = span.lowest.min(span.highest));
+    for span in spans.values_mut() {
+        span.lowest = span.lowest.min(span.highest);
+    }
     for of in &mut replicas {
         let timed = spans.keys().filter_map(|id| of.states.remove_entry(id)).collect();
         let start = StartPoint { states: Arc::new(timed), sources: of.sources.clone(), ..StartPoint::default() };
@@ -60,7 +62,9 @@ pub fn join_watermarks(
     for (id, (_, replica)) in farthest {
         let Some(common) = replicas[replica].states.get(&id).map(|state| state.common.clone()) else { continue };
         let states = replicas.iter_mut().filter_map(|of| of.states.get_mut(&id));
-        states.for_each(|state| state.common.clone_from(&common));
+        for state in states {
+            state.common.clone_from(&common);
+        }
     }
     Ok(replicas.into_iter().map(|of| of.states).collect())
 }

@@ -65,14 +65,28 @@ impl ColumnIndex {
         for (bounds, sign) in self.bounds.iter().zip([1.0, -1.0]).filter(|(bounds, _)| !bounds.is_empty()) {
             let mut add = |row: u32, value: f64| {
                 let met = bounds.iter().take_while(|(bound, _)| *bound <= value * sign);
-                met.for_each(|(_, rule)| candidates[*rule as usize].push(row));
+                for (_, rule) in met {
+                    candidates[*rule as usize].push(row);
+                }
             };
             match column {
-                Column::Float(floats) => (0..).zip(floats.values.iter()).for_each(|(row, value)| add(row, *value)),
-                Column::Int(ints) => (0..).zip(ints.values.iter()).for_each(|(row, value)| add(row, *value as f64)),
-                Column::Any(values) => (0..)
-                    .zip(values.iter())
-                    .for_each(|(row, value)| number(value).into_iter().for_each(|value| add(row, value))),
+                Column::Float(floats) => {
+                    for (row, value) in (0..).zip(floats.values.iter()) {
+                        add(row, *value);
+                    }
+                }
+                Column::Int(ints) => {
+                    for (row, value) in (0..).zip(ints.values.iter()) {
+                        add(row, *value as f64);
+                    }
+                }
+                Column::Any(values) => {
+                    for (row, value) in (0..).zip(values.iter()) {
+                        if let Some(value) = number(value) {
+                            add(row, value);
+                        }
+                    }
+                }
                 _ => {}
             }
         }

@@ -116,7 +116,9 @@ pub fn run_wide(job: PipelineJob, threads: usize, mesh: ProcessMesh, end: &RunOu
         );
         if of_peers.failed() {
             of_peers.wake_sources();
-            mesh.links.iter().flatten().for_each(|link| link.close());
+            for link in mesh.links.iter().flatten() {
+                link.close();
+            }
         }
     };
     for joined in initialize_from(builders, network, peer).map_err(RunError::Threads)?.join() {

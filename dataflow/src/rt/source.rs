@@ -93,7 +93,9 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     shared.counters.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed());
     shared.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
     let is_live = decoded.chunk.now.is_some();
-    decoded.advice.into_iter().for_each(|advice| shared.host.log("warn", advice));
+    for advice in decoded.advice {
+        shared.host.log("warn", advice);
+    }
     shared.counters.missing_cells.fetch_add(decoded.notes.missing_cells, Ordering::Relaxed);
     shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
     if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
@@ -105,7 +107,9 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
             _ = shared.counters.unread.set(explanation);
         }
     }
-    decoded.remarks.into_iter().for_each(|remark| shared.host.remark(remark));
+    for remark in decoded.remarks {
+        shared.host.remark(remark);
+    }
     for dead in decoded.dead {
         shared.host.dead(dead);
     }
@@ -113,8 +117,12 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     let chunk = Arc::new(Chunk { key_times, ..decoded.chunk });
     let inputs = Arc::new(decoded.inputs);
     let Counters { tracer, retention, gauges, .. } = &*shared.counters;
-    tracer.iter().for_each(|tracer| tracer.begin_chunk(&shared.plan, &chunk, &inputs));
-    retention.iter().for_each(|retention| retention.add_chunk(&chunk, &inputs, gauges));
+    if let Some(tracer) = tracer {
+        tracer.begin_chunk(&shared.plan, &chunk, &inputs);
+    }
+    if let Some(retention) = retention {
+        retention.add_chunk(&chunk, &inputs, gauges);
+    }
     SourceBatch { chunk, inputs }
 }
 

@@ -132,7 +132,9 @@ impl Chunks {
     }
 
     fn wake(&self) {
-        self.wakers.lock().iter().for_each(|wake| wake());
+        for wake in self.wakers.lock().iter() {
+            wake();
+        }
     }
 }
 

@@ -28,14 +28,18 @@ fn differences(values: &[i64]) -> Vec<i64> {
 }
 
 fn accumulate<T: Copy>(values: &mut [T], add: impl Fn(T, T) -> T) {
-    (1..values.len()).for_each(|index| values[index] = add(values[index - 1], values[index]));
+    for index in 1..values.len() {
+        values[index] = add(values[index - 1], values[index]);
+    }
 }
 
 fn compact_column(column: &Column) -> Column {
     let Column::Str(texts) = column else { return column.clone() };
     let mut compact = StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)));
     if let Column::Str(StrColumn { spans, .. }) = &mut compact {
-        Arc::make_mut(spans).iter_mut().for_each(|(start, _)| *start = u32::from(*start == NULL_SPAN));
+        for (start, _) in Arc::make_mut(spans).iter_mut() {
+            *start = u32::from(*start == NULL_SPAN);
+        }
     }
     compact
 }
@@ -166,7 +170,9 @@ pub(super) fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
     chunk.clocks.resize(records as usize, NEVER);
     if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
         let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
-        sent.iter().zip(rows.iter()).for_each(|(index, row)| all[*index as usize] = *row);
+        for (index, row) in sent.iter().zip(rows.iter()) {
+            all[*index as usize] = *row;
+        }
         *rows = Arc::new(all);
     }
     Ok(chunk)
@@ -198,7 +204,7 @@ mod tests {
         let sender = ChunkSender { clock_bound: Some(clock_bound), ..ChunkSender::default() };
         let decoder = Decoder::new(&plan);
         let chunk = Chunk { sender, ..Chunk::default() };
-        let decoded = decoder.text_of(&decoder.readings().of_lines(None), chunk, &text, (0, &TimeCarry::arrival(0)));
+        let decoded = decoder.text_of(&decoder.readings().of_lines(None), chunk, &text, 0, &TimeCarry::arrival(0));
         (plan, decoded)
     }
 

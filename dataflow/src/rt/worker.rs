@@ -107,7 +107,9 @@ impl RunOutcome {
 
     fn wake(&self) {
         let waker = self.waker.lock().take();
-        waker.into_iter().for_each(|wake| wake());
+        if let Some(wake) = waker {
+            wake();
+        }
     }
 
     /// Returns the result if the run has ended.

@@ -338,7 +338,9 @@ mod tests {
     fn written(entries: &[(u64, u32)]) -> SnapshotWriter {
         let mut snapshot = SnapshotWriter::new(3);
         snapshot.common(&("watermark", 7_i64));
-        entries.iter().for_each(|(hash, entry)| snapshot.keyed(*hash, entry));
+        for (hash, entry) in entries {
+            snapshot.keyed(*hash, entry);
+        }
         snapshot
     }
 
@@ -367,7 +369,9 @@ mod tests {
     fn what_is_weighed_is_as_large_as_what_is_written() {
         let written = |mut writer: SnapshotWriter| {
             writer.common(&7_u32);
-            (0..100_000_u64).for_each(|key| writer.keyed(key << 32, &(key % 100, "value")));
+            for key in 0..100_000_u64 {
+                writer.keyed(key << 32, &(key % 100, "value"));
+            }
             writer.state_bytes()
         };
         assert_eq!(written(SnapshotWriter::weighing(1)), written(SnapshotWriter::new(1)));

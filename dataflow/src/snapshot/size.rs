@@ -70,8 +70,12 @@ mod tests {
         let mut estimate = SizeEstimate::default();
         // Of a thousand keys ten are written again, two of whose places are empty; a hundred others have changed.
         estimate.begin(EntrySample { entries: 8, looked_at: 10, all: 1000 });
-        (0..8).for_each(|_| estimate.add(50));
-        (0..100).for_each(|_| estimate.add(10_000));
+        for _ in 0..8 {
+            estimate.add(50);
+        }
+        for _ in 0..100 {
+            estimate.add(10_000);
+        }
         let sampled = 50 + 7 * 50 * 999 / 9;
         assert_eq!(estimate.bytes(), sampled + 1_000_000);
         // Of 300 records 30 are written, together.
@@ -87,7 +91,9 @@ mod tests {
         let mut estimate = SizeEstimate::default();
         estimate.begin(EntrySample { entries: 256, looked_at: 256, all: 20_000 });
         estimate.add(2_000_000);
-        (0..255).for_each(|_| estimate.add(100));
+        for _ in 0..255 {
+            estimate.add(100);
+        }
         assert_eq!(estimate.bytes(), 2_000_000 + 100 * 19_999);
     }
 }

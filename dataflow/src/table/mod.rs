@@ -147,7 +147,9 @@ impl TableRows {
         let store = self.store.read();
         let mut numbers = store.keys.find_all(keys);
         if self.undo_log.is_empty() && self.versions.is_timeless() {
-            numbers.iter_mut().for_each(|number| *number = self.versions.newest_row(*number));
+            for number in &mut numbers {
+                *number = self.versions.newest_row(*number);
+            }
         } else {
             let newest: Vec<Option<Version>> = numbers.iter().map(|slot| self.versions.newest(*slot)).collect();
             let mut earlier = self.undo_log.rewinding(&self.versions);
@@ -192,7 +194,7 @@ impl TableRows {
             self.backdating.remove(&chunk);
             let mut store = self.store.write();
             self.undo_log.forget(chunk, |slot, row| {
-                self.indexes.count((&store, &self.format), slot, row, -1);
+                self.indexes.count(&store, &self.format, slot, row, -1);
                 release(&mut store, slot, row);
             });
         }
@@ -239,10 +241,9 @@ impl Drop for TableRows {
         if !store::close(&self.store) {
             let mut store = self.store.write();
             self.undo_log.forget(u64::MAX, |slot, row| release(&mut store, slot, row));
-            self.versions
-                .all()
-                .chain(self.staged.drain(..))
-                .for_each(|(slot, version)| release(&mut store, slot, version.row));
+            for (slot, version) in self.versions.all().chain(self.staged.drain(..)) {
+                release(&mut store, slot, version.row);
+            }
         }
     }
 }

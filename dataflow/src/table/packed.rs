@@ -176,7 +176,11 @@ pub fn pack(into: &mut Vec<u8>, value: &Value, form: CellForm) {
         Value::Time(ns) => pack_number(into, TIME, ns.to_le_bytes()),
         Value::Duration(ns) => pack_number(into, DURATION, ns.to_le_bytes()),
         Value::Str(text) => pack_text(into, text.as_bytes()),
-        Value::Array(items) => pack_content(into, ARRAY, |into| items.iter().for_each(|item| pack(into, item, form))),
+        Value::Array(items) => pack_content(into, ARRAY, |into| {
+            for item in items.iter() {
+                pack(into, item, form);
+            }
+        }),
         Value::Map(map) => pack_content(into, MAP, |into| {
             let mut members: Vec<_> = map.iter().collect();
             members.sort_unstable_by_key(|(name, _)| *name);
@@ -353,7 +357,9 @@ impl PackedRows {
         let mut bounds = Vec::with_capacity(rows + 1);
         bounds.push(0);
         for row in 0..rows {
-            columns.iter().for_each(|column| pack_at(&mut bytes, column, row, form));
+            for column in columns {
+                pack_at(&mut bytes, column, row, form);
+            }
             bounds.push(bytes.len());
         }
         PackedRows { bytes, bounds }

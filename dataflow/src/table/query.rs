@@ -100,7 +100,9 @@ impl Tables {
     pub(crate) fn export(&self, node: NodeId, chunk: u64, rows: &TableRows) {
         let due: Vec<_> = self.requests.lock().extract_if(.., |(of, from, _)| *of == node && *from <= chunk).collect();
         // Who has asked may be gone.
-        due.into_iter().for_each(|(.., sender)| _ = sender.send(TableExport::of(rows)));
+        for (.., sender) in due {
+            _ = sender.send(TableExport::of(rows));
+        }
     }
 }
 

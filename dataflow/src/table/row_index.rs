@@ -25,7 +25,7 @@ impl RowIndexes {
     }
 
     /// Counts a version of a slot, or with -1 removes it.
-    pub fn count(&mut self, (store, format): (&RowStore, &RowFormat), slot: u32, row: u32, change: i32) {
+    pub fn count(&mut self, store: &RowStore, format: &RowFormat, slot: u32, row: u32, change: i32) {
         for (fields, index) in self.0.iter_mut().filter(|_| row > DELETED) {
             let values: Vec<Value> =
                 fields.iter().map(|name| unpack(format.field(name)(store.rows.get(row)))).collect();

@@ -57,7 +57,7 @@ impl TableRows {
             let has_it = |slot| self.versions.at_or_before(slot, time(slot)).is_some_and(|of| of.time == time(slot));
             let slot = store.keys.find_by(gone.hash, has_it);
             let old = self.versions.set(slot, Version { time: time(slot), row: NONE });
-            self.indexes.count((&store, &self.format), slot, old, -1);
+            self.indexes.count(&store, &self.format, slot, old, -1);
             release(&mut store, slot, old);
         })?;
         let is_same = saved.format == self.format;
@@ -71,8 +71,8 @@ impl TableRows {
             let (slot, version) = acquired(&mut store, version);
             self.key_kinds.note(store.keys.get(slot));
             let old = self.versions.set(slot, version);
-            self.indexes.count((&store, &self.format), slot, version.row, 1);
-            self.indexes.count((&store, &self.format), slot, old, -1);
+            self.indexes.count(&store, &self.format, slot, version.row, 1);
+            self.indexes.count(&store, &self.format, slot, old, -1);
             release(&mut store, slot, old);
             Ok(())
         })?;

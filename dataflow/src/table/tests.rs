@@ -22,7 +22,9 @@ fn table_of(group: &str, text: &str) -> TableRows {
 fn put(rows: &mut TableRows, keys: std::ops::Range<i64>, time: i64, has_rows: bool) {
     let int = |int| Packed::of(&Value::Int(int), CellForm::Key);
     rows.write(0, |writer| {
-        keys.for_each(|key| _ = writer.put(1, &int(key), time, has_rows.then(|| int(key + time)).as_deref()));
+        for key in keys {
+            writer.put(1, &int(key), time, has_rows.then(|| int(key + time)).as_deref());
+        }
         writer.compact(0, time + 1);
     });
     rows.pass(0);
@@ -45,7 +47,9 @@ fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
     put(&mut behind, 0..1000, 0, true);
     assert_eq!((stored(&ahead), stored(&other)), ((1000, 1000), (0, 0)));
 
-    (1..=20).for_each(|round| put(&mut ahead, 0..100, round * 1000, true));
+    for round in 1..=20 {
+        put(&mut ahead, 0..100, round * 1000, true);
+    }
     assert_eq!(stored(&ahead), (1000, 1100), "who is behind holds its own rows, and none of those between");
     assert_eq!([&ahead, &behind].map(|rows| row(rows, 7, 30_000)), [20_007, 7].map(|int| Some(Value::Int(int))));
 
@@ -82,7 +86,9 @@ fn deleted_keys_are_given_back() {
 fn the_past_is_kept_until_there_is_much_of_it() {
     const HOUR: i64 = 3_600_000_000_000;
     let mut rows = table("past", "");
-    (0..=50).for_each(|hour| put(&mut rows, 0..1000, hour * HOUR, true));
+    for hour in 0..=50 {
+        put(&mut rows, 0..1000, hour * HOUR, true);
+    }
     assert_eq!(row(&rows, 7, 1), Some(Value::Int(7)));
     put(&mut rows, 0..1000, 51 * HOUR, true);
     assert_eq!((stored(&rows), row(&rows, 7, 1), rows.horizon()), ((1000, 51_000), Some(Value::Int(HOUR + 7)), HOUR));

@@ -39,7 +39,9 @@ impl UndoLog {
     pub fn forget(&mut self, chunk: u64, mut gone: impl FnMut(u32, u32)) {
         self.0.retain(|slot, undos| {
             let over = undos.partition_point(|undo| undo.stamp.0 <= chunk);
-            undos.drain(..over).for_each(|undo| gone(*slot, undo.old.row));
+            for undo in undos.drain(..over) {
+                gone(*slot, undo.old.row);
+            }
             !undos.is_empty()
         });
         if self.0.is_empty() {

@@ -119,10 +119,18 @@ impl Versions {
         // Where one takes the place of another, nothing changes for the one before.
         let earlier = time.checked_sub(1).filter(|_| old.is_some() != new.is_some());
         let earlier = earlier.and_then(|time| self.at_or_before(slot, time));
-        earlier.into_iter().for_each(|earlier| self.unlink(slot, earlier, old.or(later)));
-        old.into_iter().for_each(|old| self.unlink(slot, old, later));
-        earlier.into_iter().for_each(|earlier| self.link(slot, earlier, new.or(later)));
-        new.into_iter().for_each(|new| self.link(slot, new, later));
+        if let Some(earlier) = earlier {
+            self.unlink(slot, earlier, old.or(later));
+        }
+        if let Some(old) = old {
+            self.unlink(slot, old, later);
+        }
+        if let Some(earlier) = earlier {
+            self.link(slot, earlier, new.or(later));
+        }
+        if let Some(new) = new {
+            self.link(slot, new, later);
+        }
         old.map_or(NONE, |old| old.row)
     }
 
@@ -206,7 +214,9 @@ impl Versions {
         mut write: impl FnMut(&mut SnapshotWriter, u32, Version),
     ) {
         for slot in self.changed_newest.take(self.rows.end(), |slot| self.rows.get(slot as u32) != NONE, None, into) {
-            self.newest(slot as u32).into_iter().for_each(|newest| write(into, slot as u32, newest));
+            if let Some(newest) = self.newest(slot as u32) {
+                write(into, slot as u32, newest);
+            }
         }
         for place in self.changed_past.take(self.places.len(), |place| self.places[place].0 != NONE, None, into) {
             let (slot, time) = self.places[place];

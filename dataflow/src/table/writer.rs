@@ -120,7 +120,7 @@ impl TableWriter<'_> {
             return None;
         }
         if let (Some(cleared_at), Some(_)) = (self.next_clear(time), row) {
-            self.put_cleared(pos, key, (time, row), cleared_at);
+            self.put_cleared(pos, key, time, row, cleared_at);
             return Some(Superseded::Row { cleared_at });
         }
         self.put_by_time(pos, key, time, row);
@@ -135,7 +135,7 @@ impl TableWriter<'_> {
     fn put_by_time(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
         // Without `.delete_when` a removal had no time of its own, and gives way to any row.
         let are_removals_untimed = self.rows.table.deletes.is_none();
-        self.add_version(pos, key, (time, row), |newest| newest.row == DELETED && are_removals_untimed);
+        self.add_version(pos, key, time, row, |newest| newest.row == DELETED && are_removals_untimed);
     }
 
     /// The time of the first clear after `time`.
@@ -145,12 +145,12 @@ impl TableWriter<'_> {
     }
 
     /// Adds a row that is older than a clear, as if it had arrived before it.
-    fn put_cleared(&mut self, pos: u64, key: &[u8], (time, row): (i64, Option<&[u8]>), cleared_at: i64) {
+    fn put_cleared(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>, cleared_at: i64) {
         let last = self.rows.versions.at_or_before(self.store.keys.find(key), cleared_at);
         if last.is_none_or(|last| last.time <= time) {
-            self.add_version(pos, key, (cleared_at, None), |_| false);
+            self.add_version(pos, key, cleared_at, None, |_| false);
         }
-        self.add_version(pos, key, (time, row), |_| false);
+        self.add_version(pos, key, time, row, |_| false);
     }
 
     /// Deletes the row that each key has at `time`, in key order. Later versions stay, unless rows go by arrival.
@@ -164,9 +164,11 @@ impl TableWriter<'_> {
         let mut keys: Vec<Packed> =
             versions.slots().filter(is_affected).map(|slot| self.store.keys.get(slot).clone()).collect();
         keys.sort_unstable_by(|a, b| compare_cells(a, b));
-        keys.iter().for_each(|key| self.add_version(pos, key, (time, None), |_| by_arrival));
+        for key in &keys {
+            self.add_version(pos, key, time, None, |_| by_arrival);
+        }
         if !by_arrival {
-            self.add_version(pos, CLEARS, (time, None), |_| false);
+            self.add_version(pos, CLEARS, time, None, |_| false);
         }
         let versions = &self.rows.versions;
         let kept = versions.slots().filter_map(|slot| versions.current(slot)).map(|row| row.time).max()?;
@@ -198,7 +200,7 @@ impl TableWriter<'_> {
 
     /// Like [`TableWriter::put`], in the place of all later versions.
     pub fn replace(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
-        self.add_version(pos, key, (time, row), |_| true);
+        self.add_version(pos, key, time, row, |_| true);
     }
 
     /// `gives_way`: is asked of the newest version, if that is later.
@@ -206,7 +208,8 @@ impl TableWriter<'_> {
         &mut self,
         pos: u64,
         key: &[u8],
-        (time, row): (i64, Option<&[u8]>),
+        time: i64,
+        row: Option<&[u8]>,
         gives_way: impl Fn(Version) -> bool,
     ) {
         let slot = self.store.keys.acquire(key);
@@ -239,7 +242,7 @@ impl TableWriter<'_> {
         // A row that is only repeated, as retained messages are, leaves the history alone.
         let is_news = |newest: Version| newest.row != row || self.rows.table.ttl.is_some();
         if let Some(waited) = waited.filter(|_| has_lookups && newest.is_none_or(is_news)) {
-            self.backdate(pos, (slot, key), Version { time: since, row }, waited.valid_from);
+            self.backdate(pos, slot, key, Version { time: since, row }, waited.valid_from);
         }
         let after = self.current(slot);
         if before != after {
@@ -250,7 +253,7 @@ impl TableWriter<'_> {
     }
 
     /// Replaces the history of a key from the time `from` on with the row of its newest version.
-    fn backdate(&mut self, pos: u64, (slot, key): (u32, &[u8]), newest: Version, from: i64) {
+    fn backdate(&mut self, pos: u64, slot: u32, key: &[u8], newest: Version, from: i64) {
         if from >= newest.time {
             return;
         }
@@ -288,9 +291,9 @@ impl TableWriter<'_> {
 
     /// Forgets these.
     pub fn drop_staged(&mut self) {
-        std::mem::take(&mut self.rows.staged)
-            .into_iter()
-            .for_each(|(slot, version)| release(self.store, slot, version.row));
+        for (slot, version) in std::mem::take(&mut self.rows.staged) {
+            release(self.store, slot, version.row);
+        }
     }
 
     /// Takes these in one step of this time. They count whatever their times are; if they are complete, all other rows go.
@@ -316,7 +319,9 @@ impl TableWriter<'_> {
         }
         changes.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
         self.changes.reserve(changes.len());
-        changes.into_iter().for_each(|net| self.changed(RowChange { time, ..net }));
+        for net in changes {
+            self.changed(RowChange { time, ..net });
+        }
         self.rows.staged = staged;
         self.drop_staged();
     }
@@ -330,7 +335,8 @@ impl TableWriter<'_> {
         let due = versions.partition_point(is_due);
         let is_new = latest.row != newest.row || self.rows.table.ttl.is_some();
         if due < versions.len() && (is_new || versions.len() > 1) {
-            self.refresh_scheduled(&key, versions.split_at(due.max(1)), pos, time);
+            let (present, future) = versions.split_at(due.max(1));
+            self.refresh_scheduled(&key, present, future, pos, time);
         } else if latest.time < newest.time && latest.row != newest.row {
             self.replace(pos, &key, time, self.store.row(latest).cloned().as_deref());
         } else if is_new {
@@ -342,11 +348,15 @@ impl TableWriter<'_> {
 
     /// The same for a key with versions in the future. Its previous row is no longer in the content, so the last of
     /// `present` replaces it at once, whatever its time.
-    fn refresh_scheduled(&mut self, key: &[u8], (present, future): (&Staged, &Staged), pos: u64, time: i64) {
-        present.iter().for_each(|(_, version)| self.put_staged(pos, key, *version));
+    fn refresh_scheduled(&mut self, key: &[u8], present: &Staged, future: &Staged, pos: u64, time: i64) {
+        for (_, version) in present {
+            self.put_staged(pos, key, *version);
+        }
         let row = present.last().and_then(|(_, version)| self.store.row(*version).cloned());
         self.replace(pos, key, time, row.as_deref());
-        future.iter().for_each(|(_, version)| self.put_staged(pos, key, *version));
+        for (_, version) in future {
+            self.put_staged(pos, key, *version);
+        }
     }
 
     fn put_staged(&mut self, pos: u64, key: &[u8], version: Version) {
@@ -393,7 +403,7 @@ impl TableWriter<'_> {
     fn set(&mut self, pos: u64, slot: u32, version: Version) {
         let newest = self.rows.versions.newest(slot);
         let old = Version { row: self.rows.versions.set(slot, version), ..version };
-        self.rows.indexes.count((self.store, &self.rows.format), slot, version.row, 1);
+        self.rows.indexes.count(self.store, &self.rows.format, slot, version.row, 1);
         if version.row == NONE {
             self.rows.versions.note_gone(|| saved::id(self.store.keys.get(slot), version.time));
         }

@@ -95,7 +95,9 @@ impl TextCutter {
         self.decoder.push(bytes, self.ended, &mut self.text);
         if matches!(self.scanner, RecordScanner::Lines) {
             // However lines end, they end alike for whoever reads them; an empty one is nothing.
-            self.text[from..].iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+            for byte in self.text[from..].iter_mut().filter(|byte| **byte == b'\r') {
+                *byte = b'\n';
+            }
         }
     }
 

@@ -109,7 +109,11 @@ impl TextDecoder {
     fn read(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) -> usize {
         match self.encoding {
             TextEncoding::Utf8 => text.extend_from_slice(piece),
-            TextEncoding::Windows1252 => piece.iter().for_each(|byte| push_char(text, windows_1252(*byte))),
+            TextEncoding::Windows1252 => {
+                for byte in piece {
+                    push_char(text, windows_1252(*byte));
+                }
+            }
             TextEncoding::Utf16Le => return utf16(piece, u16::from_le_bytes, is_last, text),
             TextEncoding::Utf16Be => return utf16(piece, u16::from_be_bytes, is_last, text),
             TextEncoding::Ascii => {
@@ -147,7 +151,9 @@ fn utf16(piece: &[u8], unit: fn([u8; 2]) -> u16, is_last: bool, text: &mut Vec<u
     let is_begun = |pair: &[u8; 2]| (0xd800..0xdc00).contains(&unit(*pair));
     let held = usize::from(!is_last && pairs.last().is_some_and(is_begun));
     let units = pairs[..pairs.len() - held].iter().map(|pair| unit(*pair));
-    char::decode_utf16(units).for_each(|character| push_char(text, character.unwrap_or(char::REPLACEMENT_CHARACTER)));
+    for character in char::decode_utf16(units) {
+        push_char(text, character.unwrap_or(char::REPLACEMENT_CHARACTER));
+    }
     if is_last { piece.len() } else { (pairs.len() - held) * 2 }
 }
 
@@ -160,7 +166,9 @@ mod tests {
         let (encoding, mark) = TextEncoding::of(bytes);
         let mut decoder = TextDecoder::new(encoding);
         let mut text = Vec::new();
-        bytes[mark..].chunks(size).for_each(|piece| decoder.push(piece, false, &mut text));
+        for piece in bytes[mark..].chunks(size) {
+            decoder.push(piece, false, &mut text);
+        }
         decoder.push(&[], true, &mut text);
         assert_eq!(decoder.encoding().width(&text), (bytes.len() - mark) as u64, "{size}");
         (String::from_utf8_lossy(&text).into_owned(), decoder.encoding())

@@ -116,6 +116,13 @@ pub struct ChunkTrace {
     bytes: usize,
 }
 
+/// Identifies the trace of one node for one chunk.
+#[derive(Clone, Copy)]
+pub(crate) struct TracePoint {
+    pub chunk: u64,
+    pub node: NodeId,
+}
+
 #[derive(Debug, Default)]
 pub struct Trace {
     pub chunks: BTreeMap<u64, ChunkTrace>,
@@ -144,7 +151,8 @@ impl Trace {
         self.bytes -= self.chunks.remove(&chunk).map_or(0, |removed| removed.bytes);
     }
 
-    fn add(&mut self, (chunk, node): (u64, NodeId), bytes: usize) -> Option<&mut NodeTrace> {
+    fn add(&mut self, at: TracePoint, bytes: usize) -> Option<&mut NodeTrace> {
+        let TracePoint { chunk, node } = at;
         let of_chunk = self.chunks.get_mut(&chunk)?;
         of_chunk.bytes += bytes;
         self.bytes += bytes;
@@ -182,7 +190,8 @@ impl Tracer {
     }
 
     /// Records the output of a node, and removes the column that [`Tracer::parts_column`] has added to it.
-    pub(crate) fn output(&self, plan: &Plan, at @ (_, node): (u64, NodeId), rows: &mut Option<Rows>) {
+    pub(crate) fn output(&self, plan: &Plan, at: TracePoint, rows: &mut Option<Rows>) {
+        let node = at.node;
         let Some(rows) = rows else { return };
         let has_parts = matches!(plan.nodes[node as usize].op, Op::Sequence(_) | Op::Join(_));
         let numbers = has_parts.then(|| rows.columns.pop()).flatten();
@@ -196,7 +205,7 @@ impl Tracer {
     }
 
     /// Stores the records of results, and returns a column that refers to them while the results are sorted and merged.
-    pub(crate) fn parts_column(&self, at: (u64, NodeId), parts: Vec<Vec<RowPart>>) -> Column {
+    pub(crate) fn parts_column(&self, at: TracePoint, parts: Vec<Vec<RowPart>>) -> Column {
         let count = parts.len();
         let bytes = parts.iter().map(|parts| size_of_val(&parts[..]) + 32).sum();
         let first = self.trace().add(at, bytes).map_or(0, |of_node| {
@@ -207,12 +216,8 @@ impl Tracer {
     }
 
     /// Finds a row in the output of a node by the record that has caused it. `is_it` selects among several.
-    pub(crate) fn locate(
-        &self,
-        (chunk, node): (u64, NodeId),
-        record: u64,
-        is_it: impl Fn(&Rows, usize) -> bool,
-    ) -> Option<RowId> {
+    pub(crate) fn locate(&self, at: TracePoint, record: u64, is_it: impl Fn(&Rows, usize) -> bool) -> Option<RowId> {
+        let TracePoint { chunk, node } = at;
         let trace = self.trace();
         let chunk = crate::batch::Chunk::seq_of(chunk);
         let rows = trace.rows(chunk, node)?;
@@ -222,16 +227,19 @@ impl Tracer {
     }
 
     /// Finds the original of a row that an operator has copied from its input.
-    pub(crate) fn locate_copy(&self, at: (u64, NodeId), copy: &Rows, row: usize) -> Option<RowId> {
+    pub(crate) fn locate_copy(&self, at: TracePoint, copy: &Rows, row: usize) -> Option<RowId> {
         self.locate(at, copy.pos[row] >> phase::BITS, |rows, other| {
             let mut columns = rows.columns.iter().zip(&copy.columns);
             rows.time[other] == copy.time[row] && columns.all(|(a, b)| a.get(other) == b.get(row))
         })
     }
 
-    pub(crate) fn late(&self, (chunk, node): (u64, NodeId), input: NodeId, rows: &Rows, row: usize) {
-        let Some(id) = self.locate_copy((chunk, input), rows, row) else { return };
-        self.trace().add((id.chunk, node), size_of::<RowId>()).into_iter().for_each(|of_node| of_node.late.push(id));
+    pub(crate) fn late(&self, at: TracePoint, input: NodeId, rows: &Rows, row: usize) {
+        let TracePoint { chunk, node } = at;
+        let Some(id) = self.locate_copy(TracePoint { chunk, node: input }, rows, row) else { return };
+        if let Some(of_node) = self.trace().add(TracePoint { chunk: id.chunk, node }, size_of::<RowId>()) {
+            of_node.late.push(id);
+        }
     }
 
     pub(crate) fn next_engine(&self) -> u64 {
@@ -240,8 +248,10 @@ impl Tracer {
         trace.engines
     }
 
-    pub(crate) fn run_events(&self, at: (u64, NodeId), events: Vec<RunEvent>) {
+    pub(crate) fn run_events(&self, at: TracePoint, events: Vec<RunEvent>) {
         let bytes = events.iter().map(|event| size_of::<RunEvent>() + size_of_val(&*event.reads)).sum();
-        self.trace().add(at, bytes).into_iter().zip([events]).for_each(|(of_node, events)| of_node.runs.extend(events));
+        if let Some(of_node) = self.trace().add(at, bytes) {
+            of_node.runs.extend(events);
+        }
     }
 }

@@ -326,7 +326,9 @@ mod tests {
         let budget = Arc::new(RetentionBudget::new(1 << 20));
         let pipelines = [budget.retention(MODE, 0), budget.retention(MODE, 0)];
         for seq in 0..500 {
-            pipelines.iter().for_each(|pipeline| feed(pipeline, seq..seq + 1, 1000));
+            for pipeline in &pipelines {
+                feed(pipeline, seq..seq + 1, 1000);
+            }
             assert!(budget.used.load(Relaxed) <= 1 << 20);
         }
         for pipeline in &pipelines {

@@ -325,7 +325,7 @@ fn what_replicas_hold_goes_on_in_one_whose_time_is_that_of_the_last() {
                 if name.starts_with("disorder") { waves(seed, 400) } else { random::in_order(waves(seed, 400)) };
             let mut whole = run(&plan, Part::whole(&input, rows), 1);
             whole.outputs.sort();
-            let joined = replicas::joined(&plan, &input, rows, (replicas, place));
+            let joined = replicas::joined(&plan, &input, rows, replicas, place);
             assert!(whole.outputs.len() > 20, "{name}: {}", whole.outputs.len());
             let differ = whole.outputs.iter().zip(&joined.outputs).find(|(whole, joined)| whole != joined);
             assert_eq!(differ, None, "{name}, seed {seed}, {replicas} replicas until {place}");

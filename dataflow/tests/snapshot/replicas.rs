@@ -18,7 +18,7 @@ fn replica(line: &str, replicas: usize) -> usize {
 }
 
 /// Runs the records before a place on so many replicas, and the others on one that has their states.
-pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, (replicas, place): (usize, usize)) -> Ran {
+pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, place: usize) -> Ran {
     let (before, behind) = input.split_at(place);
     let mut all = Ran::default();
     let mut left: Vec<ReplicaStates> = Vec::new();
@@ -52,7 +52,9 @@ fn together(replicas: Vec<OperatorStates>) -> OperatorStates {
         match all.get_mut(&node) {
             None => _ = all.insert(node, state),
             Some(known) => {
-                state.bins.into_iter().for_each(|(bin, bytes)| known.bins.entry(bin).or_default().extend(bytes));
+                for (bin, bytes) in state.bins {
+                    known.bins.entry(bin).or_default().extend(bytes);
+                }
             }
         }
     }

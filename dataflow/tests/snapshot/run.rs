@@ -158,7 +158,9 @@ pub fn in_legs(
         part.states = stored(&newest_states(&whole.snapshots).unwrap());
         if leg % 3 == 2 {
             // As if it had come from elsewhere: the next run writes all of it again, little by little.
-            part.states.values_mut().for_each(|state| state.since = None);
+            for state in part.states.values_mut() {
+                state.since = None;
+            }
             whole.snapshots.clear();
         }
     }
@@ -183,7 +185,9 @@ fn followed(plan: &Arc<Plan>, snapshots: &BTreeMap<u64, OperatorStates>) -> Opti
 pub fn stored(states: &OperatorStates) -> OperatorStates {
     let again = |state: &OperatorState| {
         let mut stored = OperatorState { version: state.version, since: state.since, ..OperatorState::default() };
-        state.parts().for_each(|(bin, bytes)| stored.add_part(bin, bytes.to_vec()).unwrap());
+        for (bin, bytes) in state.parts() {
+            stored.add_part(bin, bytes.to_vec()).unwrap();
+        }
         stored
     };
     states.iter().map(|(node, state)| (*node, again(state))).collect()

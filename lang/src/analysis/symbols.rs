@@ -65,13 +65,17 @@ impl Analysis {
             }
         }
         for item in resolver.items.values() {
-            defined_in(item).into_iter().for_each(|name| add(name.span, vec![name.span], None));
+            for name in defined_in(item) {
+                add(name.span, vec![name.span], None);
+            }
         }
         for (file, source) in (0..).zip(&self.sources) {
             let tokens =
                 lex(&source.text, &OriginMap::identity(file, source.text.len() as u32), &mut Vec::new()).tokens;
             for around in tokens.windows(3).filter(|around| around[1].kind == TokenKind::Word) {
-                resolver.of_word(around).into_iter().for_each(|definition| add(around[1].span, vec![definition], None));
+                if let Some(definition) = resolver.of_word(around) {
+                    add(around[1].span, vec![definition], None);
+                }
             }
         }
         symbols.into_values().filter(|symbol| is_name(self.text(symbol.span))).collect()

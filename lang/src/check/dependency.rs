@@ -58,7 +58,9 @@ impl Dependencies {
             let mut walk = NameCollector::new(named);
             match node {
                 DependencyNode::Function(function) => {
-                    function.params.iter().for_each(|param| walk.declare(&param.name.name));
+                    for param in &function.params {
+                        walk.declare(&param.name.name);
+                    }
                     walk.block(&function.body);
                 }
                 DependencyNode::Global(global) => walk.expr(&global.value),
@@ -77,7 +79,7 @@ impl Dependencies {
         for mut component in components(&uses) {
             component.sort_unstable();
             if component.iter().all(|id| processing.contains(id)) {
-                found.add_record_fields(&component, (&uses, &mut unknown), &mut fields_left);
+                found.add_record_fields(&component, &uses, &mut unknown, &mut fields_left);
             }
             if component.iter().any(|id| uses[*id].iter().any(|used| found.emitting.contains(used)))
                 || component.iter().any(|id| found.emitting.contains(id))
@@ -96,7 +98,8 @@ impl Dependencies {
     fn add_record_fields(
         &mut self,
         component: &[DeclarationId],
-        (uses, unknown): (&[Vec<DeclarationId>], &mut [Vec<Ident>]),
+        uses: &[Vec<DeclarationId>],
+        unknown: &mut [Vec<Ident>],
         left: &mut usize,
     ) {
         let mut seen: HashSet<Arc<str>> = HashSet::new();
@@ -107,9 +110,13 @@ impl Dependencies {
             }
         };
         for id in component {
-            std::mem::take(&mut unknown[*id]).into_iter().for_each(&mut add);
+            for field in std::mem::take(&mut unknown[*id]) {
+                add(field);
+            }
             let of_others = uses[*id].iter().filter_map(|used| self.record_fields.get(used));
-            of_others.flat_map(|fields| fields.iter().cloned()).for_each(&mut add);
+            for field in of_others.flat_map(|fields| fields.iter().cloned()) {
+                add(field);
+            }
         }
         let wanted = fields.len() * component.len();
         if wanted > 0 && wanted <= *left {
@@ -172,7 +179,9 @@ pub(super) fn components(uses: &[Vec<DeclarationId>]) -> Vec<Vec<DeclarationId>>
             if low[node] == index[node] {
                 let start = stack.iter().rposition(|id| *id == node).expect("an open node is on the stack");
                 let component = stack.split_off(start);
-                component.iter().for_each(|id| open[*id] = false);
+                for id in &component {
+                    open[*id] = false;
+                }
                 components.push(component);
             }
         }
@@ -264,7 +273,11 @@ impl<'w> NameCollector<'w> {
                 self.expr(condition);
                 self.block(body);
             }
-            StmtKind::Return(value) => value.iter().for_each(|value| self.expr(value)),
+            StmtKind::Return(value) => {
+                if let Some(value) = value {
+                    self.expr(value);
+                }
+            }
             StmtKind::Emit(_, args) => {
                 self.emits = true;
                 self.args(args);
@@ -274,7 +287,9 @@ impl<'w> NameCollector<'w> {
     }
 
     fn args(&mut self, args: &'w [Arg]) {
-        args.iter().for_each(|arg| self.expr(&arg.value));
+        for arg in args {
+            self.expr(&arg.value);
+        }
     }
 
     /// Left sides of chains are walked in a loop: the parser allows long ones.
@@ -291,7 +306,9 @@ impl<'w> NameCollector<'w> {
                 }
                 ExprKind::IsNull(_, _, left) | ExprKind::IsOther(_, left) | ExprKind::Member(left, _) => left,
                 ExprKind::Slice(left, _, from, to) => {
-                    [from, to].into_iter().flatten().for_each(|bound| self.expr(bound));
+                    for bound in [from, to].into_iter().flatten() {
+                        self.expr(bound);
+                    }
                     left
                 }
                 ExprKind::Method(left, name, args) => {
@@ -320,12 +337,26 @@ impl<'w> NameCollector<'w> {
                 self.expr(a);
                 self.expr(b);
             }
-            ExprKind::If(a, b, c) => [a, b, c].into_iter().for_each(|part| self.expr(part)),
-            ExprKind::Array(items) | ExprKind::Template(items) => items.iter().for_each(|item| self.expr(item)),
-            ExprKind::Map(entries) => entries.iter().for_each(|(_, value)| self.expr(value)),
+            ExprKind::If(a, b, c) => {
+                for part in [a, b, c] {
+                    self.expr(part);
+                }
+            }
+            ExprKind::Array(items) | ExprKind::Template(items) => {
+                for item in items {
+                    self.expr(item);
+                }
+            }
+            ExprKind::Map(entries) => {
+                for (_, value) in entries {
+                    self.expr(value);
+                }
+            }
             ExprKind::Lambda(params, body) => {
                 let locals = self.locals.len();
-                params.iter().for_each(|param| self.declare(&param.name));
+                for param in params {
+                    self.declare(&param.name);
+                }
                 match &**body {
                     LambdaBody::Expr(expr) => self.expr(expr),
                     LambdaBody::Block(statements) => self.block(statements),

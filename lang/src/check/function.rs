@@ -234,7 +234,9 @@ impl Expressions<'_> {
             return None;
         };
         let assigned = NameUse { span: name.span, kind: NameMeaning::Local(span), ty: Some(value.ty.clone()) };
-        self.problems.names.iter_mut().for_each(|names| names.uses.push(assigned.clone()));
+        if let Some(names) = &mut self.problems.names {
+            names.uses.push(assigned.clone());
+        }
         match reassignment {
             Reassignment::Allowed => {}
             Reassignment::Warned(word) => {

@@ -94,7 +94,9 @@ pub fn hash_key(value: &Value, state: &mut impl Hasher) {
         Value::Str(text) => state.write(text.as_bytes()),
         Value::Array(items) => {
             state.write_usize(items.len());
-            items.iter().for_each(|item| hash_key(item, state));
+            for item in items.iter() {
+                hash_key(item, state);
+            }
         }
         Value::Map(map) => {
             state.write_usize(map.len());

@@ -27,10 +27,14 @@ fn chain(pieces: &[Piece], breaks: &mut [bool]) {
     let is_broken =
         operators.iter().any(|at| pieces[*at].begins_line(&pieces[*at - 1])) || operators.len() > OPERATORS_IN_LINE;
     if is_broken || is_wide(pieces, breaks) {
-        operators.iter().for_each(|at| breaks[*at] = true);
+        for at in &operators {
+            breaks[*at] = true;
+        }
     }
     if !arrows.is_empty() && is_wide(pieces, breaks) {
-        arrows.iter().for_each(|at| breaks[*at] = true);
+        for at in &arrows {
+            breaks[*at] = true;
+        }
     }
 }
 

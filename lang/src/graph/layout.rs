@@ -65,7 +65,9 @@ fn columns(count: usize, arrows: &[(usize, usize)]) -> Vec<usize> {
     // Without circles no way is longer.
     for _ in 0..count {
         let before = columns.clone();
-        arrows.iter().for_each(|(from, to)| columns[*to] = columns[*to].max(columns[*from] + 1));
+        for (from, to) in arrows {
+            columns[*to] = columns[*to].max(columns[*from] + 1);
+        }
         if columns == before {
             break;
         }

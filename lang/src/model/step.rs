@@ -36,7 +36,9 @@ impl ModelStep {
         let columns = |register: &Register| registers[*register].chunks_exact(rows);
         match self {
             ModelStep::Constant(values) => {
-                out.chunks_exact_mut(rows).zip(values).for_each(|(out, value)| out.fill(*value))
+                for (out, value) in out.chunks_exact_mut(rows).zip(values) {
+                    out.fill(*value);
+                }
             }
             ModelStep::Columns(sources) => {
                 for (out, (register, column)) in out.chunks_exact_mut(rows).zip(sources) {
@@ -46,25 +48,33 @@ impl ModelStep {
             ModelStep::Unary(input, kernel, parameter) => kernel(&registers[*input], *parameter, out),
             ModelStep::Binary(a, b, kernel) => {
                 let operands = columns(a).cycle().zip(columns(b).cycle());
-                out.chunks_exact_mut(rows).zip(operands).for_each(|(out, (a, b))| kernel(a, b, out));
+                for (out, (a, b)) in out.chunks_exact_mut(rows).zip(operands) {
+                    kernel(a, b, out);
+                }
             }
             ModelStep::Reduce(input, combine) => {
                 out.copy_from_slice(&registers[*input][..rows]);
                 for column in columns(input).skip(1) {
-                    out.iter_mut().zip(column).for_each(|(out, value)| *out = combine(*out, *value));
+                    for (out, value) in out.iter_mut().zip(column) {
+                        *out = combine(*out, *value);
+                    }
                 }
             }
             ModelStep::Linear { input, weights } => {
                 out.fill(0.0);
                 for (out, weights) in out.chunks_exact_mut(rows).zip(weights.chunks_exact(columns(input).len())) {
                     for (column, weight) in columns(input).zip(weights) {
-                        out.iter_mut().zip(column).for_each(|(out, value)| *out += value * weight);
+                        for (out, value) in out.iter_mut().zip(column) {
+                            *out += value * weight;
+                        }
                     }
                 }
             }
             ModelStep::Encode(input, values, default) => {
                 let encode = |key: &f32| *values.get(&(*key as i64)).unwrap_or(default);
-                out.iter_mut().zip(&registers[*input]).for_each(|(out, key)| *out = encode(key));
+                for (out, key) in out.iter_mut().zip(&registers[*input]) {
+                    *out = encode(key);
+                }
             }
             ModelStep::Trees(input, trees) => trees.evaluate(&registers[*input], rows, out),
         }

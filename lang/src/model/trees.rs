@@ -67,7 +67,9 @@ impl TreeEnsemble {
                     }
                 }
                 for (out, weights) in out.chunks_exact_mut(rows).zip(self.weights.chunks_exact(self.nodes.len())) {
-                    out[first..][..lanes].iter_mut().zip(at).for_each(|(out, leaf)| *out += weights[leaf as usize]);
+                    for (out, leaf) in out[first..][..lanes].iter_mut().zip(at) {
+                        *out += weights[leaf as usize];
+                    }
                 }
             }
         }
@@ -118,7 +120,9 @@ fn has_cycle(nodes: &[TreeNode]) -> bool {
     let children =
         |node: usize| nodes[node].next.into_iter().map(|child| child as usize).filter(move |child| *child != node);
     let mut parents = vec![0_u32; nodes.len()];
-    (0..nodes.len()).flat_map(children).for_each(|child| parents[child] += 1);
+    for child in (0..nodes.len()).flat_map(children) {
+        parents[child] += 1;
+    }
     let mut open: Vec<usize> = (0..nodes.len()).filter(|node| parents[*node] == 0).collect();
     while let Some(node) = open.pop() {
         for child in children(node) {

@@ -42,8 +42,12 @@ impl Parser<'_> {
         };
         let mut lexical = Vec::new();
         let mut lexed = lex(text, &OriginMap::identity(token.span.file, text.len() as u32), &mut lexical);
-        lexed.tokens.iter_mut().for_each(|token| token.span = placed(token.span));
-        lexical.iter_mut().for_each(|diagnostic| diagnostic.span = placed(diagnostic.span));
+        for token in &mut lexed.tokens {
+            token.span = placed(token.span);
+        }
+        for diagnostic in &mut lexical {
+            diagnostic.span = placed(diagnostic.span);
+        }
         let mut parser = Parser { depth: self.depth, diagnostics: lexical, ..Parser::new(text, lexed) };
         let tree = parser.tree().and_then(|tree| match parser.kind() {
             TokenKind::CloseBrace => Ok(tree),

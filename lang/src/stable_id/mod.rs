@@ -111,7 +111,9 @@ impl IdTable<'_> {
         if self.is_loose {
             let inputs = of.inputs.iter().map(|input| &self.plan.nodes[*input as usize]);
             let streams = inputs.filter(|input| !matches!(input.op, Op::Input(_)) && input.stream != of.stream);
-            streams.for_each(|input| content.add(&self.plan.streams[input.stream as usize].name));
+            for input in streams {
+                content.add(&self.plan.streams[input.stream as usize].name);
+            }
         }
         if let Some((clock, operator)) = self.plan.key_clock(node) {
             content.add(&("clock per key", operator.out_of_order, operator.idle));
@@ -218,7 +220,9 @@ impl IdText<'_> {
     }
 
     fn exprs<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>, port: usize) {
-        exprs.into_iter().for_each(|expr| self.expr(expr, port));
+        for expr in exprs {
+            self.expr(expr, port);
+        }
     }
 
     /// The expression with columns by their ids and functions by their names.
@@ -319,7 +323,9 @@ impl IdText<'_> {
                     Window::WhileSame { value, max } => self.add(&("while same", self.named(value, Some(0)), max)),
                     _ => self.add(&("window", window, allowed_lateness)),
                 }
-                empty.iter().for_each(|empty| self.add(&("empty", empty)));
+                if let Some(empty) = empty {
+                    self.add(&("empty", empty));
+                }
                 match aggregate {
                     Some(aggregate) => self.aggregate(key, aggregate),
                     None => self.key(key),
@@ -339,7 +345,9 @@ impl IdText<'_> {
             }
             Op::Distinct { by, within, per_window, corrected, .. } => {
                 self.add(&("distinct", within, per_window));
-                corrected.iter().for_each(|lateness| self.add(&("corrected", lateness)));
+                if let Some(lateness) = corrected {
+                    self.add(&("corrected", lateness));
+                }
                 if by.is_empty() { self.expr(&Expr::Record, 0) } else { self.exprs(by, 0) }
             }
             Op::Remember(remember) => {
@@ -357,7 +365,9 @@ impl IdText<'_> {
             Op::Table(_) | Op::View(_) => self.add(&"table"),
             Op::Lookup(lookup) => {
                 self.add(&("lookup", lookup.outer));
-                lookup.search.iter().for_each(|fields| self.add(fields));
+                if let Some(fields) = &lookup.search {
+                    self.add(fields);
+                }
                 self.exprs(&lookup.key, 0);
             }
             Op::Changes(changes) => self.add(&("changes", changes.every, changes.snapshots)),
@@ -404,9 +414,11 @@ impl IdText<'_> {
         }
         for equality in &join.equalities {
             self.add(&"equality");
-            equality.iter().for_each(|(input, side)| self.expr(side, *input as usize));
+            for (input, side) in equality {
+                self.expr(side, *input as usize);
+            }
         }
-        for expr in join.residual.iter() {
+        if let Some(expr) = &join.residual {
             let named = self.named(expr, None);
             self.add(&named);
         }
@@ -415,8 +427,12 @@ impl IdText<'_> {
     fn sequence(&mut self, sequence: &Sequence) {
         let Sequence { within, mode, each, max_runs, whole, .. } = sequence;
         self.add(&("sequence", within, mode, each, max_runs, whole, sequence.parts()));
-        sequence.skip.iter().for_each(|skip| self.add(skip));
-        sequence.forecast().iter().for_each(|of| self.add(&("forecast", of.horizon, of.max_depth)));
+        if let Some(skip) = &sequence.skip {
+            self.add(skip);
+        }
+        if let Some(of) = sequence.forecast() {
+            self.add(&("forecast", of.horizon, of.max_depth));
+        }
         if let Some(trends) = sequence.trends() {
             self.add(&("trends", trends.size, trends.slide, &sequence.slots));
             for (measure, argument) in
@@ -432,17 +448,33 @@ impl IdText<'_> {
                 match element {
                     Element::Event(event) => self.event("event", event),
                     Element::Absence(event) => self.event("absence", event),
-                    Element::And(events) => events.iter().for_each(|event| self.event("and", event)),
-                    Element::Or(events) => events.iter().for_each(|event| self.event("or", event)),
+                    Element::And(events) => {
+                        for event in events {
+                            self.event("and", event);
+                        }
+                    }
+                    Element::Or(events) => {
+                        for event in events {
+                            self.event("or", event);
+                        }
+                    }
                 }
             }
         }
-        sequence.nots.iter().for_each(|event| self.event("not", event));
-        sequence.untils.iter().for_each(|event| self.event("until", event));
-        sequence.groups.iter().for_each(|group| self.add(group));
+        for event in &sequence.nots {
+            self.event("not", event);
+        }
+        for event in &sequence.untils {
+            self.event("until", event);
+        }
+        for group in &sequence.groups {
+            self.add(group);
+        }
         for key in &sequence.key {
             self.add(&"key");
-            key.values.iter().enumerate().for_each(|(port, value)| self.expr(value, port));
+            for (port, value) in key.values.iter().enumerate() {
+                self.expr(value, port);
+            }
         }
     }
 

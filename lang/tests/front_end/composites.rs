@@ -121,10 +121,16 @@ pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> V
         match element {
             Element::Event(one) => event(one, true),
             Element::Absence(one) => event(one, false),
-            Element::And(events) | Element::Or(events) => events.iter().for_each(|one| event(one, true)),
+            Element::And(events) | Element::Or(events) => {
+                for one in events {
+                    event(one, true);
+                }
+            }
         }
     }
-    sequence.nots.iter().for_each(|one| event(one, false));
+    for one in &sequence.nots {
+        event(one, false);
+    }
     let matches = Readable { record: None, of: slots, keys: sequence.key.len() };
     let results = match &sequence.summary {
         Some(SequenceSummary::Trends(trends)) => trends.calls.len(),

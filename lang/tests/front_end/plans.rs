@@ -133,12 +133,16 @@ fn flaws(plan: &Plan) -> Vec<String> {
             Op::Join(join) => {
                 let widths: Vec<usize> = node.inputs.iter().map(|input| layout(*input).columns.len()).collect();
                 let found = flaws_of_join(join, &widths, own.columns.len());
-                found.iter().for_each(|flaw| check(false, flaw));
+                for flaw in &found {
+                    check(false, flaw);
+                }
             }
             Op::Sequence(sequence) => {
                 let widths: Vec<usize> = node.inputs.iter().map(|input| layout(*input).columns.len()).collect();
                 let found = flaws_of_sequence(sequence, &widths, own.columns.len());
-                found.iter().for_each(|flaw| check(false, flaw));
+                for flaw in &found {
+                    check(false, flaw);
+                }
             }
             Op::Input(input) => check(plan.inputs[*input as usize].layout == node.layout, "an input of another layout"),
             _ => {}

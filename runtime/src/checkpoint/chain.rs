@@ -120,7 +120,9 @@ impl CheckpointChain {
         let mut rest = Vec::with_capacity(head.len() + self.links.len() * LINK_ENTRY + TRAILER);
         let mut blocks = Vec::new();
         if travel_together {
-            self.links.iter().flat_map(|link| &link.bytes).for_each(|bytes| rest.extend_from_slice(bytes));
+            for bytes in self.links.iter().flat_map(|link| &link.bytes) {
+                rest.extend_from_slice(bytes);
+            }
         } else {
             blocks = self.links.iter_mut().flat_map(ChainLink::shared_blocks).collect();
         }
@@ -164,7 +166,9 @@ impl CheckpointChain {
     /// Frees the blocks that the storage has received with the checkpoint after `chunk`.
     pub fn stored(&mut self, chunk: u64) {
         let stored = self.links.iter_mut().filter(|link| link.chunk <= chunk && !link.blocks.is_empty());
-        stored.for_each(|link| link.bytes = None);
+        for link in stored {
+            link.bytes = None;
+        }
     }
 }
 
@@ -212,7 +216,9 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     );
     let head = if begins.is_empty() { Cow::Borrowed(head) } else { Cow::Owned([&begins, head].concat()) };
     let mut sealed = crc32fast::Hasher::new();
-    [&head, entries].into_iter().for_each(|bytes| sealed.update(bytes));
+    for bytes in [&head, entries] {
+        sealed.update(bytes);
+    }
     if u64::from(sealed.finalize()) != crc {
         return Err(CheckpointFormatError::DamagedHead);
     }
@@ -276,7 +282,9 @@ impl OpenedChain<'_> {
     ) -> Result<(Checkpoint, CheckpointChain, BTreeMap<StableId, LaterState>), CheckpointFormatError> {
         let mut later = later_states(&self.snapshots()?, known.chunk, takes_changes).map_err(damaged)?;
         for (operator, state) in self.head.manifest.operators.iter().zip(&self.head.states) {
-            later.get_mut(&operator.id).into_iter().for_each(|later| later.complete(state));
+            if let Some(later) = later.get_mut(&operator.id) {
+                later.complete(state);
+            }
         }
         Ok((self.head, self.chain, later))
     }
@@ -470,7 +478,7 @@ mod tests {
     fn a_pipeline_begins_with_such_a_content() {
         let content = whole(&CheckpointChain::default().extend(checkpoint(4, 10)), &mut BTreeMap::new());
         let state = InitialState::of(content);
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), Some(state), None, &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}));
         // It hashes keys in another way, which is found behind everything else.
         assert!(begun.err().expect("it is not of this build").to_string().contains("hashes keys"));
     }

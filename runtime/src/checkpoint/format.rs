@@ -48,8 +48,12 @@ impl Checkpoint {
         bytes.extend_from_slice(&(manifest.len() as u32).to_le_bytes());
         bytes.extend_from_slice(&crc32fast::hash(&manifest).to_le_bytes());
         bytes.extend_from_slice(&manifest);
-        self.states.iter().flat_map(OperatorState::parts).for_each(|(_, part)| bytes.extend_from_slice(part));
-        self.attachments.iter().for_each(|attachment| bytes.extend_from_slice(attachment));
+        for (_, part) in self.states.iter().flat_map(OperatorState::parts) {
+            bytes.extend_from_slice(part);
+        }
+        for attachment in &self.attachments {
+            bytes.extend_from_slice(attachment);
+        }
         bytes
     }
 

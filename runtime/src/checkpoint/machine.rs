@@ -299,14 +299,18 @@ impl CheckpointMachine {
         self.barriers.insert(chunk, PendingBarrier { encoding, input: None, state: None });
         self.reasons = EarlyReasons::default();
         self.record_limit.begin();
-        self.schedule.iter_mut().for_each(CheckpointSchedule::begin);
+        if let Some(schedule) = &mut self.schedule {
+            schedule.begin();
+        }
     }
 
     fn complete(&mut self, chunk: u64, state: Box<CompletedState>, now: Instant) {
         let Some(barrier) = self.barriers.get_mut(&chunk) else { return };
         let Some(input) = &mut barrier.input else { return };
         if let InputPosition::Live(position) = input {
-            position.sources.iter_mut().zip(&state.records).for_each(|(source, records)| source.records = *records);
+            for (source, records) in position.sources.iter_mut().zip(&state.records) {
+                source.records = *records;
+            }
         }
         self.pauses.add(state.pause.lasted);
         if self.is_incremental {
@@ -416,7 +420,9 @@ impl CheckpointMachine {
     fn end_attempt(&mut self, chunk: u64, has_failed: bool, now: Instant) -> Option<StoreAttempt> {
         let attempt = self.attempts.remove(&chunk)?;
         let cost = attempt.cost.unwrap_or_else(|| now.saturating_duration_since(attempt.began));
-        self.schedule.iter_mut().for_each(|schedule| schedule.done(now, cost, has_failed));
+        if let Some(schedule) = &mut self.schedule {
+            schedule.done(now, cost, has_failed);
+        }
         Some(attempt)
     }
 

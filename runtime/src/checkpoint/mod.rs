@@ -171,10 +171,9 @@ impl Checkpoints {
             incarnation = Clock::System.wall().unsigned_abs();
         }
         let found = store.newest()?;
-        found
-            .damaged
-            .iter()
-            .for_each(|line| reporter.report(&format!("{pipeline}: {line}; falling back to the previous one")));
+        for line in &found.damaged {
+            reporter.report(&format!("{pipeline}: {line}; falling back to the previous one"));
+        }
         let resumed = match found.checkpoint {
             None => {
                 reporter.report(&format!(
@@ -209,7 +208,8 @@ impl Checkpoints {
     ///
     /// `shared` is the storage and the interval. Without it, checkpoints are taken only on request and kept in memory.
     pub fn of_cluster(
-        (pipeline, incarnation): (&str, u64),
+        pipeline: &str,
+        incarnation: u64,
         plan: &Plan,
         state: Option<InitialState>,
         shared: Option<(Arc<dyn CheckpointStorage>, Duration)>,
@@ -227,7 +227,9 @@ impl Checkpoints {
             if storage.is_incremental() && checkpoint.manifest.program == program.id {
                 chain = resumed_chain;
             } else {
-                checkpoint.states.iter_mut().for_each(|state| state.since = None);
+                for state in &mut checkpoint.states {
+                    state.since = None;
+                }
             }
             let mut point = resume(&program, checkpoint, pipeline, reporter)?;
             if operators.is_some() {
@@ -455,7 +457,9 @@ impl Checkpoints {
 
     /// Applies an input that causes neither `Encode` nor `Put`.
     fn apply(&self, input: CheckpointInput) {
-        self.step(input).into_iter().for_each(|action| self.execute(action));
+        for action in self.step(input) {
+            self.execute(action);
+        }
     }
 
     /// Applies an input that causes at most one action, `Encode`.
@@ -498,14 +502,26 @@ impl Checkpoints {
             CheckpointAction::Answer { requests, copy } => {
                 let Some(copy) = copy else { return };
                 // The requester may be gone.
-                requests.into_iter().for_each(|request| _ = request.send(copy.clone()));
+                for request in requests {
+                    _ = request.send(copy.clone());
+                }
             }
             CheckpointAction::Notify(notice) => {
                 match notice {
-                    CheckpointNotice::Stored(chunk) => self.on_stored.get().iter().for_each(|call| call(Some(chunk))),
-                    CheckpointNotice::NotStored => self.on_stored.get().iter().for_each(|call| call(None)),
+                    CheckpointNotice::Stored(chunk) => {
+                        if let Some(call) = self.on_stored.get() {
+                            call(Some(chunk));
+                        }
+                    }
+                    CheckpointNotice::NotStored => {
+                        if let Some(call) = self.on_stored.get() {
+                            call(None);
+                        }
+                    }
                     CheckpointNotice::OutputLost(error) => {
-                        self.on_output_lost.get().iter().for_each(|call| call(&error));
+                        if let Some(call) = self.on_output_lost.get() {
+                            call(&error);
+                        }
                     }
                 }
                 self.apply(CheckpointInput::Notified);
@@ -563,13 +579,15 @@ mod tests {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let reporter = Reporter::new(|_| {});
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, Some(target), &reporter);
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &reporter);
         let checkpoints = begun.expect("there is nothing to go on from").0;
         for (chunk, is_last, kind) in [(5, false, Barrier::Changes), (9, true, Barrier::AllChanges)] {
             assert_eq!(checkpoints.begin(chunk, is_last), kind);
             checkpoints.set_input_position(chunk, InputPosition::Live(LivePosition::default()));
         }
-        [9, 5].into_iter().for_each(|chunk| checkpoints.store(chunk, CompletedState::default()));
+        for chunk in [9, 5] {
+            checkpoints.store(chunk, CompletedState::default());
+        }
         while let Some(work) = shared.work.lock().pop() {
             work();
         }
@@ -584,7 +602,7 @@ mod tests {
         let limit = plan.nodes.iter().position(|node| node.op.has_state()).expect("a limit counts") as u32;
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::from_secs(3600));
-        let begun = Checkpoints::of_cluster(("p", 0), &plan, None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &plan, None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to go on from").0;
         for (chunk, is_partial) in [(5, true), (6, false)] {
             assert_eq!(checkpoints.begin(chunk, false), Barrier::Changes);
@@ -592,7 +610,9 @@ mod tests {
             let state = OperatorState { since: Some(5), is_partial, ..OperatorState::default() };
             checkpoints.store(chunk, CompletedState { states: [(limit, state)].into(), ..CompletedState::default() });
             let work = std::mem::take(&mut *shared.work.lock());
-            work.into_iter().for_each(|work| work());
+            for work in work {
+                work();
+            }
             assert_eq!(checkpoints.is_due(), is_partial, "the rest is wanted at once");
         }
         assert_eq!(*shared.put.lock(), [6]);
@@ -601,7 +621,7 @@ mod tests {
     #[test]
     fn nobody_waits_for_a_checkpoint_of_what_has_ended() {
         let target = (Arc::new(Backwards::default()) as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to go on from").0;
         let mut before = checkpoints.request();
         assert_eq!(before.try_recv(), Err(TryRecvError::Empty));
@@ -614,7 +634,7 @@ mod tests {
     fn a_copy_that_is_under_way_at_the_end_is_not_taken_for_a_checkpoint() {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to go on from").0;
         let mut copy = checkpoints.request();
         for (chunk, is_last, kind) in [(5, false, Barrier::Whole), (9, true, Barrier::AllChanges)] {
@@ -632,7 +652,7 @@ mod tests {
 
     #[test]
     fn callbacks_may_call_back_into_the_checkpoints() {
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, None, &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, None, &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let weak = Arc::downgrade(&checkpoints);
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -655,7 +675,7 @@ mod tests {
     fn the_writer_syncs_outputs_and_stores_nothing_after_a_failure() {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let losses = Arc::new(Mutex::new(0));
         let of_callback = losses.clone();
@@ -669,7 +689,9 @@ mod tests {
         }
         assert_eq!(*losses.lock(), 0, "the calling thread syncs nothing");
         let work = std::mem::take(&mut *shared.work.lock());
-        work.into_iter().for_each(|work| work());
+        for work in work {
+            work();
+        }
         assert_eq!((*losses.lock(), shared.put.lock().len()), (1, 0));
         assert!(matches!(checkpoints.finish(None), Err(PipelineError::Unusable(_))));
     }
@@ -681,7 +703,7 @@ mod tests {
             let mut checkpoint = Checkpoint::read(stored).expect("it is whole");
             (checkpoint.manifest.chunk, checkpoint.manifest.written) = (chunk, i64::MIN);
             let state = InitialState::of(checkpoint.bytes());
-            Checkpoints::of_cluster(("p", 0), &Plan::default(), Some(state), None, &Reporter::new(|_| {}))
+            Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}))
         };
         let start = resumed(7).expect("it is one").1.expect("it says where").start;
         assert_eq!(start.chunk, 8);
@@ -694,7 +716,7 @@ mod tests {
         for is_connected in [false, true] {
             let storage: Arc<dyn CheckpointStorage> = Arc::new(MemoryStorage::default());
             let hourly = Some((storage, Duration::from_secs(3600)));
-            let opened = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, hourly, &Reporter::new(|_| {}));
+            let opened = Checkpoints::of_cluster("p", 0, &Plan::default(), None, hourly, &Reporter::new(|_| {}));
             let checkpoints = opened.expect("there is nothing to restore").0;
             let of_outbox = checkpoints.clone();
             let on_change = Arc::new(move |is_awaited| of_outbox.outputs_changed(is_awaited));

@@ -51,7 +51,9 @@ mod tests {
         let ms = Duration::from_millis;
         pauses.add(ms(5000));
         assert_eq!((pauses.summary().median, pauses.summary().p99), (ms(5000), ms(5000)));
-        (1..=1000).for_each(|pause| pauses.add(ms(pause)));
+        for pause in 1..=1000 {
+            pauses.add(ms(pause));
+        }
         assert_eq!(pauses.summary(), PauseSummary { times: 1001, sum: ms(505_500), median: ms(500), p99: ms(990) });
     }
 }

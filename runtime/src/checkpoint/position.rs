@@ -57,7 +57,9 @@ pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bo
         let failed = |error| CheckpointError::read(input, error);
         let length = std::fs::metadata(input).map_err(failed)?.len();
         let (head, tail) = looks(input, length).map_err(failed)?;
-        [length, head.into(), tail.into()].iter().for_each(|number| hasher.update(&number.to_le_bytes()));
+        for number in &[length, head.into(), tail.into()] {
+            hasher.update(&number.to_le_bytes());
+        }
     }
     Ok(hasher.finalize())
 }

@@ -176,7 +176,9 @@ fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
             next += 1;
         }
     }
-    of_sinks.iter_mut().for_each(|of| of.sink.next = next);
+    for of in &mut of_sinks {
+        of.sink.next = next;
+    }
     of_sinks
 }
 
@@ -261,10 +263,9 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
     let mut partitions: BTreeMap<String, Vec<PartitionPosition>> = BTreeMap::new();
     for checkpoint in old.values() {
         let position = live(checkpoint)?;
-        position
-            .partitions
-            .iter()
-            .for_each(|(name, of)| partitions.entry(name.clone()).or_default().extend_from_slice(of));
+        for (name, of) in &position.partitions {
+            partitions.entry(name.clone()).or_default().extend_from_slice(of);
+        }
         for (source, place) in sources.iter_mut().zip(places(&position.sources, new.sources)) {
             let Some(before) = place.map(|place| &position.sources[place]) else { continue };
             (source.clock, source.time) = (source.clock.max(before.clock), source.time.max(before.time));

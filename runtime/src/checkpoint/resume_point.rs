@@ -45,7 +45,9 @@ pub fn resume(
     reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {age} old: {place}", manifest.chunk));
     let (states, account) =
         program.take_over(checkpoint).map_err(|error| CheckpointError::concerning(pipeline, error))?;
-    account.lines.iter().for_each(|line| reporter.report(&format!("{pipeline}:   {line}")));
+    for line in &account.lines {
+        reporter.report(&format!("{pipeline}:   {line}"));
+    }
     let start = StartPoint { chunk: next_chunk(&manifest)?, states: Arc::new(states), ..StartPoint::default() };
     let Manifest { input, outputs, written, .. } = manifest;
     Ok(ResumePoint { start, input, outputs, seen, sinks, changes: account.brief, written })

@@ -112,7 +112,9 @@ impl CheckpointStorage for FolderStorage {
         if sinks.iter().all(|sink| sink.outputs.is_empty()) {
             return Ok(());
         }
-        sinks.iter_mut().for_each(|sink| sink.outputs.clear());
+        for sink in &mut sinks {
+            sink.outputs.clear();
+        }
         checkpoint.add_outputs(sinks);
         self.store.put(&checkpoint).map_err(|error| CheckpointError::write(self.store.folder(), error))
     }
@@ -157,7 +159,11 @@ impl WriterThread {
             Some(running) => running,
             None => {
                 let (tasks, queue) = channel::<StorageTask>();
-                let run = move || queue.into_iter().for_each(|task| task());
+                let run = move || {
+                    for task in queue {
+                        task();
+                    }
+                };
                 let thread = thread::Builder::new().name("checkpoint".into()).spawn(run);
                 running.insert((tasks, thread.map_err(StorageError::Spawn)?))
             }

@@ -131,7 +131,9 @@ impl Blocks {
     fn left_out_before(&mut self, end: usize) -> u64 {
         let is_over = self.gaps.front().is_some_and(|gap| gap.end == end);
         let gap = if is_over { self.gaps.pop_front() } else { None };
-        self.gaps.iter_mut().for_each(|gap| gap.end -= end);
+        for gap in &mut self.gaps {
+            gap.end -= end;
+        }
         let at_end = if self.ended && self.start + end == self.filled { self.left_out.take() } else { None };
         gap.map_or(0, |gap| gap.left_out) + at_end.unwrap_or_default()
     }

@@ -97,8 +97,10 @@ static ONCE: AtomicU64 = AtomicU64::new(0);
 impl<'c> OutputIds<'c> {
     pub fn new(
         identity: ProducerIdentity,
-        (node, firing): (NodeId, FiringKind),
-        (origin, source): (&'c ChunkOrigin, u32),
+        node: NodeId,
+        firing: FiringKind,
+        origin: &'c ChunkOrigin,
+        source: u32,
         causes: &'c [u64],
     ) -> OutputIds<'c> {
         OutputIds {
@@ -276,7 +278,7 @@ mod tests {
 
     fn ids(firing: FiringKind, origin: &ChunkOrigin, rows: &Rows, contents: &[&str]) -> Vec<OutputId> {
         let causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
-        let mut ids = OutputIds::new(ProducerIdentity::new("n", 0), (7, firing), (origin, 0), &causes);
+        let mut ids = OutputIds::new(ProducerIdentity::new("n", 0), 7, firing, origin, 0, &causes);
         (0..rows.len()).map(|row| ids.next(rows, row, contents[row % contents.len()].as_bytes())).collect()
     }
 

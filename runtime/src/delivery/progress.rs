@@ -168,7 +168,9 @@ impl DeliveryProgress {
     /// Replaces record indices with the indices of their messages.
     pub fn messages(&self, seq: u64, records: &mut [u64]) {
         let inner = self.lock();
-        records.iter_mut().for_each(|record| *record = inner.hold.acks.message(seq, *record));
+        for record in records.iter_mut() {
+            *record = inner.hold.acks.message(seq, *record);
+        }
     }
 
     /// Counts one output for each of these message indices, and returns the outputs' tags.
@@ -202,7 +204,9 @@ impl DeliveryProgress {
 
     fn release(&self, released: DeliveryRelease<SourceReceipt, DeferredTask>) {
         self.send(&released.receipts);
-        released.checkpoints.into_iter().for_each(|task| task());
+        for task in released.checkpoints {
+            task();
+        }
     }
 
     fn send(&self, done: &[SourceReceipt]) {

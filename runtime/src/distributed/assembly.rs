@@ -40,7 +40,8 @@ impl CheckpointAssembly {
     /// Adds a part, and returns the checkpoint if that completes it.
     pub fn add(
         &mut self,
-        (chunk, member): (u64, usize),
+        chunk: u64,
+        member: usize,
         part: CheckpointPart,
         units: &InputUnits,
     ) -> Option<(LivePosition, CompletedState)> {
@@ -61,12 +62,16 @@ impl CheckpointAssembly {
             merge_position(&mut position, of_member, member, units);
             state.seen.resize(units.endpoints.len(), SeenMessages::default());
             let own = state.seen.iter_mut().zip(seen).zip(&units.endpoints);
-            own.filter(|(_, reader)| **reader == UnitReader::One(member)).for_each(|((known, seen), _)| *known = seen);
+            for ((known, seen), _) in own.filter(|(_, reader)| **reader == UnitReader::One(member)) {
+                *known = seen;
+            }
         }
         for (states, pause, sinks) in states.into_values() {
             state.sinks.extend(sinks);
             state.pause = state.pause.with(pause);
-            states.into_iter().for_each(|(node, part)| state.states.entry(node).or_default().merge(part));
+            for (node, part) in states {
+                state.states.entry(node).or_default().merge(part);
+            }
         }
         Some((position, state))
     }
@@ -88,5 +93,7 @@ fn merge_position(all: &mut LivePosition, part: LivePosition, member: usize, uni
         }
     }
     all.markers.retain(|client, _| part.markers.contains_key(client));
-    part.partitions.into_iter().for_each(|(name, positions)| all.partitions.entry(name).or_default().extend(positions));
+    for (name, positions) in part.partitions {
+        all.partitions.entry(name).or_default().extend(positions);
+    }
 }

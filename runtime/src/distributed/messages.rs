@@ -114,7 +114,9 @@ impl EndpointReport {
     /// Adds it to the status of the same endpoint on other workers.
     pub fn add_to(&self, status: &mut EndpointStatus, worker: &str) {
         let totals = [&mut status.received, &mut status.sent, &mut status.sessions_lost];
-        totals.into_iter().zip(self.counts).for_each(|(total, count)| *total += count);
+        for (total, count) in totals.into_iter().zip(self.counts) {
+            *total += count;
+        }
         status.partitions.extend_from_slice(&self.partitions);
         status.partitions.sort_by(|one, other| one.id.cmp(&other.id));
         match (&status.state, &self.state) {

@@ -174,7 +174,11 @@ impl Member {
         }
         if let Some(pipeline) = self.pipeline().filter(|_| !self.units.has_checkpoints) {
             let member = Arc::downgrade(self);
-            let confirm = move || member.upgrade().iter().for_each(|member| member.send(ToPrimary::Confirmed(seq)));
+            let confirm = move || {
+                if let Some(member) = member.upgrade() {
+                    member.send(ToPrimary::Confirmed(seq));
+                }
+            };
             pipeline.progress.when_done(seq, Box::new(confirm));
         }
     }
@@ -205,12 +209,16 @@ impl Member {
 
     /// At the primary, lets all members acknowledge their messages up to a chunk.
     pub(crate) fn release(&self, chunk: u64) {
-        self.primary().iter().for_each(|primary| primary.release(self, chunk));
+        if let Some(primary) = self.primary() {
+            primary.release(self, chunk);
+        }
     }
 
     /// At the primary, waits until the parts of all chunks have arrived.
     pub(crate) fn wait_for_parts(&self, deadline: Option<Instant>) {
-        self.primary().iter().for_each(|primary| primary.wait_for_parts(self, deadline));
+        if let Some(primary) = self.primary() {
+            primary.wait_for_parts(self, deadline);
+        }
     }
 
     /// At the primary, lets the sequencer act on the time that has passed.
@@ -235,13 +243,17 @@ impl Member {
 
     /// Ends the dataflow in all members.
     pub(crate) fn close_mesh(&self) {
-        self.mesh.links.iter().flatten().for_each(|link| link.close());
+        for link in self.mesh.links.iter().flatten() {
+            link.close();
+        }
     }
 
     /// Ends the computation without a word to the other members.
     pub fn disconnect(&self) {
         self.close_mesh();
-        self.control.iter().for_each(|link| link.close());
+        for link in &self.control {
+            link.close();
+        }
     }
 }
 

@@ -157,13 +157,17 @@ impl Primary {
             // A thread is gone only with its link, which is reported by itself.
             Some(secondary) => {
                 self.messages_sent.fetch_add(1, Ordering::SeqCst);
-                self.outboxes.get().iter().for_each(|outboxes| _ = outboxes[secondary].send(message.clone()))
+                if let Some(outboxes) = self.outboxes.get() {
+                    _ = outboxes[secondary].send(message.clone());
+                }
             }
         }
     }
 
     fn broadcast(&self, member: &Member, message: &ToSecondary) {
-        (0..member.layout.processes).rev().for_each(|to| self.send(member, to, message.clone()));
+        for to in (0..member.layout.processes).rev() {
+            self.send(member, to, message.clone());
+        }
     }
 
     /// Lets all members acknowledge their messages up to a chunk.
@@ -194,7 +198,9 @@ impl Primary {
         let records = std::mem::take(&mut state.sequencer.records);
         let after = demand(&state.sequencer);
         drop(state);
-        pipeline.checkpoints.iter().filter(|_| records > 0).for_each(|checkpoints| checkpoints.count(records));
+        for checkpoints in pipeline.checkpoints.iter().filter(|_| records > 0) {
+            checkpoints.count(records);
+        }
         if after.0 && after != before {
             pipeline.wake();
         }
@@ -219,13 +225,15 @@ impl Primary {
             ToPrimary::Confirmed(chunk) => self.confirm(member, &pipeline, from, chunk),
             ToPrimary::Position { chunk, position, seen } => {
                 let Json(position) = *position;
-                self.add_part(member, (chunk, from), CheckpointPart::Position(position, seen));
+                self.add_part(member, chunk, from, CheckpointPart::Position(position, seen));
             }
             ToPrimary::State { chunk, states, pause, sinks } => {
-                self.add_part(member, (chunk, from), CheckpointPart::State(states.into_states(), pause, sinks));
+                self.add_part(member, chunk, from, CheckpointPart::State(states.into_states(), pause, sinks));
             }
             ToPrimary::OutputsChanged { is_awaited } => {
-                pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.outputs_changed(is_awaited));
+                if let Some(checkpoints) = &pipeline.checkpoints {
+                    checkpoints.outputs_changed(is_awaited);
+                }
                 pipeline.wake();
             }
             ToPrimary::Dead(letter) => {
@@ -280,12 +288,12 @@ impl Primary {
     }
 
     pub(super) fn add_own_state(&self, member: &Member, chunk: u64, state: CompletedState) {
-        self.add_part(member, (chunk, 0), CheckpointPart::OwnState(Box::new(state)));
+        self.add_part(member, chunk, 0, CheckpointPart::OwnState(Box::new(state)));
     }
 
-    fn add_part(&self, member: &Member, (chunk, from): (u64, usize), part: CheckpointPart) {
+    fn add_part(&self, member: &Member, chunk: u64, from: usize, part: CheckpointPart) {
         let mut state = self.state.lock();
-        let Some((position, completed)) = state.assembly.add((chunk, from), part, &member.units) else { return };
+        let Some((position, completed)) = state.assembly.add(chunk, from, part, &member.units) else { return };
         if member.units.has_checkpoints {
             let members = 1..member.layout.processes as u32;
             let of_secondaries = completed.sinks.iter().filter(|of| members.contains(&of.sink.member));
@@ -307,7 +315,9 @@ impl Primary {
         if completed.chunk.sender.is_injected {
             self.collect_injected(completed, observer)
         } else {
-            observer.iter().for_each(|observer| observer.completed(&completed))
+            if let Some(observer) = &observer {
+                observer.completed(&completed);
+            }
         }
     }
 
@@ -320,7 +330,9 @@ impl Primary {
             state.injected.insert(seq, (all, count + 1));
         } else {
             drop(state);
-            observer.iter().for_each(|observer| observer.completed(&all));
+            if let Some(observer) = &observer {
+                observer.completed(&all);
+            }
         }
     }
 
@@ -360,7 +372,9 @@ impl Primary {
         drop(state);
         self.changed.notify_all();
         member.close_mesh();
-        member.pipeline().iter().for_each(|pipeline| pipeline.notice());
+        if let Some(pipeline) = member.pipeline() {
+            pipeline.notice();
+        }
     }
 
     pub(super) fn cause(&self) -> Option<MemberError> {
@@ -439,10 +453,16 @@ impl Primary {
     pub fn add_ends(&self, member: &Member, ends: &mut [EndpointStatus]) {
         for (secondary, worker) in self.state.lock().secondaries.iter().zip(&member.workers[1..]) {
             match &secondary.report {
-                Some(report) => ends.iter_mut().zip(&report.ends).for_each(|(end, of)| of.add_to(end, worker)),
+                Some(report) => {
+                    for (end, of) in ends.iter_mut().zip(&report.ends) {
+                        of.add_to(end, worker);
+                    }
+                }
                 None => {
                     let connected = ends.iter_mut().filter(|end| end.state == ConnectionState::Connected);
-                    connected.for_each(|end| end.state = ConnectionState::Connecting);
+                    for end in connected {
+                        end.state = ConnectionState::Connecting;
+                    }
                 }
             }
         }

@@ -20,7 +20,9 @@ impl RemoteEnd {
     pub fn replace_source(end: &mut SourceEndpoint) {
         let setup = std::mem::replace(&mut end.setup, Box::new(RemoteEnd::default()));
         end.setup = Box::new(RemoteEnd(Mutex::new(Some(setup))));
-        end.routes.iter_mut().flat_map(|route| &mut route.tables).for_each(|table| table.load = None);
+        for table in end.routes.iter_mut().flat_map(|route| &mut route.tables) {
+            table.load = None;
+        }
     }
 }
 

@@ -123,8 +123,12 @@ impl Secondary {
         let probe = (!nodes.is_empty())
             .then(|| Arc::new(ForwardingProbe { nodes, outbox: self.outbox.clone(), quotas, is_done }));
         let before = std::mem::replace(&mut self.state.lock().probe, probe.clone());
-        before.iter().for_each(|probe| probe.is_done.store(true, Ordering::Relaxed));
-        probe.into_iter().for_each(|probe| pipeline.gauges().watch(probe));
+        if let Some(probe) = &before {
+            probe.is_done.store(true, Ordering::Relaxed);
+        }
+        if let Some(probe) = probe {
+            pipeline.gauges().watch(probe);
+        }
     }
 
     pub(super) fn forward_outputs(&self, CompletedChunk { chunk, outputs, .. }: &CompletedChunk) {
@@ -166,7 +170,9 @@ impl Member {
 
     /// Tells the primary why this member has ended, and ends the dataflow.
     pub fn report_end(&self, error: MemberError) {
-        self.secondary().iter().for_each(|secondary| secondary.send(ToPrimary::Ended(error.clone())));
+        if let Some(secondary) = self.secondary() {
+            secondary.send(ToPrimary::Ended(error.clone()));
+        }
         self.close_mesh();
     }
 
@@ -186,10 +192,9 @@ struct LetterForwarder(Weak<Member>);
 
 impl DeadLetterStore for LetterForwarder {
     fn add(&self, record: &DeadRecord, origin: &RecordOrigin) {
-        self.0
-            .upgrade()
-            .iter()
-            .for_each(|member| member.send(ToPrimary::Dead(Box::new(SentLetter::of(record, origin)))));
+        if let Some(member) = self.0.upgrade() {
+            member.send(ToPrimary::Dead(Box::new(SentLetter::of(record, origin))));
+        }
     }
 
     fn flush(&self) -> Result<(), DeadLetterError> {

@@ -262,7 +262,9 @@ impl Sequencer {
 
     fn adopt(&mut self, member: usize, request: &ChunkRequest) {
         self.members[member].is_loading = Some(request.is_loading);
-        self.sources.iter_mut().zip(&request.reports).for_each(|(of, report)| of.report(member, *report, self.wall));
+        for (of, report) in self.sources.iter_mut().zip(&request.reports) {
+            of.report(member, *report, self.wall);
+        }
     }
 
     fn broadcast(&mut self, order: &ChunkOrder) {
@@ -362,7 +364,9 @@ impl Sequencer {
         });
         let furthest = furthest.max().unwrap_or(NEVER);
         let idle = self.sources.iter_mut().zip(&marks).filter(|(_, mark)| **mark != IdleClock::Active);
-        idle.for_each(|(of, _)| of.overtaken = of.overtaken.max(furthest));
+        for (of, _) in idle {
+            of.overtaken = of.overtaken.max(furthest);
+        }
         let ends: Vec<Option<i64>> = self.sources.iter().map(SourceShares::backlog_end).collect();
         let has_ends = ends.iter().any(Option::is_some) && !self.any(|of| of.rests);
         let loading = self.is_loading();

@@ -189,7 +189,7 @@ impl Run<'_> {
 
     /// Commits a checkpoint that is complete, and releases its input.
     fn assemble(&mut self, chunk: u64, from: usize, part: CheckpointPart) -> Result<(), String> {
-        let Some((position, state)) = self.assembly.add((chunk, from), part, &self.units) else { return Ok(()) };
+        let Some((position, state)) = self.assembly.add(chunk, from, part, &self.units) else { return Ok(()) };
         let part = |member: usize| {
             let file = position.sources[0].files.iter().find(|file| file.inode == member as u64);
             (
@@ -203,7 +203,9 @@ impl Run<'_> {
             return Err(format!("a checkpoint has {counted} of {read} records"));
         }
         if chunk >= self.durable.checkpoint.0 {
-            self.durable.acknowledged.iter_mut().zip(&parts).for_each(|(known, part)| *known = part.0.max(*known));
+            for (known, part) in self.durable.acknowledged.iter_mut().zip(&parts) {
+                *known = part.0.max(*known);
+            }
             self.durable.checkpoint = (chunk + 1, parts);
         }
         Ok(())
@@ -263,7 +265,9 @@ fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
 #[test]
 fn checkpoints_and_clocks_are_consistent_under_any_schedule() {
     let seeds = std::env::var("RAROG_SCHEDULES").map_or(300, |count| count.parse().expect("it is a number"));
-    (0..seeds).for_each(|seed| assert_eq!(play(seed, None), Ok(()), "seed {seed}"));
+    for seed in 0..seeds {
+        assert_eq!(play(seed, None), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl AnswerCache {
     }
 
     /// An answer of so many bytes has come for a key that has none.
-    pub fn insert(&mut self, key: Arc<str>, (fields, bytes): (Arc<Map>, usize), now: Instant) {
+    pub fn insert(&mut self, key: Arc<str>, fields: Arc<Map>, bytes: usize, now: Instant) {
         self.bytes += key.len() + bytes;
         self.order.push_back((key.clone(), now, key.len() + bytes));
         self.answers.insert(key, fields);
@@ -60,9 +60,11 @@ mod tests {
     fn answers_go_by_their_number_their_size_and_their_age() {
         let mut cache = AnswerCache::new(Duration::from_secs(5));
         let now = Instant::now();
-        (0..=CACHED_ANSWERS).for_each(|key| cache.insert(key.to_string().into(), (Arc::default(), 2), now));
+        for key in 0..=CACHED_ANSWERS {
+            cache.insert(key.to_string().into(), Arc::default(), 2, now);
+        }
         assert_eq!(["0", "1"].map(|key| cache.get(key, now).is_some()), [false, true]);
-        cache.insert("large".into(), (Arc::default(), CACHED_BYTES - 5), now);
+        cache.insert("large".into(), Arc::default(), CACHED_BYTES - 5, now);
         assert_eq!(cache.answers.len(), 1);
         assert_eq!([4, 5].map(|age| cache.get("large", now + Duration::from_secs(age)).is_some()), [true, false]);
     }

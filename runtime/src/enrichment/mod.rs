@@ -62,7 +62,9 @@ impl Drop for OpenRequest {
     fn drop(&mut self) {
         // Answers are missing only if requests were cancelled, with their pipeline.
         let answers: Option<Vec<EnrichAnswer>> = self.answers.iter_mut().map(OnceLock::take).collect();
-        self.reply.lock().take().into_iter().zip(answers).for_each(|(reply, answers)| reply(answers));
+        for (reply, answers) in self.reply.lock().take().into_iter().zip(answers) {
+            reply(answers);
+        }
     }
 }
 
@@ -168,8 +170,8 @@ impl Enricher {
         for (row, key) in keys.into_iter().enumerate() {
             match key {
                 None => _ = open.answers[row].set(EnrichAnswer::error(NO_KEY)),
-                Some(key)
-                    if self.cached.as_ref().is_some_and(|cached| cached.lock().serves(&key, (&open, row), now)) => {}
+                Some(key) if self.cached.as_ref().is_some_and(|cached| cached.lock().serves(&key, &open, row, now)) => {
+                }
                 Some(key) => {
                     let this = self.clone();
                     let open = open.clone();
@@ -200,20 +202,23 @@ impl Enricher {
         if let Ok(fields) = &answer.fields {
             cached.cache.insert(
                 key,
-                (fields.clone(), fields.values().map(|value| to_text(value).len()).sum()),
+                fields.clone(),
+                fields.values().map(|value| to_text(value).len()).sum(),
                 Instant::now(),
             );
         }
         drop(cached);
         let again = answer.fields.clone().map_or_else(|_| answer.clone(), EnrichAnswer::cached);
-        others.into_iter().for_each(|(open, row)| _ = open.answers[row].set(again.clone()));
+        for (open, row) in others {
+            _ = open.answers[row].set(again.clone());
+        }
         answer
     }
 }
 
 impl CachedKeys {
     /// Does a record get its answer without a request of its own? If not, it has to make one.
-    fn serves(&mut self, key: &Arc<str>, (open, row): (&Arc<OpenRequest>, usize), now: Instant) -> bool {
+    fn serves(&mut self, key: &Arc<str>, open: &Arc<OpenRequest>, row: usize, now: Instant) -> bool {
         match (self.cache.get(key, now), self.asked.get_mut(key)) {
             (Some(fields), _) => _ = open.answers[row].set(EnrichAnswer::cached(fields)),
             (None, Some(waiting)) => waiting.push((open.clone(), row)),

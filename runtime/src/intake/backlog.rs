@@ -58,7 +58,9 @@ impl Backlogs {
 
     fn set_end(&mut self, sources: &[u32], end: i64) {
         if let Some(ends) = &mut self.ends {
-            sources.iter().for_each(|source| Arc::make_mut(ends)[*source as usize] = end);
+            for source in sources {
+                Arc::make_mut(ends)[*source as usize] = end;
+            }
         }
     }
 }

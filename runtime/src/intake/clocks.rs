@@ -506,18 +506,20 @@ impl SourceClocks {
     /// Records that consumption of the sources is paused or resumed.
     pub fn hold(&mut self, is_held: bool) {
         if std::mem::replace(&mut self.is_held, is_held) && !is_held {
-            self.sources.iter_mut().for_each(|source| source.is_asked = false);
+            for source in &mut self.sources {
+                source.is_asked = false;
+            }
         }
     }
 
     /// Records that these sources have no buffered input, so their silence is real. Returns whether that is now known
     /// of all sources.
     pub fn found_empty(&mut self, sources: &[u32]) -> bool {
-        sources.iter().for_each(|source| {
+        for source in sources {
             if let Some(source) = self.sources.get_mut(*source as usize) {
                 source.is_asked = true;
             }
-        });
+        }
         self.sources.iter().all(|source| source.is_asked || source.ended)
     }
 
@@ -600,7 +602,8 @@ impl SourceClocks {
         timers.chain(silences).min()
     }
 
-    fn next_timer(&self, (interval, delay): (i64, i64), wall: i64) -> Duration {
+    fn next_timer(&self, timer: (i64, i64), wall: i64) -> Duration {
+        let (interval, delay) = timer;
         let Some(origin) = self.origin else { return Duration::ZERO };
         let first = origin.saturating_add(delay);
         let passed = self.last.saturating_sub(first);
@@ -731,7 +734,9 @@ mod tests {
         let start = Instant::now();
         let mut clocks = clocks(window(), &[10], start);
         clocks.set_backlog(&[0], Backlog::Read, start);
-        (0..2).for_each(|_| clocks.spoke(0, start));
+        for _ in 0..2 {
+            clocks.spoke(0, start);
+        }
         clocks.decoded(0, 1, Some(true));
         assert_eq!(clocks.marks(start), None, "a chunk that is not decoded may have timestamps");
         clocks.decoded(0, 0, Some(false));

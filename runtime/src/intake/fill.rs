@@ -119,7 +119,9 @@ impl LiveIntake {
         let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
         if self.parts.keeps_time && state.sources.iter().all(has_ended) {
             state.stopping = true;
-            state.sources.iter().for_each(OpenSource::stop);
+            for source in &state.sources {
+                source.stop();
+            }
         } else {
             self.clocks.lock().ended(source);
         }

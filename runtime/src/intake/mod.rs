@@ -212,7 +212,9 @@ impl LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, parts.clock.now());
         clocks.set_endpoints(parts.graph.clone(), &parts.routes);
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
-        parts.member.iter().for_each(|(member, _)| clocks.keep_those_of(member));
+        if let Some((member, _)) = &parts.member {
+            clocks.keep_those_of(member);
+        }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
         from.ranking.resume_on(parts.member.as_ref().map_or(1, |(member, _)| member.layout.processes));
@@ -270,7 +272,9 @@ impl LiveIntake {
             let mut state = self.state.lock();
             if state.stopping {
                 drop(state);
-                sources.iter().for_each(OpenSource::close);
+                for source in &sources {
+                    source.close();
+                }
                 return;
             }
             state.taken = vec![Receipt::NONE; sources.len()];
@@ -297,7 +301,9 @@ impl LiveIntake {
                 return false;
             }
             let now = self.parts.clock.now();
-            bodies.into_iter().for_each(|(inlet, body)| self.push(&mut state, inlet.unwrap_or(NO_INLET), body, now));
+            for (inlet, body) in bodies {
+                self.push(&mut state, inlet.unwrap_or(NO_INLET), body, now);
+            }
         }
         self.parts.wakers.wake();
         true
@@ -359,7 +365,9 @@ impl LiveIntake {
         {
             let mut state = self.state.lock();
             state.stopping = true;
-            state.sources.iter().for_each(OpenSource::stop);
+            for source in &state.sources {
+                source.stop();
+            }
         }
         self.parts.wakers.wake();
     }
@@ -473,7 +481,9 @@ impl LiveIntake {
 
     /// Requests an early checkpoint of the input so far.
     pub fn hurry(&self) {
-        self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.hurry());
+        if let Some(checkpoints) = &self.parts.checkpoints {
+            checkpoints.hurry();
+        }
         self.parts.wakers.wake();
     }
 
@@ -561,7 +571,7 @@ impl LiveIntake {
 
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
         match body {
-            ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, (source, clock), now),
+            ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, source, clock, now),
             ChunkBody::Messages(batch) => {
                 state.linger.cut(batch.messages.len(), now);
                 let has_waited =
@@ -573,7 +583,7 @@ impl LiveIntake {
                 let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
                 self.cut_messages(state, MessageOrigin { inlet, has_waited: false, is_routed }, batch, now)
             }
-            ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
+            ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, part, source, now),
             ChunkBody::Text(mut records) => {
                 let position = &mut state.position.sources[records.source as usize];
                 (position.offset, position.form) = (records.part.behind, records.form.clone());
@@ -610,7 +620,7 @@ impl LiveIntake {
             *taken = last.max(*taken);
         }
         let messages = Arc::new(messages);
-        let decoding = self.decoding(&messages, is_routed, (chunk.seq, state.wall));
+        let decoding = self.decoding(&messages, is_routed, chunk.seq, state.wall);
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Messages(messages.clone()));
         // The other sources see the same records: a chunk each that moves nothing but their clocks.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
@@ -683,7 +693,7 @@ impl LiveIntake {
         let clocks = self.clocks.clone();
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
-            let mut decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
+            let mut decoded = decoder.text_of(&reading, chunk, &part, batch, &carry);
             bounds.apply(&mut decoded.chunk.clocks);
             decoded.chunk.sender.causes =
                 identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));

@@ -19,7 +19,8 @@ impl LiveIntake {
     pub(super) fn cut_partition_clock(
         &self,
         state: &mut IntakeState,
-        (source, clock): (u32, i64),
+        source: u32,
+        clock: i64,
         now: Instant,
     ) -> PullResult {
         let mut chunk = Chunk { clocks: vec![clock], ..self.frame(state, source, now) };

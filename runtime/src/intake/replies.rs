@@ -26,7 +26,9 @@ impl Replies {
         let Some(source) = source.filter(|_| !decoded.notes.replies.is_empty()) else { return };
         let recent = &mut *self.0.lock();
         let expired = recent.sent.partition_point(|(at, _)| at.elapsed() >= REPLY_INTERVAL);
-        recent.sent.drain(..expired).for_each(|(_, topic)| _ = recent.topics.remove(&topic));
+        for (_, topic) in recent.sent.drain(..expired) {
+            recent.topics.remove(&topic);
+        }
         for reply in decoded.notes.replies.drain(..).filter(|reply| recent.topics.insert(reply.topic.clone())) {
             if !source.reply(&reply.topic, reply.payload) {
                 decoded.advice.push(format!("cannot publish to {}: rebirth: needs an MQTT connector", reply.topic));

@@ -40,7 +40,8 @@ impl LiveIntake {
         &self,
         messages: &Arc<Vec<Message>>,
         is_routed: bool,
-        (seq, wall): (u64, i64),
+        seq: u64,
+        wall: i64,
     ) -> MessageDecoding {
         let observers = &self.parts.observers;
         observers.show(seq, || messages.len() as u64, wall, || ObservedRecords::Messages(messages.clone()));

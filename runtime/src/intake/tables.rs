@@ -85,7 +85,8 @@ impl LiveIntake {
         &self,
         state: &mut IntakeState,
         inlet: u32,
-        (part, source): (RefreshPart, u32),
+        part: RefreshPart,
+        source: u32,
         now: Instant,
     ) -> PullResult {
         let mut chunk = self.frame(state, source, now);
@@ -110,7 +111,9 @@ impl LiveIntake {
             self.clocks.lock().reached(source, *clock, Some(polled.came()));
         }
         self.clocks.lock().decoded(source, seq, Some(false));
-        self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.count(decoded.records as usize));
+        if let Some(checkpoints) = &self.parts.checkpoints {
+            checkpoints.count(decoded.records as usize);
+        }
         PullResult::Chunk(Box::new(move || {
             settle(stand, seq);
             decoded

@@ -51,6 +51,7 @@ fn sources_that_come_after_a_stop_are_closed() {
     let source = OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(Closable(closed.clone())),
         Vec::new(),
+        None,
         Default::default(),
         intake.decoder.readings().clone(),
     )));
@@ -76,7 +77,8 @@ fn own_messages_behind_those_of_others_are_asked_for() {
     intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(TwoMessages(AtomicUsize::new(0))),
         vec![route],
-        (Some(is_own), SessionMarkers::default()),
+        Some(is_own),
+        SessionMarkers::default(),
         intake.decoder.readings().clone(),
     )))]);
     woken.store(false, Ordering::Release);
@@ -180,7 +182,13 @@ fn absence(connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Arc<BusySessi
     let sessions: Vec<Arc<BusySession>> = wiring.sources.iter().map(|_| Arc::default()).collect();
     let sources = wiring.sources.into_iter().zip(&sessions).map(|(end, session)| {
         let readings = intake.decoder.readings().clone();
-        OpenSource::Messages(Box::new(RoutedMessages::new(session.clone(), end.routes, Default::default(), readings)))
+        OpenSource::Messages(Box::new(RoutedMessages::new(
+            session.clone(),
+            end.routes,
+            None,
+            Default::default(),
+            readings,
+        )))
     });
     intake.attach(sources.collect());
     (intake, sessions)

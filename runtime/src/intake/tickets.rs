@@ -116,7 +116,9 @@ impl LiveIntake {
                 }
                 ChunkOrder::Stop => {
                     state.stopping = true;
-                    state.sources.iter().for_each(OpenSource::stop);
+                    for source in &state.sources {
+                        source.stop();
+                    }
                 }
                 ChunkOrder::End => state.ended = true,
             }
@@ -272,7 +274,9 @@ impl LiveIntake {
             if member.units.is_merged(source) {
                 let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
                 member.tell_sequencer(SequencerInput::Reached { source, clock });
-                chunk.clocks.iter_mut().for_each(|clock| *clock = range.apply(*clock));
+                for clock in &mut chunk.clocks {
+                    *clock = range.apply(*clock);
+                }
             }
             decoded
         }))

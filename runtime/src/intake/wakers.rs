@@ -21,7 +21,9 @@ pub struct Wakers {
 impl Wakers {
     pub fn wake(&self) {
         if !self.has_timer.load(Ordering::SeqCst) {
-            self.callbacks.lock().iter().for_each(|wake| wake());
+            for wake in self.callbacks.lock().iter() {
+                wake();
+            }
         }
     }
 

@@ -169,7 +169,9 @@ impl<S: ByteSource> FileMerge<S> {
             };
             let (decoder, reading) = self.timer.decoder();
             let notes = file.cutter.notes(&file.name, decoder, Some(reading).filter(|_| !self.replaces_sources));
-            notes.iter().for_each(|note| (self.say)(note));
+            for note in &notes {
+                (self.say)(note);
+            }
             let source = || Arc::new(SourceFile { name: file.name.clone(), syntax: part.syntax.clone() });
             let mut records =
                 RecordTimer::split(&part, file.file.get_or_insert_with(source), file.time, &mut file.batch);

@@ -162,7 +162,9 @@ impl PipelineHost {
     }
 
     pub(crate) fn add_dead_letter(&self, record: &DeadRecord, origin: &RecordOrigin) {
-        self.observer().iter().for_each(|observer| observer.dead(record));
+        if let Some(observer) = self.observer() {
+            observer.dead(record);
+        }
         self.parts.report.dead(record, origin);
         self.unwritten.store(true, Ordering::Release);
     }
@@ -228,7 +230,11 @@ impl Host for PipelineHost {
         match &self.parts.member {
             Some(_) if self.failed.load(Ordering::Acquire) => {}
             Some(member) => member.completed(completed, self.observer()),
-            None => self.observer().iter().for_each(|observer| observer.completed(&completed)),
+            None => {
+                if let Some(observer) = self.observer() {
+                    observer.completed(&completed);
+                }
+            }
         }
     }
 

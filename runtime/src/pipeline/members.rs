@@ -40,6 +40,8 @@ impl LivePipeline {
 
     /// Reports that the status has changed.
     pub(crate) fn notice(&self) {
-        self.notice.iter().for_each(|notice| notice());
+        if let Some(notice) = &self.notice {
+            notice();
+        }
     }
 }

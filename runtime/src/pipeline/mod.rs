@@ -114,7 +114,7 @@ impl LivePipeline {
         context.output.begin(start.chunk > 0 && changes.is_none());
         let places = position.sources.clone();
         let records = position.sources.iter().map(|source| source.records).collect();
-        prepare_files(name, &mut wiring, (start.chunk, checkpoints.as_deref()), options)?;
+        prepare_files(name, &mut wiring, start.chunk, checkpoints.as_deref(), options)?;
         let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
         let storing = storing(&wiring, checkpoints.clone(), standard);
         let graph = Arc::new(SourceGraph::new(&wiring));
@@ -122,7 +122,9 @@ impl LivePipeline {
         let secrets = &context.secrets;
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
         let label = if options.several { format!("{name}: ") } else { String::new() };
-        warnings.iter().for_each(|warning| context.reporter.report(&format!("{label}warning: {warning}")));
+        for warning in &warnings {
+            context.reporter.report(&format!("{label}warning: {warning}"));
+        }
         let stop = Arc::new(Stop::default());
         let wakers = Arc::new(Wakers::default());
         let is_resumed = start.chunk > 0;
@@ -132,12 +134,12 @@ impl LivePipeline {
         let progress = Arc::new(DeliveryProgress::starting_at(start.chunk, holds_receipts, seen));
         let incarnation = checkpoints.as_ref().map_or(u64::from(options.forget), |checkpoints| checkpoints.incarnation);
         let identity = options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation));
-        let trouble = failure(context, options, &label, (stop.clone(), wakers.clone()), checkpoints.as_deref());
+        let trouble = failure(context, options, &label, stop.clone(), wakers.clone(), checkpoints.as_deref());
         let report =
             RunReport::new(plan.clone(), options.several.then(|| name.into()), context.clone(), checkpoints.clone());
         let report = Arc::new(report.posting_alerts());
-        let of_refused = (context.dead.clone(), trouble.clone(), secrets.clone());
-        let reports = sinks::reports(&progress, &report, &wakers, of_refused);
+        let file = context.dead.clone();
+        let reports = sinks::reports(&progress, &report, &wakers, file, trouble.clone(), secrets.clone());
         let watch = ConnectionWatch {
             label: label.clone(),
             reporter: without(secrets, &context.reporter),
@@ -147,8 +149,10 @@ impl LivePipeline {
         let sinks = sinks::open(sinks, outputs, checkpoints.as_ref(), &watch, &reports, options);
         let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
         if let Some(checkpoints) = &checkpoints {
-            let told = (progress.clone(), Arc::downgrade(&sinks), Arc::downgrade(&trouble));
-            tell_of_stored(checkpoints, told, options, wakers.clone());
+            let progress = progress.clone();
+            let sinks = Arc::downgrade(&sinks);
+            let trouble = Arc::downgrade(&trouble);
+            tell_of_stored(checkpoints, progress, sinks, trouble, options, wakers.clone());
         }
         let clock_mode = ClockMode { sources: idle.len(), replay: false };
         let budget = options.retention.as_ref().filter(|_| member.is_none());
@@ -239,7 +243,9 @@ impl LivePipeline {
         });
         pipeline.member.iter().try_for_each(|member| member.attach(&pipeline)).map_err(OpenError::Spawn)?;
         if only_delivers {
-            pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.close());
+            if let Some(checkpoints) = &pipeline.checkpoints {
+                checkpoints.close();
+            }
             pipeline.stop.request();
         }
         pipeline.connect(sources, places, watch, options.clone())?;
@@ -270,7 +276,9 @@ impl LivePipeline {
                     // Before anything can be read, so that nothing is acknowledged to nobody.
                     this.progress.connect(sources.iter().map(OpenSource::messages).collect());
                     this.intake.attach(sources);
-                    options.notice.iter().for_each(|notice| notice());
+                    if let Some(notice) = &options.notice {
+                        notice();
+                    }
                 }
                 Err(error) => this.trouble.fail(error.into()),
             }
@@ -504,7 +512,9 @@ impl LivePipeline {
         });
         let ends = self.own_sinks().map(EndpointStatus::of_sink).chain(sources.filter(|_| !self.is_paused));
         let mut ends: Vec<EndpointStatus> = ends.map(|end| end.without(&self.context.secrets)).collect();
-        self.primary().iter().for_each(|(member, primary)| primary.add_ends(member, &mut ends));
+        if let Some((member, primary)) = &self.primary() {
+            primary.add_ends(member, &mut ends);
+        }
         ends
     }
 
@@ -611,11 +621,17 @@ impl LivePipeline {
     /// Aborts all connections. Nothing more is sent or acknowledged.
     pub fn cut(&self) {
         self.give_up();
-        self.member.iter().for_each(|member| member.close_mesh());
+        if let Some(member) = &self.member {
+            member.close_mesh();
+        }
         self.stop.request();
-        self.sinks.iter().for_each(|open| open.sink.close(Duration::ZERO));
+        for open in self.sinks.iter() {
+            open.sink.close(Duration::ZERO);
+        }
         self.end_connecting();
-        self.intake.sources().iter().flatten().for_each(|source| source.close(Duration::ZERO));
+        for source in self.intake.sources().iter().flatten() {
+            source.close(Duration::ZERO);
+        }
     }
 
     /// The pipeline is to stop: waits until the thread that opens its inlets has noticed.
@@ -632,23 +648,35 @@ impl LivePipeline {
         self.intake.stop();
         // A run that is stopped leaves its outputs to the next one instead.
         if deadline.is_none() && !self.context.stop.is_requested() {
-            self.sinks.iter().for_each(|open| open.sink.end_checkpoints());
+            for open in self.sinks.iter() {
+                open.sink.end_checkpoints();
+            }
         }
         let over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
         let flush = |sink: &dyn Sink| {
             while !over() && !self.trouble.has_given_up() && !sink.state().is_final() && !sink.flush(LOOK) {}
         };
-        self.sinks.iter().for_each(|open| flush(&*open.sink));
-        self.member.iter().for_each(|member| member.wait_for_parts(deadline));
+        for open in self.sinks.iter() {
+            flush(&*open.sink);
+        }
+        if let Some(member) = &self.member {
+            member.wait_for_parts(deadline);
+        }
         let finished = self.checkpoints.iter().try_for_each(|checkpoints| checkpoints.finish(deadline));
         finished.and_then(|()| self.deliver_rest(flush)).unwrap_or_else(|error| self.trouble.fail(error));
         let for_secondaries = deadline.filter(|_| !self.trouble.has_given_up());
-        self.primary().iter().for_each(|(member, primary)| primary.close(member, for_secondaries));
+        if let Some((member, primary)) = &self.primary() {
+            primary.close(member, for_secondaries);
+        }
         let goodbye = if self.trouble.has_given_up() { Duration::ZERO } else { GOODBYE };
-        self.sinks.iter().for_each(|open| open.sink.close(goodbye));
+        for open in self.sinks.iter() {
+            open.sink.close(goodbye);
+        }
         self.stop.request();
         self.end_connecting();
-        self.intake.sources().iter().flatten().for_each(|source| source.close(GOODBYE));
+        for source in self.intake.sources().iter().flatten() {
+            source.close(GOODBYE);
+        }
     }
 
     /// The last checkpoint is stored: sends what it has, and says in it what is delivered.
@@ -735,7 +763,8 @@ fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeSc
 fn prepare_files(
     name: &str,
     wiring: &mut Wiring,
-    (next_chunk, checkpoints): (u64, Option<&Checkpoints>),
+    next_chunk: u64,
+    checkpoints: Option<&Checkpoints>,
     options: &PipelineOptions,
 ) -> Result<(), PipelineError> {
     let mut of_streams = wiring.sources.iter_mut().filter(|end| !end.routes.iter().all(SourceRoute::is_for_tables));
@@ -750,7 +779,9 @@ fn prepare_files(
     // On a cluster, a rescaled replica runs beside its predecessor of the same name.
     let pipeline = if folder.is_some() { name.into() } else { format!("{name}{}", checkpoints.incarnation) };
     let recovery = FileRecovery { folder, pipeline, next_chunk, forgets: options.forget };
-    wiring.sinks.iter_mut().for_each(|end| end.setup.recover(&recovery));
+    for end in &mut wiring.sinks {
+        end.setup.recover(&recovery);
+    }
     Ok(())
 }
 
@@ -772,15 +803,20 @@ fn failure(
     context: &RunContext,
     options: &PipelineOptions,
     label: &str,
-    (stop, wakers): (Arc<Stop>, Arc<Wakers>),
+    stop: Arc<Stop>,
+    wakers: Arc<Wakers>,
     checkpoints: Option<&Checkpoints>,
 ) -> Arc<PipelineFailure> {
     let announce = options.several.then(|| context.reporter.clone());
-    let stops = (stop, context.stop.clone());
-    let failure = Arc::new(PipelineFailure::new(stops, wakers, announce, label.into(), context.secrets.clone()));
+    let run = context.stop.clone();
+    let failure = Arc::new(PipelineFailure::new(stop, run, wakers, announce, label.into(), context.secrets.clone()));
     if let Some(checkpoints) = checkpoints {
         let failure = Arc::downgrade(&failure);
-        let told = move |error: &PipelineError| failure.upgrade().iter().for_each(|it| it.fail(error.clone()));
+        let told = move |error: &PipelineError| {
+            if let Some(it) = failure.upgrade() {
+                it.fail(error.clone());
+            }
+        };
         checkpoints.on_output_lost(Box::new(told));
     }
     failure
@@ -789,7 +825,9 @@ fn failure(
 /// Sees to it that sources and sinks hear of every checkpoint that is stored, as does who wants to know of changes.
 fn tell_of_stored(
     checkpoints: &Checkpoints,
-    (progress, sinks, trouble): (Arc<DeliveryProgress>, Weak<Vec<OpenSink>>, Weak<PipelineFailure>),
+    progress: Arc<DeliveryProgress>,
+    sinks: Weak<Vec<OpenSink>>,
+    trouble: Weak<PipelineFailure>,
     options: &PipelineOptions,
     wakers: Arc<Wakers>,
 ) {
@@ -798,7 +836,9 @@ fn tell_of_stored(
     checkpoints.on_stored(Box::new(move |chunk| {
         if let Some(chunk) = chunk {
             if let Some(member) = &member {
-                member.upgrade().iter().for_each(|member| member.release(chunk));
+                if let Some(member) = member.upgrade() {
+                    member.release(chunk);
+                }
             } else {
                 progress.stored(chunk);
                 if let Some((sinks, trouble)) = sinks.upgrade().zip(trouble.upgrade()) {
@@ -806,7 +846,9 @@ fn tell_of_stored(
                 }
             }
         }
-        notice.iter().for_each(|notice| notice());
+        if let Some(notice) = &notice {
+            notice();
+        }
         // Somebody may wait for the next one.
         wakers.wake();
     }));
@@ -815,7 +857,11 @@ fn tell_of_stored(
 /// Ends the intake when the pipeline is to stop, and the pipeline when the run is.
 fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntake>) {
     // The intake owns the stop signal through its sinks, so a strong reference would keep all of them alive forever.
-    of_pipeline.on_request(move || intake.upgrade().iter().for_each(|intake| intake.stop()));
+    of_pipeline.on_request(move || {
+        if let Some(intake) = intake.upgrade() {
+            intake.stop();
+        }
+    });
     let of_pipeline = of_pipeline.clone();
     of_run.on_request(move || of_pipeline.request());
 }

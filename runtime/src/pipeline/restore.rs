@@ -52,7 +52,7 @@ pub fn put_back(
     let state: Arc<[u8]> = checkpoint.bytes().into();
     drop(checkpoint);
     let begins = InitialState::of(Bytes::from_owner(state.clone()));
-    Checkpoints::of_cluster(("", 0), &wiring.plan, Some(begins), None, &Reporter::new(|_| ()))?;
+    Checkpoints::of_cluster("", 0, &wiring.plan, Some(begins), None, &Reporter::new(|_| ()))?;
     Ok(state)
 }
 

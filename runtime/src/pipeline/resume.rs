@@ -156,12 +156,13 @@ pub fn begin(
 /// given interval; otherwise state stays in memory.
 pub fn go_on(
     state: Option<InitialState>,
-    (name, incarnation): (&str, u64),
+    name: &str,
+    incarnation: u64,
     wiring: &mut Wiring,
     shared: Option<(Arc<dyn CheckpointStorage>, Duration)>,
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
-    let (checkpoints, resumed) = Checkpoints::of_cluster((name, incarnation), &wiring.plan, state, shared, reporter)?;
+    let (checkpoints, resumed) = Checkpoints::of_cluster(name, incarnation, &wiring.plan, state, shared, reporter)?;
     let fresh = LiveStart { checkpoints: Some(checkpoints), ..LiveStart::fresh(wiring) };
     let mut start = match resumed {
         None => fresh,
@@ -183,8 +184,10 @@ pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<Prepare
 pub fn redistribute(
     old: BTreeMap<usize, SharedContent>,
     wiring: &Wiring,
-    (replica, division): (usize, ReplicaDivision<'_>),
-    (field_before, marker): (Option<&str>, &str),
+    replica: usize,
+    division: ReplicaDivision<'_>,
+    field_before: Option<&str>,
+    marker: &str,
 ) -> Result<Option<RedistributedState>, ResumeError> {
     let clients = wiring.client_ids().into_iter().filter(|client| !client.is_empty());
     let markers = clients.map(|client| (client, marker.to_owned())).collect();
@@ -218,7 +221,9 @@ pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[
         }
         let client_id = end.setup.session().map(|session| session.client_id);
         end.markers.begins_behind = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
-        end.markers.begins_behind.iter().for_each(|marker| end.setup.begin_behind(marker));
+        if let Some(marker) = &end.markers.begins_behind {
+            end.setup.begin_behind(marker);
+        }
         let index = saved.clients.iter().position(|client| Some(client) == client_id.as_ref());
         let recognised = index.map(|index| seen.get(index).cloned().unwrap_or_default());
         recognised.inspect(|recognised| end.setup.resume(recognised)).unwrap_or_default()

@@ -124,7 +124,7 @@ impl ConnectorEnds {
             by_sink[sender.content.sending.sink].push((of_node, sender));
         }
         for (open, nodes) in self.sinks.iter().zip(by_sink).filter(|(_, nodes)| !nodes.is_empty()) {
-            let of_node = |node: &(_, _)| self.outputs(open, *node, (chunk, &origin, first));
+            let of_node = |&(rows, sender): &(_, _)| self.outputs(open, rows, sender, chunk, &origin, first);
             let mut outputs: Vec<Vec<Option<Output>>> = nodes.iter().map(of_node).collect();
             let outputs: Vec<Output> = match &mut outputs[..] {
                 [only] => std::mem::take(only).into_iter().flatten().collect(),
@@ -152,13 +152,20 @@ impl ConnectorEnds {
     fn outputs(
         &self,
         open: &OpenSink,
-        (OutputRows { node, rows }, sender): (&OutputRows, &OutputSender),
-        (chunk, origin, first): (&Chunk, &ChunkOrigin, u64),
+        OutputRows { node, rows }: &OutputRows,
+        sender: &OutputSender,
+        chunk: &Chunk,
+        origin: &ChunkOrigin,
+        first: u64,
     ) -> Vec<Option<Output>> {
         let mut causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
         match origin {
             ChunkOrigin::Messages(_) => self.progress.messages(chunk.seq, &mut causes),
-            ChunkOrigin::Positions => causes.iter_mut().for_each(|cause| *cause += first),
+            ChunkOrigin::Positions => {
+                for cause in &mut causes {
+                    *cause += first;
+                }
+            }
             ChunkOrigin::Time => {}
         }
         let tags = match open.holding() {
@@ -166,14 +173,16 @@ impl ConnectorEnds {
             Some(_) => vec![0; causes.len()],
             None => self.progress.caused(chunk.seq, causes.iter().copied()),
         };
-        let mut ids = OutputIds::new(self.identity, (*node, sender.firing), (origin, chunk.source), &causes);
+        let mut ids = OutputIds::new(self.identity, *node, sender.firing, origin, chunk.source, &causes);
         if self.is_distributed {
             ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
         }
         let mut retained = vec![0; if self.retention.is_some() { rows.len() } else { 0 }];
         let outputs = sender.content.outputs(rows, tags, |row, json| {
             let id = ids.next(rows, row, json);
-            retained.get_mut(row).into_iter().for_each(|retained| *retained = RecordCause::from(id).0);
+            if let Some(retained) = retained.get_mut(row) {
+                *retained = RecordCause::from(id).0;
+            }
             id.text().into()
         });
         if let Some(retention) = &self.retention {
@@ -184,7 +193,9 @@ impl ConnectorEnds {
         if open.holding().is_some() {
             // Nobody waits for them.
             let undeliverable = &self.sink_reports.undeliverable;
-            refused.iter().for_each(|refused| _ = undeliverable(&refused.output, &refused.reason));
+            for refused in &refused {
+                undeliverable(&refused.output, &refused.reason);
+            }
         } else if !refused.is_empty() {
             self.sink_reports.outcomes(&refused.into_iter().map(Outcome::Failed).collect::<Vec<_>>());
         }

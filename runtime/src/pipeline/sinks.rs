@@ -36,7 +36,11 @@ pub(super) fn on_change(checkpoints: Option<&Arc<Checkpoints>>, options: &Pipeli
         return Some(Arc::new(move |is_awaited| checkpoints.outputs_changed(is_awaited)));
     }
     let member = Arc::downgrade(options.member.as_ref()?);
-    Some(Arc::new(move |is_awaited| member.upgrade().iter().for_each(|member| member.outputs_changed(is_awaited))))
+    Some(Arc::new(move |is_awaited| {
+        if let Some(member) = member.upgrade() {
+            member.outputs_changed(is_awaited);
+        }
+    }))
 }
 
 /// Opens the sinks without waiting for servers. `left` is what an earlier run has left to deliver. The result has the
@@ -53,7 +57,9 @@ pub(super) fn open(
     let is_periodic = checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end())
         || member.is_some_and(|member| member.units.has_checkpoints);
     if is_periodic {
-        sinks.iter_mut().for_each(|end| end.setup.set_checkpointed());
+        for end in &mut sinks {
+            end.setup.set_checkpointed();
+        }
     }
     let own_sinks = sinks.len();
     let on_change = on_change(checkpoints, options);
@@ -132,7 +138,9 @@ fn taken_over(
             }
         };
         let reason = format!("the program no longer has this output to connector {}", sink.connector);
-        refused.iter().for_each(|output| _ = (reports.undeliverable)(output, &reason));
+        for output in &refused {
+            (reports.undeliverable)(output, &reason);
+        }
     }
     of_sinks
 }
@@ -183,7 +191,9 @@ pub(super) fn reports(
     progress: &Arc<DeliveryProgress>,
     report: &Arc<RunReport>,
     wakers: &Arc<Wakers>,
-    (file, trouble, secrets): (DeadFile, Arc<PipelineFailure>, Secrets),
+    file: DeadFile,
+    trouble: Arc<PipelineFailure>,
+    secrets: Secrets,
 ) -> SinkReports {
     let report = Arc::downgrade(report);
     let wakers = wakers.clone();

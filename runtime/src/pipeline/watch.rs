@@ -32,7 +32,8 @@ pub struct PipelineFailure {
 impl PipelineFailure {
     /// `stop` is the pipeline's stop signal, `run` that of the whole run.
     pub fn new(
-        (stop, run): (Arc<Stop>, Arc<Stop>),
+        stop: Arc<Stop>,
+        run: Arc<Stop>,
         wakers: Arc<Wakers>,
         announce: Option<Reporter>,
         label: String,

@@ -75,7 +75,7 @@ impl ChunkDecoder {
             TextTime::After(time) => TimeCarryChain::starting_at(time).carry(),
         };
         let reading = self.reading_of_lines(decoder, &recorded.header);
-        let mut decoded = decoder.text_of(&reading, chunk, &TimedRecord::chunk(records, 0), (0, &carry));
+        let mut decoded = decoder.text_of(&reading, chunk, &TimedRecord::chunk(records, 0), 0, &carry);
         decoded.dead.extend(rejected);
         decoded
     }

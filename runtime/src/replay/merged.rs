@@ -55,8 +55,15 @@ impl MergedReplay {
         from: &ReplayStart,
     ) -> Result<MergedReplay, InputError> {
         let reporter = from.reporter.clone();
-        let mut merge =
-            FileMerge::new(plan, None, Box::new(move |line| reporter.iter().for_each(|to| to.report(line))));
+        let mut merge = FileMerge::new(
+            plan,
+            None,
+            Box::new(move |line| {
+                if let Some(to) = &reporter {
+                    to.report(line);
+                }
+            }),
+        );
         for (path, format) in &inputs.files {
             let reader = PieceReader::open(path, 0).map_err(|error| InputError::file(path, error))?;
             if reader.is_pipe() && from.checkpoints.is_some() {

@@ -175,7 +175,7 @@ impl Replay {
         }
         let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
         let cutter = ChunkCutter::new(format, batch_rows, position.offset, position.form.clone());
-        Ok(Replay::new((name, source, total), cutter, order, &plan, from))
+        Ok(Replay::new(name, source, total, cutter, order, &plan, from))
     }
 
     /// Opens files that are merged by event time, or sorted. Sorting reads them completely.
@@ -186,23 +186,19 @@ impl Replay {
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
         let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
-        Ok(Replay::new(
-            (inputs.name(), source, inputs.bytes()),
-            ChunkCutter::new(None, None, 0, None),
-            None,
-            plan,
-            from,
-        ))
+        Ok(Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, plan, from))
     }
 
     fn recorded(inputs: &MergedInputs, reader: RecordingReader, from: ReplayStart) -> Replay {
         let plan = reader.plan().clone();
         let source = ReplayInput::Recorded(Box::new(reader));
-        Replay::new((inputs.name(), source, inputs.bytes()), ChunkCutter::new(None, None, 0, None), None, &plan, from)
+        Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, &plan, from)
     }
 
     fn new(
-        (name, source, total): (String, ReplayInput, Option<u64>),
+        name: String,
+        source: ReplayInput,
+        total: Option<u64>,
         cutter: ChunkCutter,
         order: Option<Arc<BatchOrder>>,
         plan: &Plan,
@@ -318,7 +314,11 @@ impl ReplayShared {
         if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
             notes.push(inputs::plain_recording_warning(&self.name));
         }
-        self.reporter.iter().for_each(|reporter| notes.iter().for_each(|note| reporter.report(note)));
+        if let Some(reporter) = &self.reporter {
+            for note in &notes {
+                reporter.report(note);
+            }
+        }
     }
 
     /// The next chunk. One that is empty and not the end only says where a checkpoint stands.
@@ -382,8 +382,12 @@ impl ReplayShared {
     fn next_part(self: &Arc<Self>, state: &mut ReplayState) -> Option<PullResult> {
         if let Some(mut part) = state.parts.as_mut()?.next() {
             part.chunk.seq = state.seq;
-            part.dead.iter_mut().for_each(|dead| dead.chunk = state.seq);
-            part.remarks.iter_mut().for_each(|remark| remark.chunk = state.seq);
+            for dead in &mut part.dead {
+                dead.chunk = state.seq;
+            }
+            for remark in &mut part.remarks {
+                remark.chunk = state.seq;
+            }
             state.seq += 1;
             state.given = true;
             return Some(PullResult::Chunk(Box::new(|| part)));
@@ -403,7 +407,9 @@ impl ReplayShared {
         part: TextChunk,
         checkpoints: Option<Arc<Checkpoints>>,
     ) -> impl FnOnce() -> DecodedChunk + Send + 'static {
-        self.shown_to.iter().for_each(|reporter| shown::show(&part, reporter));
+        if let Some(reporter) = &self.shown_to {
+            shown::show(&part, reporter);
+        }
         let carry = state.carry_chain.carry();
         let batch = state.batch;
         if part.syntax == TextSyntax::Evt {
@@ -435,7 +441,9 @@ impl ReplayShared {
             if let Some(order) = &inner.order {
                 let places = decoded.dead.iter_mut().map(|dead| &mut dead.position);
                 let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
-                places.flatten().for_each(|place| *place = order.in_file(*place));
+                for place in places.flatten() {
+                    *place = order.in_file(*place);
+                }
             }
             // Merged chunks bring their own buffers, so the pool would only grow.
             if !matches!(part.syntax, rarog_dataflow::text::TextSyntax::Mixed(_)) {

@@ -52,7 +52,9 @@ impl PipeQueue {
             self.taken.wait(&mut queue);
         }
         change(&mut queue);
-        queue.wakers.iter().for_each(|wake| wake());
+        for wake in &queue.wakers {
+            wake();
+        }
         !queue.dropped
     }
 }

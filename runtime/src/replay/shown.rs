@@ -18,7 +18,10 @@ pub fn show(part: &TextChunk, reporter: &Reporter) {
         }
     };
     if part.ends.is_empty() {
-        return part.text.split(|byte| *byte == b'\n').for_each(show);
+        for line in part.text.split(|byte| *byte == b'\n') {
+            show(line);
+        }
+        return;
     }
     let mut begin = 0;
     for end in &part.ends {

@@ -62,7 +62,7 @@ impl SideInputs<'_> {
         let mut texts = TableFiles::default();
         let decoder = Arc::new(Decoder::new(self.plan));
         for (node, name, _) in self.plan.tables().filter(|(node, ..)| !self.start.has_state(*node)) {
-            let opened = self.open_table((node, name), notes.tables.remove(&node), &decoder);
+            let opened = self.open_table(node, name, notes.tables.remove(&node), &decoder);
             texts.0.extend(
                 opened.map_err(|error| self.context.secrets.redact(error).labelled(&format!("table {name}: ")))?,
             );
@@ -95,7 +95,8 @@ impl SideInputs<'_> {
 
     fn open_table(
         &self,
-        (node, name): (NodeId, &str),
+        node: NodeId,
+        name: &str,
         recorded: Option<Vec<u8>>,
         decoder: &Arc<Decoder>,
     ) -> Result<Vec<TableFile>, PipelineError> {
@@ -107,11 +108,17 @@ impl SideInputs<'_> {
             return if paths.is_empty() { Ok(Vec::new()) } else { Err(InputError::ComputedTable.into()) };
         };
         let event = &self.plan.inputs[input as usize].event;
-        let read_by = |numbers: &[u32]| (decoder.clone(), Arc::new(decoder.readings().of_table(name, event, numbers)));
+        let reading = |numbers: &[u32]| Arc::new(decoder.readings().of_table(name, event, numbers));
         match recorded {
             _ if !paths.is_empty() => {}
             Some(rows) => {
-                let text = TableText::new(Cursor::new(rows), Some(TextFormat::Evt), read_by(&numbers), TIMELESS);
+                let text = TableText::new(
+                    Cursor::new(rows),
+                    Some(TextFormat::Evt),
+                    decoder.clone(),
+                    reading(&numbers),
+                    TIMELESS,
+                );
                 return Ok(vec![TableFile { name: format!("the recorded rows of {name}"), text, is_recorded: true }]);
             }
             None => {
@@ -126,7 +133,7 @@ impl SideInputs<'_> {
                 path: path.clone(),
                 error,
             })?;
-            let text = TableText::new(file, format.map(text_format), read_by(numbers), TIMELESS);
+            let text = TableText::new(file, format.map(text_format), decoder.clone(), reading(numbers), TIMELESS);
             Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
         };
         paths.into_iter().map(open).collect()
@@ -162,9 +169,11 @@ impl TableFiles {
                 self.0.pop_front();
                 continue;
             };
-            reporter.iter().for_each(|reporter| {
-                text.remarks().iter().for_each(|remark| reporter.report(&format!("{name}: {remark}")))
-            });
+            if let Some(reporter) = &reporter {
+                for remark in &text.remarks() {
+                    reporter.report(&format!("{name}: {remark}"));
+                }
+            }
             let mut decoded =
                 text.decode(Chunk { seq, loading: true, restores: *is_recorded, ..Chunk::default() }, &part);
             decoded.chunk.clocks.fill(NEVER);

@@ -112,7 +112,9 @@ fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
     let pace = Arc::new(EmissionPace::new(&plan));
     assert_eq!(see(&open(plan.clone(), pace.clone())), whole);
     for emitted in [100_000, 4000, 0] {
-        (0..500).for_each(|_| pace.emitted(emitted));
+        for _ in 0..500 {
+            pace.emitted(emitted);
+        }
         let replay = open(plan.clone(), pace.clone());
         let most = pace.records().expect("functions may emit many");
         let mut clock = 0;

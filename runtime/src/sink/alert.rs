@@ -40,10 +40,16 @@ impl AlertText {
         let mut texts = vec![String::new(); rows.len()];
         for part in parts.iter_mut() {
             match part {
-                TemplatePart::Text(text) => texts.iter_mut().for_each(|of_row| of_row.push_str(text)),
+                TemplatePart::Text(text) => {
+                    for of_row in &mut texts {
+                        of_row.push_str(text);
+                    }
+                }
                 TemplatePart::Field(field) => {
                     let column = field.eval(rows);
-                    texts.iter_mut().enumerate().for_each(|(row, text)| text.push_str(&to_text(&column.get(row))));
+                    for (row, text) in texts.iter_mut().enumerate() {
+                        text.push_str(&to_text(&column.get(row)));
+                    }
                 }
             }
         }

@@ -171,7 +171,9 @@ impl<'s> FileTracker<'s> {
         if paths.is_empty() {
             self.merge.say(&format!("warning: {}: no such file yet; waiting for it", set.path.display()));
         }
-        self.start.saved.iter().try_for_each(|saved| self.resume(saved, &paths))?;
+        for saved in &self.start.saved {
+            self.resume(saved, &paths)?;
+        }
         self.scan(paths)?;
         let mut scanned = Instant::now();
         while let Some(most) = out.most() {

@@ -81,7 +81,8 @@ impl OpenText {
         text: TextSource,
         name: String,
         start: TextStart,
-        (source, subscriptions): (u32, &[u32]),
+        source: u32,
+        subscriptions: &[u32],
         decoder: &Arc<Decoder>,
     ) -> OpenText {
         let reading = Arc::new(decoder.readings().of_lines(Some(subscriptions)));
@@ -110,9 +111,12 @@ impl OpenText {
     }
 
     pub(super) fn of_files(
-        (set, share, wake): (FileSet, Option<FileShare>, Arc<dyn Fn() + Send + Sync>),
+        set: FileSet,
+        share: Option<FileShare>,
+        wake: Arc<dyn Fn() + Send + Sync>,
         start: TextStart,
-        (source, subscriptions): (u32, &[u32]),
+        source: u32,
+        subscriptions: &[u32],
         decoder: &Decoder,
     ) -> std::io::Result<OpenText> {
         let reading = Arc::new(decoder.readings().of_lines(Some(subscriptions)));
@@ -293,7 +297,9 @@ impl OpenText {
                 while !self.is_over {
                     let cut =
                         cutter.cut(true, || None).map_err(|error| InputError::Text { name: name.clone(), error })?;
-                    cutter.notes(name, decoder, Some(&self.reading)).iter().for_each(|note| (self.start.say)(note));
+                    for note in &cutter.notes(name, decoder, Some(&self.reading)) {
+                        (self.start.say)(note);
+                    }
                     self.is_over = cut.is_some() && cutter.is_empty();
                     match cut {
                         Some(part) if part.text.is_empty() => {}

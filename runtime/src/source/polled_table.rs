@@ -49,7 +49,8 @@ pub struct PolledTable {
 impl PolledTable {
     pub(super) fn new(
         polled: Box<dyn PolledSource>,
-        (source, table): (u32, TableRoute),
+        source: u32,
+        table: TableRoute,
         decoder: &Arc<Decoder>,
         say: Box<dyn Fn(&str) + Send + Sync>,
     ) -> PolledTable {
@@ -97,14 +98,23 @@ impl PolledTable {
             }
             // Lines of `.evt`, and so recordings, have milliseconds.
             self.came = now - now % 1_000_000;
-            let read_by = (self.decoder.clone(), self.reading.clone());
-            self.text = Some(TableText::new(Cursor::new(text.bytes), text.format.map(text_format), read_by, self.came));
+            let decoder = self.decoder.clone();
+            let reading = self.reading.clone();
+            self.text = Some(TableText::new(
+                Cursor::new(text.bytes),
+                text.format.map(text_format),
+                decoder,
+                reading,
+                self.came,
+            ));
             return self.command(TableCommand::Begin).or_else(|| self.take(now));
         };
         let part = text.next_part();
         let remarks = text.remarks();
         if !remarks.is_empty() && remarks != self.said {
-            remarks.iter().for_each(|remark| (self.say)(remark));
+            for remark in &remarks {
+                (self.say)(remark);
+            }
             self.said = remarks;
         }
         if let Ok(Some(part)) = part {
@@ -115,7 +125,9 @@ impl PolledTable {
             .map(|error| error.to_string())
             .or_else(|| Some(format!("a record is not a valid row: {}", text.complaint()?)));
         self.text = None;
-        why.iter().for_each(|why| self.say_incomplete(why));
+        if let Some(why) = &why {
+            self.say_incomplete(why);
+        }
         self.command(if why.is_some() { TableCommand::Merge } else { TableCommand::End })
     }
 

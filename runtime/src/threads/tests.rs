@@ -41,7 +41,9 @@ const END: &str = "";
 impl Feed {
     fn give(&self, line: &'static str) {
         self.state.lock().0.push_back(line);
-        self.wakers.lock().iter().for_each(|wake| wake());
+        for wake in self.wakers.lock().iter() {
+            wake();
+        }
     }
 }
 
@@ -121,7 +123,9 @@ fn a_pipeline_is_dropped_and_its_neighbours_go_on() {
                 (workers.start(opened, width).expect("it starts"), outside)
             })
             .collect();
-        pipelines.iter().for_each(|(_, outside)| passes(outside));
+        for (_, outside) in &pipelines {
+            passes(outside);
+        }
         assert_eq!(workers.shared.lock().len(), if width == 1 { 2 } else { 0 });
         let (dropped, _) = pipelines.remove(0);
         dropped.drop_now();
@@ -155,7 +159,9 @@ fn a_record_that_takes_long_keeps_nobody_waiting() {
         let (opened, busy) = open_plan(endless());
         let busy_run = workers.start(opened, width).expect("it starts");
         // Each takes seconds: together they would outlast what its neighbour is waited for.
-        (0..1000).for_each(|_| busy.0.give("{\"type\":\"A\",\"i\":1}\n"));
+        for _ in 0..1000 {
+            busy.0.give("{\"type\":\"A\",\"i\":1}\n");
+        }
         let (opened, outside) = open();
         let run = workers.start(opened, 1).expect("it starts");
         passes(&outside);
@@ -179,5 +185,7 @@ fn a_pipeline_goes_to_the_thread_with_the_fewest() {
     assert_eq!(loads(), [0, 1]);
     runs.push(start());
     assert_eq!(loads(), [1, 1]);
-    runs.iter().for_each(PipelineRun::drop_now);
+    for run in &runs {
+        run.drop_now();
+    }
 }

@@ -116,7 +116,9 @@ fn readers(plan: &Plan) -> Vec<Span> {
     let mut spans = vec![Span::default(); plan.subscriptions.len()];
     for node in plan.nodes.iter().rev() {
         let Op::Input(input) = node.op else { continue };
-        plan.inputs[input as usize].subscriptions.iter().for_each(|of| spans[*of as usize] = node.span);
+        for of in &plan.inputs[input as usize].subscriptions {
+            spans[*of as usize] = node.span;
+        }
     }
     spans
 }

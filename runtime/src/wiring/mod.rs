@@ -156,7 +156,9 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         .collect();
     // Messages are told apart by the topics that they really have.
     let topics = opened.subscriptions.iter().map(|subscription| subscription.topic.clone());
-    named.subscriptions.iter_mut().zip(topics).for_each(|(subscription, topic)| subscription.topic = topic);
+    for (subscription, topic) in named.subscriptions.iter_mut().zip(topics) {
+        subscription.topic = topic;
+    }
     for input in &mut named.inputs {
         input.subscriptions = input.subscriptions.iter().flat_map(|of| &sources_of[*of as usize]).copied().collect();
         input.subscriptions.sort_unstable();
@@ -207,7 +209,9 @@ fn planned_sources(
         for mut source in kind.sources(&settings, client, warnings)? {
             source.setup.set_schema_compiler(schemas::compile);
             let subscriptions = source.routes.iter_mut().flat_map(|route| &mut route.subscriptions);
-            subscriptions.for_each(|number| *number = numbers[*number]);
+            for number in subscriptions {
+                *number = numbers[*number];
+            }
             planned.push((kind.declaration().name, source));
         }
     }

@@ -108,7 +108,7 @@ impl Placement {
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
         let state = simulation.checkpoint.clone().map(|content| InitialState { content, prepared: None });
         let target = (storage.clone() as _, Duration::from_secs(layout.checkpoint_seconds));
-        let start = match resume::go_on(state, (NAME, 0), &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
+        let start = match resume::go_on(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
             Err(ResumeError::InputsEnded) => return Ok(None),
             other => other.map_err(|error| format!("the pipeline cannot resume: {error}"))?,
         };

@@ -184,7 +184,7 @@ fn changed(
     let operators = if before.divides_like(new) && old.runs(&new.source) {
         Vec::new()
     } else {
-        state_changes::of_pipeline((&before, &planned(&old.source)), (new, plan), goes_on)
+        state_changes::of_pipeline(&before, &planned(&old.source), new, plan, goes_on)
     };
     (!effects.is_empty()).then(|| PipelineDiff {
         operators,

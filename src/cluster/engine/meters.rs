@@ -31,7 +31,7 @@ fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor) -> Pipeli
         Some(open) => {
             let silence = |connector: &str, received| open.silence(connector, received).as_secs();
             let metrics =
-                pipeline_metrics::read(&open.pipeline, (supervisor.pipeline.clone(), supervisor.epoch), &silence);
+                pipeline_metrics::read(&open.pipeline, supervisor.pipeline.clone(), supervisor.epoch, &silence);
             PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }
         }
         None => PipelineMetrics {

@@ -234,7 +234,9 @@ impl LiveEngine {
     /// they end with the process.
     pub fn end(&self, deadline: Instant) {
         let supervisors = self.0.held().all();
-        supervisors.iter().for_each(|supervisor| supervisor.order(SupervisorCommand::Stop(StopMode::Now)));
+        for supervisor in &supervisors {
+            supervisor.order(SupervisorCommand::Stop(StopMode::Now));
+        }
         let left = deadline.saturating_duration_since(Instant::now());
         let is_running = |held: &mut HeldPipelines| !held.is_empty();
         let mut held = self.0.held();

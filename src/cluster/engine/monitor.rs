@@ -52,9 +52,13 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
             memory.judge(&shared, &supervisors, used);
         }
         if looked.elapsed() >= LOOK {
-            supervisors.iter().for_each(|supervisor| supervisor.look_for_trouble());
+            for supervisor in &supervisors {
+                supervisor.look_for_trouble();
+            }
             let is_short = memory.last.is_some_and(|(_, used)| used.share() > RETENTION_SHARE);
-            shared.retention.iter().for_each(|retention| retention.expire(is_short));
+            if let Some(retention) = &shared.retention {
+                retention.expire(is_short);
+            }
             looked = Instant::now();
         }
     }
@@ -100,14 +104,18 @@ impl MemoryMonitor {
 
     /// Pauses or ends the pipeline that uses the most memory, if the worker is short of it.
     fn judge(&mut self, shared: &EngineShared, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
-        supervisors.iter().for_each(|supervisor| supervisor.limit_views(used.view_step_bytes()));
+        for supervisor in supervisors {
+            supervisor.limit_views(used.view_step_bytes());
+        }
         let used = used.share();
         let failed = supervisors.iter().filter(|supervisor| is_gone(supervisor)).count();
         if failed > std::mem::replace(&mut self.failed, failed) {
             self.watch.note_failure(used);
         }
         if used < RELIEF_SHARE {
-            supervisors.iter().for_each(|supervisor| supervisor.unbound_state());
+            for supervisor in supervisors {
+                supervisor.unbound_state();
+            }
         }
         if used < WEIGHING_SHARE {
             self.watch.judge(used, &[]);

@@ -127,6 +127,13 @@ fn failed(error: impl ToString) -> MemberError {
     MemberError::Failed(error.to_string())
 }
 
+/// The prepared parts from which a pipeline starts.
+struct PipelineParts {
+    member: Option<Arc<Member>>,
+    wiring: Wiring,
+    beginning: LiveStart,
+}
+
 /// Opens it. Brokers are not waited for.
 pub(super) fn open(
     shared: &Arc<EngineShared>,
@@ -149,14 +156,14 @@ pub(super) fn open(
     let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, Arc::downgrade(supervisor));
     let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
     let mut beginning =
-        resume::go_on(state, (&shown(order), order.incarnation), &mut wiring, to_cluster, &context.reporter)
+        resume::go_on(state, &shown(order), order.incarnation, &mut wiring, to_cluster, &context.reporter)
             .map_err(failed)?;
     if let Some(note) = beginning.changes.clone() {
         shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
-    let started = start(shared, order, supervisor, (member, wiring, beginning), &context, tap)?;
+    let started = start(shared, order, supervisor, PipelineParts { member, wiring, beginning }, &context, tap)?;
     Ok(OpenPipeline { drains_sessions, confirmed, membership, _letters: letters, ..started })
 }
 
@@ -175,7 +182,7 @@ pub(super) fn open_secondary(
     // Users see its outputs at the primary.
     let tap = Arc::new(Tap::new(&wiring.plan, Logs::default().sender(&order.pipeline)));
     let context = context(order, secrets, DeadFile::None);
-    start(shared, order, supervisor, (Some(member.clone()), wiring, beginning), &context, tap)
+    start(shared, order, supervisor, PipelineParts { member: Some(member.clone()), wiring, beginning }, &context, tap)
         .map_err(|error| member.refuse(error))
 }
 
@@ -205,13 +212,18 @@ fn start(
     shared: &EngineShared,
     order: &Arc<InstallOrder>,
     supervisor: &Arc<PipelineSupervisor>,
-    (member, wiring, beginning): (Option<Arc<Member>>, Wiring, LiveStart),
+    parts: PipelineParts,
     context: &RunContext,
     tap: Arc<Tap>,
 ) -> Result<OpenPipeline, MemberError> {
+    let PipelineParts { member, wiring, beginning } = parts;
     let stands_by = order.stands_by();
     let of_notice = Arc::downgrade(supervisor);
-    let notice: ChangeHook = Arc::new(move || of_notice.upgrade().iter().for_each(|supervisor| supervisor.notice()));
+    let notice: ChangeHook = Arc::new(move || {
+        if let Some(supervisor) = of_notice.upgrade() {
+            supervisor.notice();
+        }
+    });
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(notice.clone()),
@@ -306,9 +318,9 @@ pub(super) fn redistribute(
     let marker = takeover.map(|takeover| &*takeover.marker).unwrap_or_default();
     let field_before = takeover.and_then(|takeover| takeover.partition_key.as_deref());
     let division = ReplicaDivision { replicas: order.replicas.into(), field: order.partition_key.as_deref() };
-    let part = (order.pipeline.replica.into(), division);
-    let redistributed =
-        resume::redistribute(states, &wiring, part, (field_before, marker)).map_err(|error| error.to_string())?;
+    let replica = order.pipeline.replica.into();
+    let redistributed = resume::redistribute(states, &wiring, replica, division, field_before, marker)
+        .map_err(|error| error.to_string())?;
     Ok(redistributed.map(|RedistributedState { chunk, content, note }| RedistributedContent {
         chunk,
         content: stored_content(content),

@@ -48,7 +48,8 @@ pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
 pub fn replica_of_record(
     plan: &Plan,
     field: &str,
-    (event, fields): (Option<&str>, &Map<String, Value>),
+    event: Option<&str>,
+    fields: &Map<String, Value>,
     replicas: u16,
 ) -> u16 {
     let key = event.map_or_else(|| RecordKey::of_plan(plan, field), |event| RecordKey::of_event(plan, event, field));
@@ -127,7 +128,9 @@ mod tests {
     #[test]
     fn keys_spread_over_all_replicas_and_stay_where_they_are() {
         let mut counts = [0; 4];
-        (0..1000).for_each(|key| counts[usize::from(replica_of(&json!(format!("s{key}")), 4))] += 1);
+        for key in 0..1000 {
+            counts[usize::from(replica_of(&json!(format!("s{key}")), 4))] += 1;
+        }
         assert!(counts.iter().all(|count| (150..350).contains(count)), "{counts:?}");
         // Another answer would move keys between replicas at an upgrade of rarog.
         assert_eq!([json!("s1"), json!(1), json!("1"), Value::Null].map(|key| replica_of(&key, 64)), [16, 49, 49, 52]);

@@ -9,7 +9,7 @@
 //! a broker or takes long is done on other threads. Invariant: [`EngineEvent::Stopped`] is sent once, when all
 //! connections are gone.
 
-use super::members::{self, Membership};
+use super::members;
 use super::monitor::{LONG_TURN, OVERDUE};
 use super::open::{GatheredMembers, OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
@@ -359,7 +359,9 @@ impl PipelineSupervisor {
                 // Whatever it was doing. What fails now has failed before.
                 let release = move || {
                     pipeline.cut();
-                    pipeline.member().iter().for_each(|member| member.disconnect());
+                    if let Some(member) = pipeline.member() {
+                        member.disconnect();
+                    }
                     pipeline.tables().clear();
                 };
                 _ = guarded(aside(release)).await;
@@ -397,7 +399,9 @@ impl PipelineSupervisor {
     fn retire(&self, shared: &EngineShared) {
         if let Some(open) = self.open.lock().take() {
             let member = open.pipeline.member();
-            member.iter().for_each(|member| member.disconnect());
+            if let Some(member) = &member {
+                member.disconnect();
+            }
             // The primary counts the records of all members.
             if member.is_none_or(|member| member.is_primary()) {
                 shared.retired.fetch_add(open.pipeline.records(), Ordering::Relaxed);
@@ -532,7 +536,9 @@ impl PipelineSupervisor {
             }
             if let Some(result) = open.run.ended().filter(|_| !ended) {
                 // A pipeline that has read all its input must not restart when one of its workers leaves.
-                open.membership.iter().for_each(Membership::stop_watching);
+                if let Some(membership) = &open.membership {
+                    membership.stop_watching();
+                }
                 if let Some(failure) = failure(open, result.err()).await {
                     _ = end(open).await;
                     break Some(failure);

@@ -84,7 +84,8 @@ impl CoordinatorPod {
         &self,
         config: &mut CoordinatorConfig,
         disk: &dyn Disk,
-        (scheme, port): (&str, u16),
+        scheme: &str,
+        port: u16,
     ) -> Result<(), Failure> {
         let stored = disk.read(PEERS_FILE).ok().flatten();
         let mut stored: Option<BTreeMap<CoordinatorId, String>> =

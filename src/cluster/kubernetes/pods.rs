@@ -71,7 +71,9 @@ pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinato
             let Some(pods): Option<BTreeMap<String, Pod>> = pods.borrow_and_update().clone() else { continue };
             let faults: BTreeMap<&str, String> = pods.values().flat_map(faults).collect();
             let new = faults.iter().filter(|(key, _)| seen.as_ref().is_some_and(|seen| !seen.contains(**key)));
-            new.for_each(|(_, what)| coordinator.overview().note_fault(what));
+            for (_, what) in new {
+                coordinator.overview().note_fault(what);
+            }
             seen = Some(faults.into_keys().map(String::from).collect());
             let sets = sets.borrow().clone().unwrap_or_default();
             if coordinator.consensus().leadership().is_self {

@@ -125,7 +125,9 @@ mod tests {
     /// Readings 0, 3, 5 and 6 are hot; 0 goes to the first pipeline, 5 to the second.
     fn account() -> DeliveryAccount {
         let mut account = DeliveryAccount::default();
-        (0..8).for_each(|at| _ = account.publish(ms(at)));
+        for at in 0..8 {
+            account.publish(ms(at));
+        }
         account
     }
 
@@ -157,7 +159,9 @@ mod tests {
     #[test]
     fn every_pipeline_gets_as_much_to_do() {
         let mut account = DeliveryAccount::default();
-        (0..800).for_each(|at| _ = account.publish(ms(at)));
+        for at in 0..800 {
+            account.publish(ms(at));
+        }
         assert!(account.rows.iter().all(|row| row.due.abs_diff(100) < 3), "{:?}", account.rows);
     }
 }

@@ -102,7 +102,7 @@ impl DemoRun {
     fn report(&self, elapsed: Duration, is_over: bool) -> DemoReport {
         let faults = self.faults.lock().clone();
         let places = self.places.lock().clone();
-        DemoReport::new(&self.traffic.account(), &faults, &places, (elapsed, self.time), is_over)
+        DemoReport::new(&self.traffic.account(), &faults, &places, elapsed, self.time, is_over)
     }
 }
 

@@ -44,7 +44,9 @@ pub fn svg(title: &str, text: &str) -> String {
     );
     for (index, line) in text.lines().enumerate() {
         let top = EDGE + index as f64 * HEIGHT;
-        pieces(line).iter().for_each(|piece| draw(piece, top, &mut svg));
+        for piece in &pieces(line) {
+            draw(piece, top, &mut svg);
+        }
     }
     svg + "</svg>\n"
 }

@@ -88,7 +88,8 @@ impl DemoReport {
         account: &DeliveryAccount,
         faults: &[Fault],
         places: &BTreeMap<String, String>,
-        (elapsed, time): (Duration, Duration),
+        elapsed: Duration,
+        time: Duration,
         is_over: bool,
     ) -> DemoReport {
         let rows = account.rows.iter().enumerate().map(|(index, row)| PipelineAccount {
@@ -226,7 +227,9 @@ mod tests {
     fn report(is_over: bool) -> DemoReport {
         let ms = Duration::from_millis;
         let mut account = DeliveryAccount::default();
-        (0..4000).for_each(|number| _ = account.publish(ms(number)));
+        for number in 0..4000 {
+            account.publish(ms(number));
+        }
         // Pipeline 1 puts nothing out for 200 ms, and readings 3996 and 3999 never come.
         for number in (0..3996).filter(|number| is_hot(*number)) {
             if number == 1000 {
@@ -237,7 +240,7 @@ mod tests {
         }
         let faults = [Fault { seen_after_ms: Some(3), ..Fault::new("worker-2", "a worker", 1000) }];
         let places = BTreeMap::from([(name(0), "worker-4".to_owned())]);
-        DemoReport::new(&account, &faults, &places, (ms(4000), ms(10_000)), is_over)
+        DemoReport::new(&account, &faults, &places, ms(4000), ms(10_000), is_over)
     }
 
     #[test]

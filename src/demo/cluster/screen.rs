@@ -42,7 +42,9 @@ impl DemoScreen {
             // Who has stopped reading still wants to know what was lost, by the exit code.
             DemoScreen::Terminal { style, screen } => _ = screen.draw(&report.text(*style)),
             DemoScreen::Lines { faults, outputs, at } => {
-                report.faults.iter().skip(*faults).for_each(|fault| say_line!("{}", fault.told()));
+                for fault in report.faults.iter().skip(*faults) {
+                    say_line!("{}", fault.told());
+                }
                 *faults = report.faults.len();
                 let passed = at.elapsed();
                 if passed >= BEAT {

@@ -117,7 +117,9 @@ impl FaultScript<'_> {
         }
         let ms = struck.elapsed().as_millis() as u64;
         let mut faults = self.faults.lock();
-        faults.last_mut().into_iter().for_each(|fault| write(fault, ms));
+        if let Some(fault) = faults.last_mut() {
+            write(fault, ms);
+        }
         Ok(())
     }
 }

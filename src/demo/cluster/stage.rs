@@ -58,7 +58,7 @@ impl DemoCluster {
         let coordinators = of_coordinators.iter().enumerate().map(|(index, port)| {
             let node = (index + 1).to_string();
             let options = ["coordinator", "--raft", "--raft-node-id", &node, "--raft-peers", &peers];
-            server(folder.path(), &format!("coordinator-{node}"), &options, ("--raft-data-dir", *port))
+            server(folder.path(), &format!("coordinator-{node}"), &options, "--raft-data-dir", *port)
         });
         let coordinators: Vec<ChildProcess> = coordinators.collect::<io::Result<_>>().map_err(failed)?;
         let workers = of_workers.iter().enumerate().map(|(index, port)| {
@@ -68,7 +68,7 @@ impl DemoCluster {
             coordinators.rotate_left(index % COORDINATORS);
             let coordinators = coordinators.join(",");
             let options = ["server", "--worker-id", &name, "--coordinator", &coordinators];
-            server(folder.path(), &name, &options, ("--state-dir", *port))
+            server(folder.path(), &name, &options, "--state-dir", *port)
         });
         let workers = workers.collect::<io::Result<_>>().map_err(failed)?;
         Ok(DemoCluster { workers, coordinators, broker, port: broker_port, urls, _folder: folder })
@@ -108,7 +108,9 @@ impl DemoCluster {
         let deadline = Instant::now() + PATIENCE;
         while !done() {
             let all = self.coordinators.iter_mut().chain(&mut self.workers).chain([&mut self.broker]);
-            all.into_iter().try_for_each(ChildProcess::check)?;
+            for process in all {
+                process.check()?;
+            }
             if stop.load(Ordering::Acquire) {
                 return Ok(false);
             }
@@ -167,7 +169,7 @@ fn client(urls: &[String]) -> Result<ClusterClient, Failure> {
 }
 
 /// Starts this very program as a server.
-fn server(folder: &Path, name: &str, options: &[&str], (state, port): (&str, u16)) -> io::Result<ChildProcess> {
+fn server(folder: &Path, name: &str, options: &[&str], state: &str, port: u16) -> io::Result<ChildProcess> {
     let mut command = Command::new(env::current_exe()?);
     command.args(options).args(["--port", &port.to_string(), state]).arg(folder.join(name));
     ChildProcess::start(folder, name, command)

@@ -76,7 +76,9 @@ impl Traffic {
             let messages = self.collector.receive(TAKE, WAIT).map_err(|error| error.to_string())?;
             let at = self.elapsed();
             let mut account = self.account();
-            messages.iter().for_each(|message| account.arrive(number(&message.payload), at));
+            for message in &messages {
+                account.arrive(number(&message.payload), at);
+            }
             drop(account);
             self.collector.acknowledge(messages.iter().map(|message| message.receipt));
         }

@@ -28,7 +28,7 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     stop.on_request(move || _ = stopping.send(()));
     signals::stop_by(&stop, &reporter)?;
     reporter.report(&format!("edit it in a browser: http://{}/ui/editor (Ctrl-C stops)", listener.listener.address));
-    let _server = listener.serve(Vec::new(), (TrialProcess { files: args.files.clone() }, Some(draft)), &reporter)?;
+    let _server = listener.serve(Vec::new(), TrialProcess { files: args.files.clone() }, Some(draft), &reporter)?;
     stopped.recv().map_err(|error| Failure::failed(error.to_string()))
 }
 

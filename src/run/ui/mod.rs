@@ -48,13 +48,14 @@ impl UiListener {
     /// Shows these pipelines from now on.
     pub fn offer(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
         reporter.report(&self.invitation());
-        self.serve(pipelines, (TrialProcess::default(), None), reporter)
+        self.serve(pipelines, TrialProcess::default(), None, reporter)
     }
 
     fn serve(
         self,
         pipelines: Vec<Arc<WatchedPipeline>>,
-        (trials, draft): (TrialProcess, Option<ProgramDraft>),
+        trials: TrialProcess,
+        draft: Option<ProgramDraft>,
         reporter: &Reporter,
     ) -> Result<RunServer, Failure> {
         let UiListener { listener, keys, name } = self;

@@ -49,7 +49,9 @@ impl RecentLetters {
     pub fn find(&self, selection: &Selection) -> LetterPage {
         let kept = self.kept();
         let mut reasons = Vec::new();
-        kept.letters.iter().for_each(|letter| add(&mut reasons, &letter::sum(letter)));
+        for letter in &kept.letters {
+            add(&mut reasons, &letter::sum(letter));
+        }
         let meant: Vec<&Letter> =
             kept.letters.iter().filter(|letter| selection.takes(letter.id, &letter.reason)).collect();
         let count = selection.limit.unwrap_or(usize::MAX).min(meant.len());
@@ -92,7 +94,9 @@ mod tests {
     fn the_oldest_make_room_and_are_counted() {
         let letters = RecentLetters::default();
         let keep = |raw: String| letters.keep(Letter { reason: "bad_json".into(), raw, ..Letter::default() });
-        (0..LETTERS + 5).for_each(|number| keep(number.to_string()));
+        for number in 0..LETTERS + 5 {
+            keep(number.to_string());
+        }
         let raws = |page: &LetterPage| page.entries.iter().map(|letter| letter.raw.clone()).collect::<Vec<_>>();
         let newest = letters.find(&Selection { limit: Some(2), ..Selection::default() });
         assert_eq!(
@@ -102,7 +106,9 @@ mod tests {
         let oldest = letters.find(&Selection { limit: Some(1), after: Some(0), ..Selection::default() });
         assert_eq!((raws(&oldest), oldest.has_more), (vec!["5".into()], true));
         assert_eq!(letters.clear(&Selection { until: Some(oldest.entries[0].id), ..Selection::default() }), 1);
-        (0..9).for_each(|_| keep("x".repeat(1 << 20)));
+        for _ in 0..9 {
+            keep("x".repeat(1 << 20));
+        }
         let large = letters.find(&Selection::default());
         assert_eq!((large.total, large.dropped[0].count), (4, 1009));
     }

@@ -64,14 +64,18 @@ impl<'p> Joined<'p> {
             let row = self.row(&members, last.expect("a join has inputs"));
             if self.join.on.iter().all(|condition| holds(condition, &row)) {
                 pairs.push(row);
-                members.iter().for_each(|member| self.sides[*member].matched = true);
+                for member in &members {
+                    self.sides[*member].matched = true;
+                }
             }
         }
         self.found += pairs.len();
         if self.is_lost() {
             return Vec::new();
         }
-        self.sides.iter_mut().filter(|side| reached(side)).for_each(|side| side.entered = true);
+        for side in self.sides.iter_mut().filter(|side| reached(side)) {
+            side.entered = true;
+        }
         let mut rows: Vec<(i64, bool, Rec)> = pairs.into_iter().map(|row| (row.time, false, row)).collect();
         for (index, side) in self.sides.iter().enumerate() {
             let over = i128::from(side.record.time + self.join.window);

@@ -138,7 +138,9 @@ impl Run<'_> {
                 let stream = &self.program.streams[index];
                 if reads(stream).contains(&sent.from) {
                     let results = self.chains[index].take(&sent.from, sent.record.clone());
-                    self.collect(index, results).into_iter().for_each(|sent| queue.push_back(sent));
+                    for sent in self.collect(index, results) {
+                        queue.push_back(sent);
+                    }
                 }
             }
         }

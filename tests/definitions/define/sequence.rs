@@ -241,7 +241,9 @@ impl<'p> Matching<'p> {
             if let Some((closed, _)) = scan.untils.iter().find(|(_, until)| self.takes(run, until, None, x)) {
                 run.place.closed.push(*closed);
             } else if scan.commits.iter().any(|absence| self.takes(run, absence, None, x)) {
-                run.place.iteration.iter_mut().for_each(|iteration| iteration.is_optional = false);
+                if let Some(iteration) = &mut run.place.iteration {
+                    iteration.is_optional = false;
+                }
             } else {
                 return true;
             }
@@ -296,7 +298,8 @@ impl<'p> Matching<'p> {
     }
 
     /// The run takes x; it goes on unless that completes it.
-    fn capture(&mut self, run: Run, (candidate, member): (Candidate, usize), x: &Arrived) {
+    fn capture(&mut self, run: Run, chosen: (Candidate, usize), x: &Arrived) {
+        let (candidate, member) = chosen;
         let mut run = run.without_iteration(candidate.drops);
         let element = candidate.element;
         let time = x.record.time;

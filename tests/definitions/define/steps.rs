@@ -104,7 +104,7 @@ pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Sc
         None => scanner.rest(place.element, place.count, &mut reach),
         Some((iteration, group)) => {
             let is_closed = scanner.is_closed(Loop::Group(group.elements.start), &group.clauses);
-            scanner.steps(place.element..group.elements.end, place.count, (Some(iteration), None), &mut reach);
+            scanner.steps(place.element..group.elements.end, place.count, Some(iteration), None, &mut reach);
             if reach.is_stopped {
                 unfinished = iteration.is_optional.then_some((iteration, group));
             } else {
@@ -120,7 +120,9 @@ pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Sc
     if reach.is_stopped && scanner.found.candidates.is_empty() {
         scanner.found.guards.clear();
     }
-    unfinished.into_iter().for_each(|(iteration, group)| scanner.without(iteration, group));
+    if let Some((iteration, group)) = unfinished {
+        scanner.without(iteration, group);
+    }
     scanner.found
 }
 
@@ -145,7 +147,7 @@ impl<'p> Scanner<'p> {
                 }
                 element = group.elements.end;
             } else {
-                self.steps(element..element + 1, count, (None, None), reach);
+                self.steps(element..element + 1, count, None, None, reach);
                 element += 1;
             }
             count = 0;
@@ -161,7 +163,7 @@ impl<'p> Scanner<'p> {
         let iteration = Iteration { element: group.elements.start, number: done + 1, is_optional };
         let mode = if done == 0 { group.clauses.follows } else { group.clauses.repeats };
         let mut inner = Reach::default();
-        self.steps(group.elements.clone(), 0, (Some(iteration), mode), &mut inner);
+        self.steps(group.elements.clone(), 0, Some(iteration), mode, &mut inner);
         let opening = inner.in_order().into_iter().map(|candidate| Candidate { opens: true, ..candidate });
         reach.lists.push((done == 0 && group.clauses.greedy, opening.collect()));
         !is_optional && inner.is_stopped
@@ -172,7 +174,8 @@ impl<'p> Scanner<'p> {
         &mut self,
         elements: Range<usize>,
         mut count: usize,
-        (iteration, entry): (Option<Iteration>, Option<Mode>),
+        iteration: Option<Iteration>,
+        entry: Option<Mode>,
         reach: &mut Reach,
     ) {
         static NONE: Clauses = Clauses { follows: None, repeats: None, greedy: false, until: None };

@@ -230,7 +230,9 @@ impl Windowed {
         let mut released = Vec::new();
         for (end, chain) in due {
             let count = self.kept.len();
-            chain.iter().for_each(|index| self.kept[*index].closed = Some(count));
+            for index in &chain {
+                self.kept[*index].closed = Some(count);
+            }
             let content: Vec<Rec> = chain.iter().map(|index| self.kept[*index].record.clone()).collect();
             let bounds = (content[0].time, end as i64);
             released.extend(self.release(content, bounds, 0));

@@ -32,7 +32,9 @@ impl Maker<'_> {
                 }
             }
             let times = self.times().filter(|times| *times != Times::Once).unwrap_or(Times::Plus);
-            named[first..].iter_mut().for_each(|step| step.many |= times.repeats());
+            for step in &mut named[first..] {
+                step.many |= times.repeats();
+            }
             let alternative = sequence.alternatives.len();
             let clauses = self.clauses(times, &before);
             sequence.groups.push(Group { alternative, elements: start..elements.len(), times, clauses });

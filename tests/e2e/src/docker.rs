@@ -178,6 +178,6 @@ impl Docker {
         let mut stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         let body = body.map(Value::to_string).unwrap_or_default();
-        exchange(&mut stream, "docker", (method, path), &[("content-type", "application/json")], body.as_bytes())
+        exchange(&mut stream, "docker", method, path, &[("content-type", "application/json")], body.as_bytes())
     }
 }

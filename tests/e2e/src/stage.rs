@@ -83,7 +83,7 @@ impl Stage {
     /// The cluster of a suite, whose containers are up.
     pub fn new(suite: Suite, docker: Docker) -> Stage {
         let coordinators = (0..suite.coordinators()).map(|index| address_of(&coordinator(index), 9100)).collect();
-        let calls = Calls::new(coordinators, ("mosquitto", 1883));
+        let calls = Calls::new(coordinators, "mosquitto", 1883);
         let broker = resolve("mosquitto", 1883);
         Stage { suite, docker, calls, broker, began: Instant::now(), faults: Vec::new() }
     }
@@ -117,13 +117,17 @@ impl Stage {
             self.calls.wait_for_workers(index, healthy, PATIENCE);
             self.calls.wait_for_sockets(index, at_home, PATIENCE);
         }
-        self.suite.inputs().into_iter().for_each(|input| _ = self.runs(input));
+        for input in self.suite.inputs() {
+            self.runs(input);
+        }
     }
 
     /// Strikes a victim. `noticed` and `healed` are asked until they hold.
     pub fn strike(
         &mut self,
-        (phase, what, victim): (usize, &str, &str),
+        phase: usize,
+        what: &str,
+        victim: &str,
         act: impl FnOnce(&Docker),
         noticed: impl Fn(&Calls) -> bool + Send,
         healed: impl Fn(&Calls) -> bool + Send,
@@ -164,7 +168,7 @@ impl Stage {
                 place.is_some_and(|(at, status)| at != worker && status == "running")
             })
         };
-        self.strike((phase, what, worker), act, lost, elsewhere);
+        self.strike(phase, what, worker, act, lost, elsewhere);
     }
 
     /// Strikes the leader; over when another one serves writes.
@@ -182,7 +186,7 @@ impl Stage {
         let act = |docker: &Docker| docker.kill(&victim);
         let noticed = |calls: &Calls| leads(calls).is_some();
         let healed = |calls: &Calls| leads(calls).is_some_and(|index| is_ready(calls, index));
-        self.strike((phase, "killed", &victim), act, noticed, healed);
+        self.strike(phase, "killed", &victim, act, noticed, healed);
         leader
     }
 

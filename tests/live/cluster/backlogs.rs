@@ -32,7 +32,9 @@ fn absences_and_lookups_are_right_after_a_failover_and_a_migration() {
     let [found, left] = ["found", "left"].map(|topic| Observer::subscribe(&uri, topic, topic, 1));
     let mut publisher = Publisher::connect(&uri, "load");
     let mut publish = |messages: &[(&str, Value)]| {
-        messages.iter().for_each(|(topic, payload)| publisher.publish(topic, 1, payload.to_string()));
+        for (topic, payload) in messages {
+            publisher.publish(topic, 1, payload.to_string());
+        }
         publisher.finish();
     };
     let open = |ms: u64| json!({"open": true, "ts": PAST + ms});

@@ -46,7 +46,9 @@ impl Counting {
     /// Publishes one reading for each key.
     pub fn publish(&self, text: &str) {
         let mut publisher = Publisher::connect(&self.cluster.broker.uri(), "load");
-        (0..KEYS).for_each(|key| publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":"{text}"}}"#)));
+        for key in 0..KEYS {
+            publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":"{text}"}}"#));
+        }
         publisher.finish();
     }
 
@@ -160,10 +162,16 @@ fn replicas_that_wait_for_lost_state_resume_from_a_backup_with_their_sessions() 
     scene.rescale("2");
     assert_eq!(scene.round(), [2; KEYS]);
     let backup = scene.checkpoint("counts");
-    scene.cluster.workers.iter_mut().for_each(|worker| worker.kill());
-    scene.cluster.workers.iter_mut().for_each(|worker| worker.wipe());
+    for worker in &mut scene.cluster.workers {
+        worker.kill();
+    }
+    for worker in &mut scene.cluster.workers {
+        worker.wipe();
+    }
     scene.publish("");
-    scene.cluster.workers.iter_mut().for_each(|worker| worker.launch());
+    for worker in &mut scene.cluster.workers {
+        worker.launch();
+    }
     wait_until("both replicas wait", PATIENCE, || {
         let group = scene.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
         (group.body.matches("rarog restore").count() == 2).then_some(())

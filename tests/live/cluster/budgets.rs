@@ -40,7 +40,9 @@ fn wait_for(cluster: &Cluster, phase: &str) -> String {
 
 fn publish(cluster: &Cluster, ids: std::ops::Range<u64>) {
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
-    ids.for_each(|id| publisher.publish("in", 1, format!(r#"{{"event_type":"Seen","id":"{id:0200}"}}"#)));
+    for id in ids {
+        publisher.publish("in", 1, format!(r#"{{"event_type":"Seen","id":"{id:0200}"}}"#));
+    }
     publisher.finish();
 }
 

@@ -30,7 +30,9 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
     let (first, _) = cluster.wait_placed(0, "sums", "", PATIENCE);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
     let mut publish = |seqs: Range<u64>| {
-        seqs.for_each(|seq| publisher.publish("in", 1, reading(seq)));
+        for seq in seqs {
+            publisher.publish("in", 1, reading(seq));
+        }
         publisher.finish();
     };
     publish(0..BEFORE);
@@ -58,7 +60,9 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
     // What comes now is forgotten by the restore. One at a time, they take many chunks.
     let stored = |cluster: &Cluster| cluster.checkpoint(0, "sums");
     let before = stored(&cluster);
-    (BEFORE..BEFORE + FORGOTTEN).for_each(|seq| publish(seq..seq + 1));
+    for seq in BEFORE..BEFORE + FORGOTTEN {
+        publish(seq..seq + 1);
+    }
     wait_until("a checkpoint has some of them", PATIENCE, || {
         stored(&cluster).filter(|now| Some(now) != before.as_ref())
     });

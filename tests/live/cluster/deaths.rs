@@ -31,8 +31,12 @@ fn windows_go_on_when_all_processes_are_killed_and_started_again() {
     for pause_ms in [1700, 900] {
         sleep(Duration::from_millis(pause_ms));
         let Windowed { cluster, .. } = &mut scene;
-        cluster.workers.iter_mut().chain(&mut cluster.coordinators).for_each(|member| member.kill());
-        cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.launch());
+        for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
+            member.kill();
+        }
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.launch();
+        }
         cluster.wait_for_leader(PATIENCE);
         cluster.wait_placed(0, "sums", "", PATIENCE);
     }
@@ -80,11 +84,15 @@ fn windows_go_on_without_any_coordinator() {
     let away = std::env::var("RAROG_AWAY").map_or(0, |seconds| seconds.parse().expect("RAROG_AWAY is a number"));
     let mut scene = Windowed::start(&layout, 8 + away);
     scene.wait_for_windows(10);
-    scene.cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.kill());
+    for coordinator in &mut scene.cluster.coordinators {
+        coordinator.kill();
+    }
     sleep(Duration::from_secs(away));
     // More than it can have sent, and than what was acknowledged before they were gone: 15 a second.
     scene.wait_for_windows(25 + 14 * away as usize);
-    scene.cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.launch());
+    for coordinator in &mut scene.cluster.coordinators {
+        coordinator.launch();
+    }
     let worker = scene.worker();
     let at = scene.cluster.worker(&worker);
     scene.cluster.workers[at].kill();

@@ -65,9 +65,15 @@ fn all_coordinators_may_restart_and_nothing_is_deployed_again() {
         Duration::from_secs(8),
         &mut cluster,
         |cluster| {
-            cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.kill());
+            for coordinator in &mut cluster.coordinators {
+                coordinator.kill();
+            }
         },
-        |cluster| cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.launch()),
+        |cluster| {
+            for coordinator in &mut cluster.coordinators {
+                coordinator.launch();
+            }
+        },
     );
     cluster.wait_for_leader(PATIENCE);
     for coordinator in 0..3 {
@@ -84,11 +90,19 @@ fn all_coordinators_may_restart_and_nothing_is_deployed_again() {
 fn everything_may_restart_at_once() {
     let inputs = [1, 2];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &inputs);
-    cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.kill());
-    cluster.workers.iter_mut().for_each(|worker| worker.kill());
+    for coordinator in &mut cluster.coordinators {
+        coordinator.kill();
+    }
+    for worker in &mut cluster.workers {
+        worker.kill();
+    }
     load.publish(200, &inputs);
-    cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.launch());
-    cluster.workers.iter_mut().for_each(|worker| worker.launch());
+    for coordinator in &mut cluster.coordinators {
+        coordinator.launch();
+    }
+    for worker in &mut cluster.workers {
+        worker.launch();
+    }
     assert_exact(&load, "cold restart");
     load.publish(200, &inputs);
     assert_exact(&load, "after the cold restart");

@@ -111,7 +111,9 @@ fn a_cluster_backup_restores_groups_connectors_and_state() {
     assert_eq!(old.round(), [3; KEYS]);
     let (code, _, stderr) = ended(&old.cluster, &["restore", "--cluster", &file]);
     assert!(code == 4 && stderr.contains("empty cluster"), "{code}: {stderr}");
-    old.cluster.workers.iter_mut().for_each(|worker| worker.kill());
+    for worker in &mut old.cluster.workers {
+        worker.kill();
+    }
 
     // The connector in the file names the first cluster's broker.
     let new = Cluster::start(&workers(1));

@@ -131,7 +131,9 @@ fn commands_cover_all_replicas_and_letters_of_removed_ones() {
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
     let mut publish = |temperature: &str| {
         let reading = format!(r#"{{"temperature":{temperature}}}"#);
-        (0..DEVICES).for_each(|device| publisher.publish(&format!("in/d{device}"), 1, reading.clone()));
+        for device in 0..DEVICES {
+            publisher.publish(&format!("in/d{device}"), 1, reading.clone());
+        }
         publisher.finish();
     };
     deploy("int", 1);

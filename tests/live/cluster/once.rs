@@ -92,7 +92,9 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
     let copies = Observer::subscribe(&cluster.broker.uri(), "copies", "copies", 1);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "texts");
     let text = "x".repeat(TEXT_BYTES);
-    (0..TEXTS).for_each(|n| publisher.publish("texts", 1, format!(r#"{{"type":"Text","text":"{n}{text}"}}"#)));
+    for n in 0..TEXTS {
+        publisher.publish("texts", 1, format!(r#"{{"type":"Text","text":"{n}{text}"}}"#));
+    }
     copies.wait_for(TEXTS, PATIENCE);
     let stop = AtomicBool::new(false);
     let uri = cluster.broker.uri();

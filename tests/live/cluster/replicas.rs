@@ -48,7 +48,11 @@ fn devices_are_counted_on_whatever_their_messages_come_by() {
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "devices");
-    let mut publish = || (0..DEVICES).for_each(|device| publisher.publish(&format!("in/d{device}"), 1, r#"{"v":1}"#));
+    let mut publish = || {
+        for device in 0..DEVICES {
+            publisher.publish(&format!("in/d{device}"), 1, r#"{"v":1}"#);
+        }
+    };
     let rest = cluster.coordinator(0);
     let path = "/api/v1/cluster/pipeline-groups/devices";
     let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1, PASSED));

@@ -76,9 +76,9 @@ impl Plant {
     #[track_caller]
     fn finds(&mut self, round: u64, least: impl Into<Option<u64>>) {
         let least = least.into();
-        (0..DEVICES).for_each(|device| {
+        for device in 0..DEVICES {
             self.publisher.publish("readings", 1, json!({"round": round, "device": device}).to_string())
-        });
+        }
         let of_round = |seen: &[Seen]| -> BTreeSet<_> {
             seen.iter()
                 .map(Seen::json)

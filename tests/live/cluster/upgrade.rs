@@ -20,7 +20,9 @@ fn members(cluster: &mut Cluster) -> impl Iterator<Item = &mut Member> {
 fn a_rolling_upgrade_under_traffic_keeps_counts_exact() {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     let mut cluster = Cluster::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }.patient());
-    members(&mut cluster).for_each(Member::kill);
+    for member in members(&mut cluster) {
+        member.kill();
+    }
     for member in members(&mut cluster) {
         member.wipe();
         member.program = Some(release.clone());
@@ -34,7 +36,9 @@ fn a_rolling_upgrade_under_traffic_keeps_counts_exact() {
         let mut publisher = Publisher::connect(&uri, "traffic");
         let mut rounds = 0;
         while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
-            (0..KEYS).for_each(|key| publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":""}}"#)));
+            for key in 0..KEYS {
+                publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":""}}"#));
+            }
             rounds += 1;
         }
         publisher.finish();

@@ -143,7 +143,9 @@ fn two_pipelines_share_a_connector() {
     let authority = Authority::new();
     let text = |number: u32| worker::program(&format!("in/{number}"), &format!("out/{number}"));
     let orders = [1, 2].map(|number| worker::order(&text(number), broker.port(), key(number), 1));
-    orders.iter().for_each(|order| worker.install(order, &authority));
+    for order in &orders {
+        worker.install(order, &authority);
+    }
     worker.wait_until_running(&orders);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     for seq in 0..200 {

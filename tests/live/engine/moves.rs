@@ -81,7 +81,9 @@ fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
     worker.install_keeping(&order, &authority, &keeper);
     worker.wait_for_phase(&order, "running", is_running);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (0..=2000).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    for seq in 0..=2000 {
+        publisher.publish("in", 1, reading(seq));
+    }
     publisher.finish();
     let wanted = expected(2000);
     assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
@@ -119,7 +121,9 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
     worker.install(&old, &authority);
     worker.wait_for_phase(&old, "running", is_running);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    (0..COUNT / 2).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    for seq in 0..COUNT / 2 {
+        publisher.publish("in", 1, reading(seq));
+    }
     publisher.finish();
     let state = release(&worker, &old).expect("its connections stand");
     // Another name for what stays, and one more operator with state.
@@ -132,7 +136,9 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
     };
     assert_eq!(note, "the program has changed; stateful operators: 1 kept, 1 new, 0 dropped");
     worker.wait_for_phase(&new, "running", is_running);
-    (COUNT / 2..=COUNT).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    for seq in COUNT / 2..=COUNT {
+        publisher.publish("in", 1, reading(seq));
+    }
     publisher.finish();
     // The last window is not full.
     let wanted = expected(COUNT / 1000 * 1000);

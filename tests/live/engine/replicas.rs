@@ -43,7 +43,9 @@ fn replicas_divide_what_comes() {
             of(order).wait_for_phase(order, "running", |phase| *phase == Phase::Running);
         }
         let mut publisher = Publisher::connect(&broker.uri(), "load");
-        (0..3000).for_each(|seq| publisher.publish("e2e/input/1", 1, program::reading(seq)));
+        for seq in 0..3000 {
+            publisher.publish("e2e/input/1", 1, program::reading(seq));
+        }
         publisher.finish();
         wait_for_distinct(&observer, program::hot(3000), PATIENCE);
         observer.settle(Duration::from_millis(300));

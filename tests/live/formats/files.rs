@@ -34,7 +34,9 @@ fn routed_files_are_exactly_once_across_kills() {
     directory.run(ROUTED, options);
     for (day, site) in (0..10).flat_map(|day| (0..30).map(move |site| (day, site))) {
         let mut expected = String::from("n,site\n");
-        (day * 6_000 + site..(day + 1) * 6_000).step_by(30).for_each(|n| _ = writeln!(expected, "{n},s{site}"));
+        for n in (day * 6_000 + site..(day + 1) * 6_000).step_by(30) {
+            _ = writeln!(expected, "{n},s{site}");
+        }
         assert_eq!(directory.read(format!("out/{day}/s{site}.csv")), expected);
     }
     let all: String = (0..RECORDS).map(|n| format!("{n}\n")).collect();

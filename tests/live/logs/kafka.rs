@@ -20,7 +20,9 @@ pub struct Kafka {
 impl Kafka {
     pub fn with(server: LogServer, topics: &[(&str, u32)]) -> Kafka {
         let kafka = Kafka { server, directory: Directory::new() };
-        topics.iter().for_each(|(topic, partitions)| _ = kafka.call("create", topic, json!([partitions, {}])));
+        for (topic, partitions) in topics {
+            kafka.call("create", topic, json!([partitions, {}]));
+        }
         kafka
     }
 
@@ -170,9 +172,9 @@ fn new_partitions_and_topics_are_read_from_their_beginning() {
     let process = kafka.directory.connect(&program, CHECKPOINTS);
     kafka.call("grow", "in", json!([2]));
     kafka.call("create", "in-2", json!([1, {}]));
-    [("in", 1, 1), ("in-2", 0, 2), ("other", 0, 9)]
-        .into_iter()
-        .for_each(|(topic, at, v)| kafka.produce(topic, [record(at, v)]));
+    for (topic, at, v) in [("in", 1, 1), ("in-2", 0, 2), ("other", 0, 9)] {
+        kafka.produce(topic, [record(at, v)]);
+    }
     assert_eq!(sorted_values(&wait_for_data(&process, 2)), [1, 2]);
     stop(process);
     kafka.call("grow", "in", json!([3]));
@@ -185,7 +187,9 @@ fn start_is_resolved_once() {
     let kafka = Kafka::new(&[("in", 2)]);
     let timed = |partition: u64, v: u64| json!({"partition": partition, "time": T0 + v * 1000, "value": {"v": v}});
     // noida-db finds a time only by batch.
-    [timed(0, 0), timed(1, 1), timed(0, 2)].into_iter().for_each(|record| kafka.produce("in", [record]));
+    for record in [timed(0, 0), timed(1, 1), timed(0, 2)] {
+        kafka.produce("in", [record]);
+    }
     kafka.directory.connect(&kafka.program("", VALUES), "").kill();
     kafka.produce("in", [timed(0, 3)]);
     for (parameters, options, expected) in [

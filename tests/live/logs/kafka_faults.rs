@@ -34,7 +34,9 @@ impl Loop {
     fn write(&self, numbers: std::ops::Range<u64>) {
         let mut file =
             std::fs::File::options().append(true).open(self.directory.path("in.jsonl")).expect("it is there");
-        numbers.for_each(|v| writeln!(file, "{{\"v\":{v}}}").expect("it is written"));
+        for v in numbers {
+            writeln!(file, "{{\"v\":{v}}}").expect("it is written");
+        }
     }
 
     fn wait_for_all(&self, count: usize) -> usize {
@@ -50,14 +52,18 @@ fn leader_changes_and_broker_failures_lose_nothing() {
     test.write(0..100);
     test.cluster.request_errors(Api::Produce, &[Error::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 3]);
     test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 3]);
-    (0..3).for_each(|partition| test.cluster.partition_leader("t", partition, Some(1)).expect("it exists"));
+    for partition in 0..3 {
+        test.cluster.partition_leader("t", partition, Some(1)).expect("it exists");
+    }
     test.write(100..200);
     assert_eq!(test.wait_for_all(200), 200);
     test.cluster.broker_down(1).expect("it exists");
     test.write(200..300);
     test.process.wait_for_stderr("(in): not connected", PATIENCE);
     test.process.wait_for_stderr("(out): not connected", PATIENCE);
-    (0..3).for_each(|partition| test.cluster.partition_leader("t", partition, Some(2)).expect("it exists"));
+    for partition in 0..3 {
+        test.cluster.partition_leader("t", partition, Some(2)).expect("it exists");
+    }
     test.cluster.broker_up(1).expect("it exists");
     test.wait_for_all(300);
     stop(test.process);
@@ -86,10 +92,14 @@ fn transactions_continue_after_errors_and_an_outage() {
     test.write(0..50);
     test.process.wait_for_stderr("(out): not connected", PATIENCE);
     assert_eq!(test.wait_for_all(50), 50);
-    (1..=3).for_each(|broker| test.cluster.broker_down(broker).expect("it exists"));
+    for broker in 1..=3 {
+        test.cluster.broker_down(broker).expect("it exists");
+    }
     test.write(50..100);
     test.process.wait_for_stderr("(in): not connected", PATIENCE);
-    (1..=3).for_each(|broker| test.cluster.broker_up(broker).expect("it exists"));
+    for broker in 1..=3 {
+        test.cluster.broker_up(broker).expect("it exists");
+    }
     // The mock does not hide aborted records, so it cannot show that none is repeated.
     test.wait_for_all(100);
     test.directory.assert_dead(&[]);

@@ -65,7 +65,9 @@ fn queue_group_shares_messages_and_reconnects() {
     let processes = directories.each_ref().map(|directory| directory.connect(&program, ""));
     server.stop();
     server.start_again();
-    processes.iter().for_each(|process| wait_for(2, || process.stderr().matches("(in): connected").count()));
+    for process in &processes {
+        wait_for(2, || process.stderr().matches("(in): connected").count());
+    }
     publish(&server, false, (0..200).map(|v| ("in.a", v)));
     wait_for(200, || processes.iter().map(|process| data(process).len()).sum());
     assert!(processes.iter().all(|process| !data(process).is_empty()));

@@ -103,12 +103,7 @@ fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
     assert_eq!(rest.get("/nothing").expect("it answers").json()["error"], "there is no endpoint at /nothing");
     // Without keys, a name that somebody else has bound to this address gets nothing.
     let mut socket = std::net::TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
-    let rebound = rarog_mqtt_tests::rest::exchange(
-        &mut socket,
-        "other.example",
-        ("GET", "/"),
-        &[("sec-fetch-site", "none")],
-        b"",
-    );
+    let rebound =
+        rarog_mqtt_tests::rest::exchange(&mut socket, "other.example", "GET", "/", &[("sec-fetch-site", "none")], b"");
     assert!(rebound.is_ok_and(|answer| answer.status == 403 && answer.body.contains("--cors-origins")));
 }

@@ -34,7 +34,9 @@ impl Home {
     }
 
     fn publish(&mut self, messages: &[(&str, Value)]) {
-        messages.iter().for_each(|(topic, payload)| self.publisher.publish(topic, 1, payload.to_string()));
+        for (topic, payload) in messages {
+            self.publisher.publish(topic, 1, payload.to_string());
+        }
         self.publisher.finish();
     }
 

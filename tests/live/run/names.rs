@@ -26,7 +26,9 @@ fn running(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Proces
 
 fn publish(broker: &Broker, readings: std::ops::Range<u64>) {
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    readings.for_each(|seq| publisher.publish("in", 1, program::reading(seq)));
+    for seq in readings {
+        publisher.publish("in", 1, program::reading(seq));
+    }
     publisher.finish();
 }
 
@@ -70,5 +72,7 @@ fn programs_at_different_brokers_may_have_one_name() {
     let here = Broker::start();
     let there = Broker::start();
     let both = [&here, &there].map(|broker| running(broker, "run", &hot(broker, "a"), &[]));
-    both.into_iter().for_each(|process| _ = stop(process, 0));
+    for process in both {
+        stop(process, 0);
+    }
 }

@@ -173,5 +173,7 @@ fn a_cluster_never_learns_the_passwords_of_its_workers() {
         assert!(code == Some(1) && said.contains(why), "{code:?} {said}");
     }
     assert_eq!(files_with(&directory, PASSWORD), Vec::<PathBuf>::new());
-    [directory, secrets].iter().for_each(|folder| fs::remove_dir_all(folder).expect("it is there"));
+    for folder in &[directory, secrets] {
+        fs::remove_dir_all(folder).expect("it is there");
+    }
 }

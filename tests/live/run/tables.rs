@@ -54,7 +54,9 @@ table Devices = Device {rest}
 fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them() {
     for has_checkpoints in [false, true] {
         let mut plant = Plant::start();
-        (0..500).for_each(|n| plant.publisher.publish_retained(&format!("devices/d{n}"), format!(r#"{{"most":{n}}}"#)));
+        for n in 0..500 {
+            plant.publisher.publish_retained(&format!("devices/d{n}"), format!(r#"{{"most":{n}}}"#));
+        }
         plant.publisher.finish();
         let program = plant.program(r#".from(broker, topic: "devices/{id}", load: 2m) .key(id)"#);
         let state = plant.broker.directory().join("state").display().to_string();
@@ -236,7 +238,9 @@ fn a_clear_survives_a_restart() {
     let _process = run(&plant.broker, "clear", &program, &["--checkpoint-dir", &state]);
     plant.publisher.publish("devices", 1, r#"{"id":"b","most":2,"ts":"2020-01-01T00:00:00Z"}"#);
     plant.publisher.publish("devices", 1, r#"{"id":"c","most":3}"#);
-    [("a", None), ("b", None), ("c", Some(3))].into_iter().for_each(|(id, most)| plant.finds(id, most));
+    for (id, most) in [("a", None), ("b", None), ("c", Some(3))] {
+        plant.finds(id, most);
+    }
 }
 
 #[test]

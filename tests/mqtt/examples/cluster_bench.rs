@@ -205,11 +205,15 @@ fn cold(rounds: usize) {
     let mut load = Load::connect(&cluster.broker.uri());
     let mut times = Vec::new();
     for _ in 0..rounds {
-        cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.kill());
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.kill();
+        }
         // What is published while everything is down comes out when everything is up.
         load.publish(60, &[1, 2, 3]);
         let began = Instant::now();
-        cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.launch());
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.launch();
+        }
         wait_until("all pipelines produce", PATIENCE, || (load.tally().lost == 0).then_some(()));
         times.push(began.elapsed());
         whole(&cluster);

@@ -88,7 +88,9 @@ fn kafka_consume(address: &str, topic: &str, mut receive: impl FnMut(&[u8]) -> R
     config.set("fetch.queue.backoff.ms", "10");
     let consumer: BaseConsumer = config.create()?;
     let mut partitions = TopicPartitionList::new();
-    (0..PARTITIONS).try_for_each(|number| partitions.add_partition_offset(topic, number, Offset::Beginning))?;
+    for number in 0..PARTITIONS {
+        partitions.add_partition_offset(topic, number, Offset::Beginning)?;
+    }
     consumer.assign(&partitions)?;
     consumer.iter().try_for_each(|message| receive(message?.payload().unwrap_or_default()))
 }

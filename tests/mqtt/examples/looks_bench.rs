@@ -34,7 +34,10 @@ const LOOKS: [(&str, &[&str]); 3] = [
 fn main() {
     let rounds = std::env::args().nth(1).map_or(40, |text| text.parse().expect("a number of rounds"));
     if std::env::args().any(|argument| argument == "retention") {
-        return [("filter", PROGRAM), ("window", STATEFUL)].into_iter().for_each(|of| compare_retention(of, rounds));
+        for (name, program) in [("filter", PROGRAM), ("window", STATEFUL)] {
+            compare_retention(name, program, rounds);
+        }
+        return;
     }
     let cluster = running(PROGRAM, Vec::new());
     let mut shares = LOOKS.map(|_| Vec::new());
@@ -66,9 +69,11 @@ fn running(program: &str, worker_options: Vec<String>) -> Cluster {
     cluster
 }
 
-fn compare_retention((name, program): (&str, &str), rounds: usize) {
+fn compare_retention(name: &str, program: &str, rounds: usize) {
     let mut clusters = ["512", "0"].map(|mib| running(program, vec!["--why-memory".into(), mib.into()]));
-    clusters.iter_mut().for_each(|cluster| cluster.workers[0].pause());
+    for cluster in &mut clusters {
+        cluster.workers[0].pause();
+    }
     let turn = |cluster: &mut Cluster| {
         cluster.workers[0].resume();
         (rate(cluster), cluster.workers[0].pause()).0

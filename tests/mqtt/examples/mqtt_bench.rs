@@ -24,10 +24,16 @@ fn main() {
         println!("{contestant:?}: {}", latency.expect("the broker delivers all outputs"));
     };
     match arguments.first().map(String::as_str) {
-        Some("latency") => [Contestant::Bare, Contestant::Rarog].into_iter().for_each(print_latency),
+        Some("latency") => {
+            for contestant in [Contestant::Bare, Contestant::Rarog] {
+                print_latency(contestant);
+            }
+        }
         Some("once") => {
             let contestants = [Contestant::Rarog, Contestant::Checkpoints, Contestant::ExactlyOnce];
-            contestants.into_iter().for_each(print_latency);
+            for contestant in contestants {
+                print_latency(contestant);
+            }
             rate::compare(&contestants, number("--events", 200_000), number("--rounds", 3));
         }
         _ => {

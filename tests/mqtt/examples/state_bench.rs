@@ -60,9 +60,15 @@ fn main() {
             "http" => http(1000),
             "coordinator" => coordinator(pipelines),
             "throughput" => throughput(events, rounds),
-            "pause" => PAUSED.iter().for_each(|(kind, reads)| pause(kind, reads, is_first)),
+            "pause" => {
+                for (kind, reads) in &PAUSED {
+                    pause(kind, reads, is_first);
+                }
+            }
             kind if PAUSED.iter().any(|(name, _)| *name == kind) => {
-                PAUSED.iter().filter(|(name, _)| *name == kind).for_each(|(kind, reads)| pause(kind, reads, is_first));
+                for (kind, reads) in PAUSED.iter().filter(|(name, _)| *name == kind) {
+                    pause(kind, reads, is_first);
+                }
             }
             other => panic!("there is no {other}; see the head of this file"),
         }
@@ -352,9 +358,9 @@ fn rescale(megabytes: usize, rounds: usize) {
     );
     let observer = Observer::subscribe(&cluster.broker.uri(), "ear", "heard", 1);
     let mut parts = Publisher::connect(&cluster.broker.uri(), "parts");
-    (0..keys).for_each(|key| {
+    for key in 0..keys {
         parts.publish("parts", 1, format!(r#"{{"type":"Part","id":"part-{key:012}","text":"{key:0text$}"}}"#))
-    });
+    }
     parts.finish();
     let stop = AtomicBool::new(false);
     let uri = cluster.broker.uri();

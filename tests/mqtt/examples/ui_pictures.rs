@@ -88,7 +88,7 @@ fn main() {
     browser.wait_for("#timeline", "failover");
     take(&browser, &folder, "overview", 2100);
     take(&browser, &folder, "overview-top", 1055);
-    take_at(&browser, &folder, "phone", (360, 1250));
+    take_at(&browser, &folder, "phone", 360, 1250);
     browser.click("#unusable a");
     browser.wait_for("#entries", "bad_field");
     take(&browser, &folder, "dead-letters", 900);
@@ -169,10 +169,10 @@ fn publish(uri: &str) {
 }
 
 fn take(browser: &Browser, folder: &Path, name: &str, height: u32) {
-    take_at(browser, folder, name, (1200, height));
+    take_at(browser, folder, name, 1200, height);
 }
 
-fn take_at(browser: &Browser, folder: &Path, name: &str, (width, height): (u32, u32)) {
+fn take_at(browser: &Browser, folder: &Path, name: &str, width: u32, height: u32) {
     browser.wait_until("body", "all regions are there", |text| !text.contains("Loading…"));
     for scheme in ["light", "dark"] {
         browser.screen(width, scheme);

@@ -64,7 +64,7 @@ pub struct LogServer {
 impl LogServer {
     pub fn kafka() -> LogServer {
         match std::env::var("KAFKA_BROKERS") {
-            Ok(brokers) => LogServer::start("kafka_peer", (0, brokers), fresh_directory(), None),
+            Ok(brokers) => LogServer::start("kafka_peer", 0, brokers, fresh_directory(), None),
             Err(_) => LogServer::own_kafka(),
         }
     }
@@ -76,7 +76,7 @@ impl LogServer {
         let mut command = Command::new(tool("noida-db-server"));
         command.args(["start", "--only", "kafka", "--host", "127.0.0.1", "--kafka-port", &port.to_string()]);
         command.arg("--data-dir").arg(&folder);
-        LogServer::start("kafka_peer", (port, format!("127.0.0.1:{port}")), folder, Some(command))
+        LogServer::start("kafka_peer", port, format!("127.0.0.1:{port}"), folder, Some(command))
     }
 
     /// `RAROG_NATS_SERVER` selects another version than Debian's.
@@ -90,10 +90,10 @@ impl LogServer {
         fs::write(folder.join("conf"), format!("listen: 127.0.0.1:{port}\n{storage}\n{config}"))
             .expect("it is writable");
         command.arg("-c").arg(folder.join("conf"));
-        LogServer::start("nats_peer", (port, format!("127.0.0.1:{port}")), folder, Some(command))
+        LogServer::start("nats_peer", port, format!("127.0.0.1:{port}"), folder, Some(command))
     }
 
-    fn start(module: &str, (port, address): (u16, String), folder: PathBuf, command: Option<Command>) -> LogServer {
+    fn start(module: &str, port: u16, address: String, folder: PathBuf, command: Option<Command>) -> LogServer {
         let name = folder.file_name().expect("it has a name").to_string_lossy();
         let prefix = if command.is_some() { String::new() } else { format!("{name}-") };
         let mut server =

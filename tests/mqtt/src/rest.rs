@@ -115,9 +115,9 @@ impl Rest {
         let headers: Vec<(&str, &str)> = key.chain(headers.iter().copied()).collect();
         if self.secure {
             let mut stream = StreamOwned::new(secured(&self.host), stream);
-            return exchange(&mut stream, &address.to_string(), (method, path), &headers, body);
+            return exchange(&mut stream, &address.to_string(), method, path, &headers, body);
         }
-        exchange(&mut stream, &address.to_string(), (method, path), &headers, body)
+        exchange(&mut stream, &address.to_string(), method, path, &headers, body)
     }
 }
 
@@ -136,7 +136,8 @@ fn secured(host: &str) -> ClientConnection {
 pub fn exchange(
     stream: &mut (impl Read + Write),
     host: &str,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> io::Result<Answer> {

@@ -60,7 +60,9 @@ pub async fn log_in(
     if ui.settings.keys.role_of(Some(key)).is_none() {
         return Ok(form(StatusCode::UNAUTHORIZED, &next, Some("This key is not valid for this server.")));
     }
-    ui.sessions.of(&headers).iter().for_each(|before| ui.sessions.end(&before.id));
+    if let Some(before) = ui.sessions.of(&headers) {
+        ui.sessions.end(&before.id);
+    }
     Ok(([(SET_COOKIE, cookie(&ui, &headers, &ui.sessions.begin(Secret::new(key))))], on).into_response())
 }
 
@@ -70,7 +72,9 @@ pub async fn log_out(
     RawBody(body): RawBody<FORM_BYTES>,
 ) -> Result<Response, PageError> {
     visit.form::<IgnoredAny>(&headers, &body)?;
-    visit.session.iter().for_each(|session| visit.ui.sessions.end(&session.id));
+    if let Some(session) = &visit.session {
+        visit.ui.sessions.end(&session.id);
+    }
     let removed = cookie(&visit.ui, &headers, "") + "; Max-Age=0";
     Ok(([(SET_COOKIE, removed)], Redirect::to(urls::OVERVIEW)).into_response())
 }

@@ -23,7 +23,8 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     Ok(live::page(&visit, Heading { title: "Connectors", section: urls::CONNECTORS }, [list], layout).await)
 }
 
-async fn list((rest, ListOffset { offset }): (RestClient, ListOffset)) -> RegionContent {
+async fn list(subject: (RestClient, ListOffset)) -> RegionContent {
+    let (rest, ListOffset { offset }) = subject;
     let list: ConnectorList = rest.overview(&format!("/connectors?limit={PAGE_LINES}&offset={offset}")).await?;
     Ok(html! {
         @if list.total == 0 { (parts::empty("No pipeline has a connector.")) } @else { (table(&list.connectors, true)) }

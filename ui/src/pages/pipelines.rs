@@ -44,7 +44,8 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     Ok(live::page(&visit, Heading { title: "Pipelines", section: urls::PIPELINES }, [list], layout).await)
 }
 
-async fn list((rest, asked): (RestClient, PipelineFilter)) -> RegionContent {
+async fn list(subject: (RestClient, PipelineFilter)) -> RegionContent {
+    let (rest, asked) = subject;
     let list: PipelineList =
         rest.overview(&urls::with_query(&format!("/pipelines?limit={PAGE_LINES}"), &asked)).await?;
     let url = |offset| urls::with_query(urls::PIPELINES, PipelineFilter { offset: Some(offset), ..asked.clone() });

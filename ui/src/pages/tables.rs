@@ -42,7 +42,8 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     Ok(live::page(&visit, Heading { title: "Tables", section: urls::TABLES }, [list], layout).await)
 }
 
-async fn list((rest, ListOffset { offset }): (RestClient, ListOffset)) -> RegionContent {
+async fn list(subject: (RestClient, ListOffset)) -> RegionContent {
+    let (rest, ListOffset { offset }) = subject;
     let list: TableList = rest.overview(&format!("/tables?limit={PAGE_LINES}&offset={offset}")).await?;
     Ok(html! {
         @if list.total == 0 { (parts::empty("No program declares a `table` or `view`.")) } @else {

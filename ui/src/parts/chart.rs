@@ -88,7 +88,7 @@ impl Chart<'_> {
     }
 
     /// Returns a clock time on the axis, in UTC. The script converts it to the browser's time zone.
-    fn clock(&self, (x, anchor): (&str, &str), y: u32, ago_ms: u64) -> Markup {
+    fn clock(&self, x: &str, anchor: &str, y: u32, ago_ms: u64) -> Markup {
         let at = Moment(self.history.until.0.saturating_sub(ago_ms) / 1000 * 1000).to_string();
         html! { text x=(x) y=(y) text-anchor=(anchor) data-time=(at) { (at.get(11..19).unwrap_or_default()) } }
     }
@@ -165,9 +165,9 @@ impl Chart<'_> {
                             }
                         }
                         @for entry in marks { (self.mark(entry)) }
-                        (self.clock(("0", "start"), bottom + 16, self.span_ms()))
-                        (self.clock(("50%", "middle"), bottom + 16, self.span_ms() / 2))
-                        (self.clock(("100%", "end"), bottom + 16, 0))
+                        (self.clock("0", "start", bottom + 16, self.span_ms()))
+                        (self.clock("50%", "middle", bottom + 16, self.span_ms() / 2))
+                        (self.clock("100%", "end", bottom + 16, 0))
                     }
                 }
             }

@@ -93,7 +93,9 @@ fn text(set: &str, events: &[Event]) -> String {
 
 fn by_key(events: &[Event]) -> BTreeMap<&str, Vec<&Event>> {
     let mut keys: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
-    events.iter().for_each(|event| keys.entry(&event.key).or_default().push(event));
+    for event in events {
+        keys.entry(&event.key).or_default().push(event);
+    }
     keys
 }
 
@@ -103,7 +105,9 @@ fn windows<'a>(events: &[&'a Event], size: i64, slide: i64) -> BTreeMap<i64, Vec
     for event in events {
         let last = event.ts / slide * slide;
         let starts = (0..).map(|back| last - back * slide).take_while(|start| start + size > event.ts);
-        starts.for_each(|start| windows.entry(start).or_default().push(event));
+        for start in starts {
+            windows.entry(start).or_default().push(event);
+        }
     }
     windows
 }
@@ -226,7 +230,9 @@ fn top(events: &[&Event]) -> Vec<String> {
     let mut rows = Vec::new();
     for (start, events) in windows(events, 10_000, 10_000) {
         let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
-        events.iter().for_each(|event| *sums.entry(&event.key).or_default() += event.cents);
+        for event in &events {
+            *sums.entry(&event.key).or_default() += event.cents;
+        }
         let mut sums: Vec<(i64, &str)> = sums.into_iter().map(|(key, sum)| (-sum, key)).collect();
         sums.sort_unstable();
         let row = |(rank, (sum, key)): (usize, &(i64, &str))| format!("{start},{},{key},{}", rank + 1, -sum);
@@ -255,7 +261,9 @@ fn anchors_give_the_rows_of_their_models() {
             let events = events(workload.set, &mut Random(seed));
             let input = text(workload.set, &events);
             let mut expected = Rows::default();
-            model(workload.name, &events).iter().for_each(|row| expected.add(row));
+            for row in &model(workload.name, &events) {
+                expected.add(row);
+            }
             let rows = run_on(workload, input.as_bytes(), false).expect("an anchor takes its set");
             assert_eq!(rows, expected, "{} with seed {seed}", workload.name);
             let counted = run_on(workload, input.as_bytes(), true).expect("an anchor takes its set");

@@ -29,7 +29,9 @@ impl Top {
         for (rank, (Reverse(cents), sensor)) in (1..).zip(&sums) {
             out.row(format_args!("{},{rank},{sensor},{cents}", self.window * WINDOW_MS));
         }
-        self.sensors.all.iter_mut().for_each(|(_, sum)| *sum = (0, 0));
+        for (_, sum) in &mut self.sensors.all {
+            *sum = (0, 0);
+        }
     }
 }
 

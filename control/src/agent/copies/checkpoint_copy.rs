@@ -44,7 +44,8 @@ pub struct CheckpointCopy {
 
 impl SegmentId {
     /// Of bytes with this [`hash128`].
-    pub fn of_hash((high, low): (u64, u64)) -> SegmentId {
+    pub fn of_hash(hash: (u64, u64)) -> SegmentId {
+        let (high, low) = hash;
         SegmentId(high, low)
     }
 

@@ -67,7 +67,12 @@ impl CopyHolder {
     }
 
     /// Has a segment stored, which a checkpoint of this placement is to name.
-    pub async fn store_segment(&self, placement: (&PipelineKey, EpochNumber), segment: Segment) -> Result<(), String> {
+    pub async fn store_segment(
+        &self,
+        pipeline: &PipelineKey,
+        epoch: EpochNumber,
+        segment: Segment,
+    ) -> Result<(), String> {
         match self {
             CopyHolder::Here(store) => store.store_segment(segment).await.map_err(|error| error.to_string()),
             CopyHolder::There(..) => {
@@ -77,7 +82,7 @@ impl CopyHolder {
                     .ok_or("it does not accept checkpoint segments".into())
             }
             CopyHolder::Shared(copies) => {
-                copies.store_segment(placement, segment).await.map_err(|error| error.to_string())
+                copies.store_segment(pipeline, epoch, segment).await.map_err(|error| error.to_string())
             }
         }
     }
@@ -192,7 +197,8 @@ fn of_disk(error: io::Error) -> ReadFailure {
     ReadFailure::Damaged(error.to_string())
 }
 
-fn found((status, body): (StatusCode, Bytes)) -> Result<Option<Bytes>, String> {
+fn found(response: (StatusCode, Bytes)) -> Result<Option<Bytes>, String> {
+    let (status, body) = response;
     match status {
         StatusCode::NOT_FOUND => Ok(None),
         status if status.is_success() => Ok(Some(body)),

@@ -334,15 +334,23 @@ impl CopyStore {
     pub async fn remove_unneeded(&self, unneeded: UnneededCopies) -> io::Result<()> {
         let UnneededCopies { gone, outdated } = unneeded;
         let forget = move |index: &mut CopyIndex| {
-            gone.iter().for_each(|pipeline| index.forget(pipeline));
-            outdated.iter().for_each(|(pipeline, last)| index.forget_up_to(pipeline, *last));
+            for pipeline in &gone {
+                index.forget(pipeline);
+            }
+            for (pipeline, last) in &outdated {
+                index.forget_up_to(pipeline, *last);
+            }
         };
         self.aside(move |store| store.remove(forget)).await
     }
 
     /// Pipelines are gone for good: nothing of them is kept.
     pub fn forget_now(&self, pipelines: &[PipelineKey]) -> io::Result<()> {
-        self.remove(|index| pipelines.iter().for_each(|pipeline| index.forget(pipeline)))
+        self.remove(|index| {
+            for pipeline in pipelines {
+                index.forget(pipeline);
+            }
+        })
     }
 
     fn remove(&self, forget: impl FnOnce(&mut CopyIndex)) -> io::Result<()> {

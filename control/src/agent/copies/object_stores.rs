@@ -27,7 +27,9 @@ impl ObjectStores {
 
     /// This worker is in that cluster.
     pub fn join(&self, cluster: Uuid) {
-        self.all().for_each(|copies| copies.join(cluster));
+        for copies in self.all() {
+            copies.join(cluster);
+        }
     }
 }
 

@@ -401,7 +401,9 @@ impl ReplicatorLoop {
                     self.lanes.remove(&key);
                 }
                 let unstored = self.pending.values_mut().filter(|pending| !pending.stored.contains(&key.0));
-                unstored.for_each(|pending| _ = pending.sent.remove(&key.0));
+                for pending in unstored {
+                    pending.sent.remove(&key.0);
+                }
                 continue;
             };
             let batches: Vec<_> =
@@ -440,7 +442,9 @@ impl ReplicatorLoop {
         lane.said = trouble;
         let Some(verdicts) = verdicts else {
             lane.again_at = Some(Instant::now() + AGAIN);
-            batch.into_iter().for_each(|checkpoint| lane.add_again(checkpoint));
+            for checkpoint in batch {
+                lane.add_again(checkpoint);
+            }
             return;
         };
         for (checkpoint, verdict) in batch.into_iter().zip(verdicts) {
@@ -449,7 +453,9 @@ impl ReplicatorLoop {
             let is_last = self.committed.get(&checkpoint.pipeline).is_some_and(|last| last.id == checkpoint.id);
             match verdict {
                 CopyVerdict::Stored => {
-                    pending.into_iter().for_each(|pending| _ = pending.stored.insert(key.0.clone()));
+                    if let Some(pending) = pending {
+                        pending.stored.insert(key.0.clone());
+                    }
                     self.note_copy(&checkpoint, &key.0);
                 }
                 CopyVerdict::Overruled if pending.is_some() => {
@@ -580,7 +586,9 @@ impl ReplicatorLoop {
                 asked.push((key.clone(), all.into_iter().collect()));
             }
         }
-        asked.into_iter().for_each(|(key, copies)| self.send_to(&key, copies));
+        for (key, copies) in asked {
+            self.send_to(&key, copies);
+        }
     }
 }
 

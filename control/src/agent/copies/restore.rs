@@ -94,7 +94,8 @@ pub async fn newest_checkpoint(
     epoch: EpochNumber,
     known: &CheckpointSource,
     prepared: Option<&PreparedPlacement>,
-    (is_wanted, waits): (&(dyn Fn() -> bool + Sync), &(dyn Fn(String) + Sync)),
+    is_wanted: &(dyn Fn() -> bool + Sync),
+    waits: &(dyn Fn(String) + Sync),
 ) -> Option<FoundCheckpoint> {
     let began = Instant::now();
     while is_wanted() {
@@ -102,7 +103,9 @@ pub async fn newest_checkpoint(
         let mut unread = None;
         let mut found: BTreeMap<CheckpointId, Vec<NamedHolder>> = BTreeMap::new();
         for (name, holder, ids) in &answers {
-            ids.iter().for_each(|id| found.entry(*id).or_default().push((name, holder)));
+            for id in ids {
+                found.entry(*id).or_default().push((name, holder));
+            }
         }
         // More than those who can have missed one that a majority has stored.
         let is_sure = answers.len() > known.copies.len() - majority(known.copies.len());

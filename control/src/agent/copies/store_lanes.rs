@@ -132,7 +132,9 @@ impl StoreLane {
         self.busy -= 1;
         let sent: usize = batch.iter().map(|checkpoint| checkpoint.encoded.len()).sum();
         self.batch_bytes = if is_through { (self.batch_bytes * 2).min(BATCH_BYTES) } else { sent / 2 };
-        batch.iter().for_each(|checkpoint| _ = self.under_way.remove(&checkpoint.pipeline));
+        for checkpoint in batch {
+            self.under_way.remove(&checkpoint.pipeline);
+        }
     }
 }
 
@@ -176,15 +178,14 @@ async fn complete(
     checkpoint: &OutgoingCheckpoint,
     missing: &[SegmentId],
 ) -> Result<CopyVerdict, String> {
-    let placement = (&checkpoint.pipeline, checkpoint.id.epoch);
     for id in missing {
         let segment = match checkpoint.segments.iter().find(|segment| segment.id == *id) {
             Some(segment) => segment.clone(),
-            None => find_segment(others, placement.0, *id)
+            None => find_segment(others, &checkpoint.pipeline, *id)
                 .await
                 .ok_or_else(|| format!("no copy of segment {id} was found"))?,
         };
-        holder.store_segment(placement, segment).await?;
+        holder.store_segment(&checkpoint.pipeline, checkpoint.id.epoch, segment).await?;
     }
     holder.store(vec![checkpoint.encoded.clone()]).await?.pop().ok_or_else(|| "its response is empty".into())
 }
@@ -222,13 +223,17 @@ mod tests {
     #[test]
     fn whoever_waits_longest_is_first_and_the_newest_of_each_goes() {
         let mut lane = StoreLane::default();
-        [("b", 1), ("a", 1), ("b", 2)].into_iter().for_each(|(name, chunk)| lane.add(checkpoint(name, chunk)));
+        for (name, chunk) in [("b", 1), ("a", 1), ("b", 2)] {
+            lane.add(checkpoint(name, chunk));
+        }
         let first = lane.take_batch(false);
         assert_eq!(chunks(&first), [("b", 2), ("a", 1)]);
         lane.add(checkpoint("c", 1));
         assert!(lane.take_batch(false).is_empty(), "one batch at a time");
         lane.end(&first, true);
-        first.into_iter().for_each(|failed| lane.add_again(failed));
+        for failed in first {
+            lane.add_again(failed);
+        }
         // One that is older than what waits changes nothing, a newer one takes its place.
         lane.add_again(checkpoint("b", 1));
         lane.add_again(checkpoint("a", 5));
@@ -241,7 +246,9 @@ mod tests {
         lane.add(checkpoint("a", 1));
         let first = lane.take_batch(true);
         lane.add(checkpoint("a", 2));
-        (0..LARGE_AT_ONCE).for_each(|number| lane.add(checkpoint(&format!("p{number}"), 1)));
+        for number in 0..LARGE_AT_ONCE {
+            lane.add(checkpoint(&format!("p{number}"), 1));
+        }
         for number in 1..LARGE_AT_ONCE {
             assert_eq!(chunks(&lane.take_batch(true)), [(&*format!("p{}", number - 1), 1)]);
         }
@@ -253,12 +260,16 @@ mod tests {
     #[test]
     fn what_does_not_get_through_goes_in_parts() {
         let mut lane = StoreLane::default();
-        (0..8).for_each(|number| lane.add(checkpoint(&format!("p{number}"), 1)));
+        for number in 0..8 {
+            lane.add(checkpoint(&format!("p{number}"), 1));
+        }
         for (expected, is_through) in [(8, false), (4, false), (2, true), (4, true), (2, true)] {
             let batch = lane.take_batch(false);
             assert_eq!(batch.len(), expected);
             lane.end(&batch, is_through);
-            batch.into_iter().filter(|_| !is_through).for_each(|failed| lane.add_again(failed));
+            for failed in batch.into_iter().filter(|_| !is_through) {
+                lane.add_again(failed);
+            }
         }
         assert!(!lane.is_waiting());
     }

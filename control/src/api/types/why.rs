@@ -61,8 +61,12 @@ pub struct TracedRecord {
 
 impl fmt::Display for TracedRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.number.iter().try_for_each(|number| write!(f, "#{number} "))?;
-        self.timestamp.iter().try_for_each(|time| write!(f, "{time} "))?;
+        if let Some(number) = &self.number {
+            write!(f, "#{number} ")?;
+        }
+        if let Some(time) = &self.timestamp {
+            write!(f, "{time} ")?;
+        }
         let fields: Vec<String> = self.data.iter().map(|(name, value)| format!("{name}: {value}")).collect();
         write!(f, "{} {{ {} }}", self.event_type, fields.join(", "))
     }
@@ -84,7 +88,9 @@ pub struct OperatorPlace {
 impl fmt::Display for OperatorPlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.stream)?;
-        self.line.iter().try_for_each(|line| write!(f, ", line {line}"))?;
+        if let Some(line) = &self.line {
+            write!(f, ", line {line}")?;
+        }
         self.file.iter().try_for_each(|file| write!(f, " of {file}"))
     }
 }

@@ -153,7 +153,9 @@ impl WorkerGateway {
         let revision = *self.sockets.watch().borrow();
         let number = self.report_count.fetch_add(1, Ordering::Relaxed) + 1;
         let mut contacts = self.sockets.contacts(now);
-        contacts.iter_mut().filter(|_| is_brief).for_each(|contact| contact.metrics.abridge());
+        for contact in contacts.iter_mut().filter(|_| is_brief) {
+            contact.metrics.abridge();
+        }
         (LivenessReport { node: self.config.node, boot: self.boot, number, contacts, is_brief }, revision)
     }
 

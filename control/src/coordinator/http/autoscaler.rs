@@ -111,20 +111,21 @@ impl Autoscaler {
             load.is_crowded |= demand.is_lagging() && state.placed_on(&placement.worker).len() > 1;
             let name =
                 (state.groups.get(&key.group).map(|of| of.spec.name.clone()).unwrap_or_default(), key.name.to_string());
-            let Some(wanted) = policy.pipelines.get(&name).map(|bounds| usize::from(demand.wanted(*bounds))) else {
+            let Some(wanted) = policy.pipelines.get(&name).map(|&(min, max)| usize::from(demand.wanted(min, max)))
+            else {
                 continue;
             };
             load.widest = load.widest.max(wanted);
             let stabilizer = self.pipelines.entry(name).or_default();
             let workers = usize::from(demand.workers);
-            let target = stabilizer.target(now_ms, (workers, wanted.min(load.workers.max(workers))), policy.cooldown);
+            let target = stabilizer.target(now_ms, workers, wanted.min(load.workers.max(workers)), policy.cooldown);
             if leads && target != workers {
                 *stabilizer = ScalingStabilizer::default();
                 self.set_workers(key.group, &key.name, target).await;
             }
         }
         let (wanted, mut reason) = policy.wanted(&load);
-        let target = self.cluster.target(now_ms, (load.workers, wanted), policy.cooldown);
+        let target = self.cluster.target(now_ms, load.workers, wanted, policy.cooldown);
         if target == load.workers && wanted != target {
             reason += "; waiting to see whether that lasts";
         }
@@ -143,15 +144,13 @@ impl Autoscaler {
 
     async fn set_workers(&self, id: Uuid, name: &str, workers: usize) {
         let reading = self.rest.read().await;
-        let Some(mut request) = reading.state.groups.get(&id).map(|group| current(&reading.state, (id, group))) else {
+        let Some(mut request) = reading.state.groups.get(&id).map(|group| current(&reading.state, id, group)) else {
             return;
         };
         let action = format!("pipeline {}/{name}: workers = {workers}", request.name);
-        request
-            .pipelines
-            .iter_mut()
-            .filter(|of| *of.spec.name == *name)
-            .for_each(|of| of.settings.workers = workers.try_into().ok());
+        for of in request.pipelines.iter_mut().filter(|of| *of.spec.name == *name) {
+            of.settings.workers = workers.try_into().ok();
+        }
         let audit = Change::Audit { key: "scaling policy".into(), address: String::new(), action: action.clone() };
         match async {
             deploy(&self.rest, reading, request, REPLACE).await.map(drop)?;

@@ -31,18 +31,18 @@ pub(super) fn place(
 
 pub(super) async fn operators(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    ask(&rest, names, "topology", &headers).await
+    ask(&rest, group, name, "topology", &headers).await
 }
 
 pub(super) async fn results(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    ask(&rest, names, "results", &headers).await
+    ask(&rest, group, name, "results", &headers).await
 }
 
 pub(super) async fn why(
@@ -73,7 +73,8 @@ fn place_on_worker(
 /// Hands on what the worker of a pipeline says of it.
 async fn ask(
     rest: &RestContext,
-    (group, name): (String, String),
+    group: String,
+    name: String,
     what: &str,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {

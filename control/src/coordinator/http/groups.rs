@@ -142,7 +142,7 @@ pub(super) async fn deploy(
         if options.replace {
             rescaled = self::rescaled(&reading.state, &spec, &facts, &settings);
             settings::check_paused(&request, &rescaled)?;
-            settings::check_losses(rest, &reading.state, (id, group), &request, &rescaled)?;
+            settings::check_losses(rest, &reading.state, id, group, &request, &rescaled)?;
         }
     }
     let is_ready = reading.state.workers.values().any(WorkerRecord::takes_pipelines);
@@ -158,22 +158,17 @@ pub(super) async fn deploy(
     let count = spec.pipelines.len();
     let id = rest.new_id();
     let seen = existing.map_or(0, |(_, group)| group.revision);
-    let programs = (spec, facts);
-    let settings = (&settings_before, settings);
-    let outcome = rest.submit(change(&reading.state, (id, seen), programs, options.replace, settings, rescaled)).await;
+    let proposal = GroupProposal { id, seen, spec, facts, replace: options.replace, settings, rescaled };
+    let outcome = rest.submit(change(&reading.state, &settings_before, proposal)).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "deploy_failed", "the group was not stored"));
     };
     let state = if is_ready { settled(rest, id).await } else { rest.state() };
     if let Some((name, reason)) = failed_start(&reading.state, &state, id) {
-        return Err(go_back(
-            rest,
-            &reading.state,
-            (id, &state),
-            &format!("pipeline {name} cannot be started: {reason}"),
-        )
-        .await);
+        return Err(
+            go_back(rest, &reading.state, id, &state, &format!("pipeline {name} cannot be started: {reason}")).await
+        );
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
     let view = GroupView::of(id, group, &state, rest.clock.now_ms());
@@ -181,15 +176,21 @@ pub(super) async fn deploy(
     Ok(AuditDetail::attach(detail, answer(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
 }
 
-/// What deploys a group, which had settings before and was `seen` in a revision. Those that can do without are known to all coordinators.
-fn change(
-    state: &ClusterState,
-    (id, seen): (Uuid, u64),
-    (spec, facts): (GroupSpec, BTreeMap<Arc<str>, ProgramFacts>),
+/// A deployment to submit to the cluster.
+struct GroupProposal {
+    id: Uuid,
+    /// The revision of the group on which the deployment is based, or 0 for a new group.
+    seen: u64,
+    spec: GroupSpec,
+    facts: BTreeMap<Arc<str>, ProgramFacts>,
     replace: bool,
-    (before, settings): (&GroupSettings, GroupSettings),
+    settings: GroupSettings,
     rescaled: BTreeSet<Arc<str>>,
-) -> Change {
+}
+
+/// What deploys a group, which had settings before and was `seen` in a revision. Those that can do without are known to all coordinators.
+fn change(state: &ClusterState, before: &GroupSettings, proposal: GroupProposal) -> Change {
+    let GroupProposal { id, seen, spec, facts, replace, settings, rescaled } = proposal;
     if spec.pipelines.iter().any(|pipeline| pipeline.effective_key().is_some()) {
         let Some(worker) = state.worker_without_record_routing() else {
             return Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen };
@@ -269,7 +270,7 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
 
 /// Puts a group back to what it was, unless somebody has changed it meanwhile: its pipelines go on with their states. Gives what is said
 /// of it.
-async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &ClusterState), why: &str) -> ApiError {
+async fn go_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &ClusterState, why: &str) -> ApiError {
     let failed = |what: &str| ApiError::new(StatusCode::CONFLICT, "start_failed", format!("{why}; {what}"));
     let (Some(old), Some(new)) = (before.groups.get(&id), now.groups.get(&id)) else {
         return failed("the group no longer exists");
@@ -280,8 +281,16 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
     let settings_now = settings(now);
     // Others of the group may have got replicas in another number, which have the state by now.
     let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
-    let programs = (old.spec.clone(), old.facts.clone());
-    let change = change(now, (id, new.revision), programs, true, (&settings_now, settings_before), rescaled);
+    let proposal = GroupProposal {
+        id,
+        seen: new.revision,
+        spec: old.spec.clone(),
+        facts: old.facts.clone(),
+        replace: true,
+        settings: settings_before,
+        rescaled,
+    };
+    let change = change(now, &settings_now, proposal);
     if is_ours && rest.submit(change).await.is_ok() {
         settled(rest, id).await;
         let is_left = |name: &str| new.spec.pipelines.iter().any(|it| *it.name == *name);

@@ -22,7 +22,7 @@ use axum::response::Response;
 
 pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false };
 
-pub(super) fn current(state: &ClusterState, (id, group): (Uuid, &PipelineGroup)) -> GroupRequest {
+pub(super) fn current(state: &ClusterState, id: Uuid, group: &PipelineGroup) -> GroupRequest {
     GroupRequest::of(&group.spec, |name| state.settings_of(id, name))
 }
 
@@ -43,10 +43,12 @@ pub(super) async fn list(
         group: request_of(past),
     };
     let mut revisions: Vec<RevisionView> = reading.state.revisions_of(id).map(view).collect();
-    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&reading.state, (id, group)) });
+    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&reading.state, id, group) });
     if !rest.keys.may_see_secrets(&headers) {
         let pipelines = revisions.iter_mut().flat_map(|revision| &mut revision.group.pipelines);
-        pipelines.for_each(|pipeline| pipeline.spec.source = redaction::program(&pipeline.spec.source).into());
+        for pipeline in pipelines {
+            pipeline.spec.source = redaction::program(&pipeline.spec.source).into();
+        }
     }
     Ok(reading.answer(GroupHistory { revisions }))
 }
@@ -74,8 +76,11 @@ pub(super) async fn set_paused<const PAUSED: bool>(
     PathParams(id): PathParams<String>,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let mut request = current(&reading.state, find(&reading.state, &id)?);
-    request.pipelines.iter_mut().for_each(|pipeline| pipeline.settings.paused = Some(PAUSED));
+    let (group_id, group) = find(&reading.state, &id)?;
+    let mut request = current(&reading.state, group_id, group);
+    for pipeline in &mut request.pipelines {
+        pipeline.settings.paused = Some(PAUSED);
+    }
     deploy(&rest, reading, request, REPLACE).await
 }
 
@@ -88,6 +93,7 @@ pub(super) async fn definitions(State(rest): RestState) -> Response {
         description,
     };
     let connectors = reading.state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
-    let groups = reading.state.groups_in_order().into_iter().map(|group| current(&reading.state, group)).collect();
+    let groups =
+        reading.state.groups_in_order().into_iter().map(|(id, group)| current(&reading.state, id, group)).collect();
     AuditDetail::attach("all secrets were read".into(), reading.answer(ClusterDefinitions { connectors, groups }))
 }

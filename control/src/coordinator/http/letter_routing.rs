@@ -15,7 +15,8 @@ pub(super) fn divide(
     rest: &RestContext,
     state: &ClusterState,
     replicas: &[(&PipelineKey, &PipelineState)],
-    (writer, letters): (u16, Vec<Letter>),
+    writer: u16,
+    letters: Vec<Letter>,
 ) -> BTreeMap<usize, Vec<Letter>> {
     let Some(&(first, _)) = replicas.first() else { return BTreeMap::new() };
     let same = usize::from(writer) % replicas.len();
@@ -34,7 +35,9 @@ pub(super) fn divide(
             let owner = event.and_then(|event| rest.compiler.replica(state, first, &event)).map_or(same, usize::from);
             owner..owner + 1
         };
-        targets.for_each(|target| divided.entry(target).or_default().push(letter.clone()));
+        for target in targets {
+            divided.entry(target).or_default().push(letter.clone());
+        }
     }
     divided
 }

@@ -103,7 +103,8 @@ impl LetterQuery {
         &self,
         worker: &str,
         replicas: &[ReplicaId],
-        (method, selection): (&Method, &Selection),
+        method: &Method,
+        selection: &Selection,
     ) -> Result<ReplicaAnswers<T>, ApiError> {
         let paths: Vec<String> =
             replicas.iter().map(|(_, id)| dlq_path(*id, &format!("?{}", selection.query()))).collect();
@@ -125,10 +126,11 @@ impl LetterQuery {
     async fn ask_worker<T: DeserializeOwned>(
         &self,
         worker: &str,
-        request: (&Method, &Selection),
+        method: &Method,
+        selection: &Selection,
     ) -> Result<ReplicaAnswers<T>, ApiError> {
-        let of_removed = async { self.ask_each(worker, &self.removed_on(worker).await, request).await };
-        let (named, removed) = join(self.ask_each(worker, &self.named, request), of_removed).await;
+        let of_removed = async { self.ask_each(worker, &self.removed_on(worker).await, method, selection).await };
+        let (named, removed) = join(self.ask_each(worker, &self.named, method, selection), of_removed).await;
         Ok(named?.into_iter().chain(removed?).collect())
     }
 
@@ -151,7 +153,7 @@ impl LetterQuery {
             // after a failure would repeat them.
             (1..=replicas.len()).map(|step| ((usize::from(writer) + step) % replicas.len(), letters.clone())).collect()
         } else {
-            letter_routing::divide(&self.rest, state, &replicas, (writer, letters)).into_iter().collect()
+            letter_routing::divide(&self.rest, state, &replicas, writer, letters).into_iter().collect()
         };
         let mut dead_again = 0;
         for (index, letters) in parts {
@@ -174,11 +176,13 @@ impl LetterQuery {
 
     async fn ask_if_there<T: DeserializeOwned>(
         &self,
-        (id, worker): (&WorkerId, &WorkerRecord),
-        request: (&Method, &Selection),
+        id: &WorkerId,
+        worker: &WorkerRecord,
+        method: &Method,
+        selection: &Selection,
     ) -> (String, Result<ReplicaAnswers<T>, String>) {
         let answer = if matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining) {
-            self.ask_worker(id.as_str(), request).await.map_err(|it| it.to_string())
+            self.ask_worker(id.as_str(), method, selection).await.map_err(|it| it.to_string())
         } else {
             Err("the worker is unavailable".into())
         };
@@ -188,9 +192,11 @@ impl LetterQuery {
     /// Asks every worker that is there. What each has answered, and why others have not.
     async fn ask_all<T: DeserializeOwned>(
         &self,
-        request: (&Method, &Selection),
+        method: &Method,
+        selection: &Selection,
     ) -> (Vec<(String, ReplicaAnswers<T>)>, Vec<SilentWorker>) {
-        let asked: Vec<_> = self.state.workers.iter().map(|worker| self.ask_if_there(worker, request)).collect();
+        let asked: Vec<_> =
+            self.state.workers.iter().map(|(id, worker)| self.ask_if_there(id, worker, method, selection)).collect();
         let mut answers = Vec::new();
         let mut silent = Vec::new();
         for (worker, answer) in join_all(asked).await {
@@ -225,7 +231,7 @@ pub(super) async fn list(
     selection.check()?;
     let asked = LetterQuery::about(path, rest, headers).await?;
     let selection = Selection { limit: selection.limit.or(Some(PAGE_DEFAULT)), ..selection };
-    let (answers, silent) = asked.ask_all::<LetterList>((&Method::GET, &selection)).await;
+    let (answers, silent) = asked.ask_all::<LetterList>(&Method::GET, &selection).await;
     let mut lists = Vec::new();
     let mut workers = Vec::new();
     for (worker_id, of_worker) in answers {
@@ -254,7 +260,7 @@ pub(super) async fn clear(
 ) -> Result<Response, ApiError> {
     selection.check()?;
     let asked = LetterQuery::about(path, rest, headers).await?;
-    let (answers, silent) = asked.ask_all::<LettersCleared>((&Method::DELETE, &selection)).await;
+    let (answers, silent) = asked.ask_all::<LettersCleared>(&Method::DELETE, &selection).await;
     let cleared: u64 = answers.iter().flat_map(|(_, of_worker)| of_worker).map(|(_, answer)| answer.cleared).sum();
     Ok(answer(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
 }
@@ -280,7 +286,7 @@ pub(super) async fn replay(
     let _turn = turn_to_send(asked.first.1).await;
     let selection = request.selection();
     let keeper = request.worker_id.unwrap_or_else(|| asked.default_keeper());
-    let pages: ReplicaAnswers<LetterList> = asked.ask_worker(&keeper, (&Method::GET, &selection)).await?;
+    let pages: ReplicaAnswers<LetterList> = asked.ask_worker(&keeper, &Method::GET, &selection).await?;
     let Some(last_id) = end_of_page(&pages, selection.limit.unwrap_or(usize::MAX)) else {
         return Ok(answer(StatusCode::OK, Replayed::default()));
     };
@@ -292,7 +298,7 @@ pub(super) async fn replay(
         if !entries.is_empty() {
             all.replayed += entries.len() as u64;
             all.dead_again += asked.send(replica.0, entries).await?;
-            asked.ask_each::<LettersCleared>(&keeper, &[replica], (&Method::DELETE, &sent)).await?;
+            asked.ask_each::<LettersCleared>(&keeper, &[replica], &Method::DELETE, &sent).await?;
         }
     }
     Ok(answer(StatusCode::OK, all))

@@ -18,28 +18,28 @@ use futures_util::stream::unfold;
 
 pub(super) async fn logs(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
 ) -> Result<Response, ApiError> {
-    follow(&rest, names, "logs").await
+    follow(&rest, group, name, "logs").await
 }
 
 pub(super) async fn tap(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     uri: Uri,
 ) -> Result<Response, ApiError> {
-    follow(&rest, names, &format!("tap?{}", uri.query().unwrap_or_default())).await
+    follow(&rest, group, name, &format!("tap?{}", uri.query().unwrap_or_default())).await
 }
 
 pub(super) async fn recording(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     uri: Uri,
 ) -> Result<Response, ApiError> {
-    follow(&rest, names, &format!("recording?{}", uri.query().unwrap_or_default())).await
+    follow(&rest, group, name, &format!("recording?{}", uri.query().unwrap_or_default())).await
 }
 
-async fn follow(rest: &RestContext, (group, name): (String, String), what: &str) -> Result<Response, ApiError> {
+async fn follow(rest: &RestContext, group: String, name: String, what: &str) -> Result<Response, ApiError> {
     let state = rest.read().await.state;
     let placement = place(rest, &state, &group, &name)?;
     let id = WorkerId::new(&placement.worker_id);

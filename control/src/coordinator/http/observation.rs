@@ -48,7 +48,7 @@ impl OverviewSource for RestContext {
             has_key: !self.keys.is_open(),
             problems,
             coordinators,
-            workers: state.workers.iter().map(|of| worker(of, &health)).collect(),
+            workers: state.workers.iter().map(|(id, record)| worker(id, record, &health)).collect(),
             pipelines: pipelines(&state, &health, self.clock.now_ms()),
             moves: state.migrations.iter().filter_map(|(id, of)| moved(*id, of, &state)).collect(),
             registered: state.connectors.values().map(|connector| connector.spec.redacted()).collect(),
@@ -82,7 +82,7 @@ fn problems(
     problems
 }
 
-fn worker((id, worker): (&WorkerId, &WorkerRecord), health: &ClusterHealth) -> WorkerSummary {
+fn worker(id: &WorkerId, worker: &WorkerRecord, health: &ClusterHealth) -> WorkerSummary {
     WorkerSummary {
         id: id.to_string(),
         address: without_passwords(&worker.address),

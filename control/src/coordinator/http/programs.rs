@@ -52,7 +52,8 @@ pub(super) async fn graph(
 /// The group with the new program, and its revision and the pipeline before.
 fn updated(
     state: &ClusterState,
-    (group, name): (String, String),
+    group: String,
+    name: String,
     source: &str,
 ) -> (GroupRequest, u64, Option<PipelineRequest>) {
     let (mut request, revision) = match state.group_named(&group) {
@@ -74,12 +75,11 @@ fn updated(
 
 pub(super) async fn changes(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let name = names.1.clone();
-    let (request, revision, before) = updated(&reading.state, names, &update.source);
+    let (request, revision, before) = updated(&reading.state, group, name.clone(), &update.source);
     check_group(&request.spec()).map_err(ApiError::invalid)?;
     let named = |problem: DiagnosticView| (name.clone(), problem);
     let new = rest.compiler.admit(&update.source.as_str().into(), &reading.state.connectors);
@@ -102,11 +102,11 @@ pub(super) async fn changes(
 
 pub(super) async fn update(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let (request, revision, _) = updated(&reading.state, names, &update.source);
+    let (request, revision, _) = updated(&reading.state, group, name, &update.source);
     if let Some(seen) = update.revision.filter(|seen| *seen != revision) {
         let message = format!("group {} is at revision {revision}, not {seen}: review the changes again", request.name);
         return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message));

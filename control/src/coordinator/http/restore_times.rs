@@ -52,7 +52,9 @@ impl RestoreTimes<'_> {
     /// Adds them to the checkpoints of a group's placements, which are in the order of [`newest`].
     pub fn add(&self, group: &PipelineGroup, placements: &mut [PlacementView]) {
         for ((key, _), placement) in newest(group).zip(placements) {
-            placement.checkpoint.iter_mut().for_each(|checkpoint| checkpoint.restore = self.get(key));
+            if let Some(checkpoint) = &mut placement.checkpoint {
+                checkpoint.restore = self.get(key);
+            }
         }
     }
 }

@@ -75,7 +75,8 @@ pub(super) fn paused(pipeline: &str) -> ApiError {
 pub(super) fn check_losses(
     rest: &RestContext,
     state: &ClusterState,
-    (id, group): (Uuid, &PipelineGroup),
+    id: Uuid,
+    group: &PipelineGroup,
     request: &GroupRequest,
     rescaled: &BTreeSet<Arc<str>>,
 ) -> Result<(), ApiError> {
@@ -96,12 +97,14 @@ pub(super) fn check_losses(
                     && state.worker_without_record_routing().is_some()
                     && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
                 let goes_on = rescaled.contains(&old.name) && !is_misrouted;
-                state_changes::of_pipeline((old, &plan(old)), (&new.spec, &new_plan), goes_on)
+                state_changes::of_pipeline(old, &plan(old), &new.spec, &new_plan, goes_on)
             }
             None => state_changes::of_program(&plan(old), &Plan::default()),
         };
         let names = operators.iter().filter(|it| it.is_lost()).map(StatefulOperator::name);
-        names.for_each(|operator| lost += &format!("\n  {}/{}: {operator}", request.name, old.name));
+        for operator in names {
+            lost += &format!("\n  {}/{}: {operator}", request.name, old.name);
+        }
     }
     if lost.is_empty() {
         return Ok(());

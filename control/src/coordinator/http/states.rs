@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(super) async fn checkpoint(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -29,16 +29,16 @@ pub(super) async fn checkpoint(
         Some(transfer) => (format!("checkpoint?transfer={transfer}"), TRANSFER_TIMEOUT),
         None => ("checkpoint".into(), WORKER_TIMEOUT),
     };
-    hand_on(&rest, names, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
+    hand_on(&rest, group, name, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
 }
 
 pub(super) async fn restore(
     State(rest): RestState,
-    PathParams(names): PathParams<(String, String)>,
+    PathParams((group, name)): PathParams<(String, String)>,
     headers: HeaderMap,
     JsonBody(body): JsonBody<Value, STATE_BODY_BYTES>,
 ) -> Result<Response, ApiError> {
-    hand_on(&rest, names, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
+    hand_on(&rest, group, name, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn download(
@@ -47,7 +47,7 @@ pub(super) async fn download(
     headers: HeaderMap,
 ) -> Result<Bytes, ApiError> {
     let path = format!("transfers/{transfer}/parts/{part}");
-    hand_on(&rest, (group, name), WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
+    hand_on(&rest, group, name, WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
 }
 
 pub(super) async fn upload(
@@ -58,7 +58,7 @@ pub(super) async fn upload(
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}/parts/{part}");
     let call = WorkerCall { method: Method::PUT, ..WorkerCall::post(&path, &headers, body) };
-    hand_on(&rest, (group, name), call, WORKER_TIMEOUT).await.map(json)
+    hand_on(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn restore_transfer(
@@ -68,7 +68,7 @@ pub(super) async fn restore_transfer(
     JsonBody(body): JsonBody<Value>,
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}/restore");
-    hand_on(&rest, (group, name), WorkerCall::post(&path, &headers, body.to_string()), TRANSFER_TIMEOUT).await.map(json)
+    hand_on(&rest, group, name, WorkerCall::post(&path, &headers, body.to_string()), TRANSFER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn discard(
@@ -78,13 +78,14 @@ pub(super) async fn discard(
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}");
     let call = WorkerCall { method: Method::DELETE, ..WorkerCall::get(&path, &headers) };
-    hand_on(&rest, (group, name), call, WORKER_TIMEOUT).await.map(json)
+    hand_on(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
 }
 
 /// Relays a call whose path is relative to that of the pipeline.
 async fn hand_on(
     rest: &RestContext,
-    (group, name): (String, String),
+    group: String,
+    name: String,
     call: WorkerCall<'_>,
     timeout: Duration,
 ) -> Result<Bytes, ApiError> {

@@ -65,9 +65,8 @@ pub(super) async fn rows(
     }
     let path = format!("/api/v1/pipelines/{}/tables/{name}?{}", asked.pipeline_id, uri.query().unwrap_or_default());
     let mut answer = WorkerCall::get(&path, &headers).order(&rest, state, &asked.worker_id).await?;
-    answer
-        .as_object_mut()
-        .into_iter()
-        .for_each(|members| _ = members.insert("pipeline".into(), json!(asked.pipeline_name)));
+    if let Some(members) = answer.as_object_mut() {
+        members.insert("pipeline".into(), json!(asked.pipeline_name));
+    }
     Ok(reading.answer(answer))
 }

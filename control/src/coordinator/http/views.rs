@@ -63,7 +63,9 @@ impl GroupView {
 
     /// Its programs as those may see them who may not deploy.
     pub(super) fn without_secrets(mut self) -> GroupView {
-        self.sources.values_mut().for_each(|source| *source = redaction::program(source));
+        for source in self.sources.values_mut() {
+            *source = redaction::program(source);
+        }
         self
     }
 }

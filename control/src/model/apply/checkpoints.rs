@@ -10,7 +10,8 @@ use crate::model::state::{CheckpointId, ClusterState, CommittedCheckpoint, LastR
 pub(super) fn commit(
     state: &mut ClusterState,
     now_ms: u64,
-    (worker, instance): (&WorkerId, Uuid),
+    worker: &WorkerId,
+    instance: Uuid,
     checkpoints: &[NewCheckpoint],
 ) -> CommandOutcome {
     let mut overruled = Vec::new();

@@ -27,15 +27,24 @@ pub const PIPELINE_LIMIT_COUNT: usize = 256;
 /// Replicas of a pipeline at the most.
 pub const REPLICA_LIMIT_COUNT: u16 = 64;
 
+/// The parameters shared by all changes that deploy a group.
+#[derive(Clone, Copy)]
+pub(super) struct GroupDeployment<'c> {
+    pub spec: &'c GroupSpec,
+    pub facts: &'c BTreeMap<Arc<str>, ProgramFacts>,
+    pub rescaled: &'c BTreeSet<Arc<str>>,
+    pub settings: &'c GroupSettings,
+}
+
 pub(super) fn deploy(
     state: &mut ClusterState,
     now_ms: u64,
     id: Uuid,
-    (spec, facts): (&GroupSpec, &BTreeMap<Arc<str>, ProgramFacts>),
+    deployment: GroupDeployment<'_>,
     replace: bool,
-    (rescaled, settings): (&BTreeSet<Arc<str>>, &GroupSettings),
     routes_records: bool,
 ) -> Result<CommandOutcome, CommandRefusal> {
+    let GroupDeployment { spec, facts, rescaled, settings } = deployment;
     let Some(cluster) = state.cluster else {
         return Err(CommandRefusal::Invalid("the cluster has not formed: wait until it has".into()));
     };
@@ -56,14 +65,14 @@ pub(super) fn deploy(
         Some((name.clone(), (group.incarnation_of(name)?, spec.partition_key.clone())))
     };
     let newest: Vec<_> = rescaled.iter().filter_map(newest).collect();
-    state.keep_revision(id, (spec, settings), now_ms);
+    state.keep_revision(id, spec, settings, now_ms);
     let before = state.settings.remove(&id).unwrap_or_default();
     if !settings.is_empty() {
         state.settings.insert(id, settings.clone());
     }
     let fresh = match known {
-        Some(_) => change(state, now_ms, id, (spec, facts), (&before, settings), rescaled),
-        None => create(state, now_ms, id, (spec, facts)),
+        Some(_) => change(state, now_ms, id, deployment, &before),
+        None => create(state, now_ms, id, spec, facts),
     };
     for (key, replicas) in fresh {
         if routes_records && spec.pipelines.iter().any(|it| it.name == key.name && it.effective_key().is_some()) {
@@ -153,7 +162,8 @@ fn create(
     state: &mut ClusterState,
     now_ms: u64,
     id: Uuid,
-    (spec, facts): (&GroupSpec, &BTreeMap<Arc<str>, ProgramFacts>),
+    spec: &GroupSpec,
+    facts: &BTreeMap<Arc<str>, ProgramFacts>,
 ) -> NewReplicas {
     let group = PipelineGroup {
         spec: spec.clone(),
@@ -173,10 +183,10 @@ fn change(
     state: &mut ClusterState,
     now_ms: u64,
     id: Uuid,
-    (spec, facts): (&GroupSpec, &BTreeMap<Arc<str>, ProgramFacts>),
-    (settings_before, settings): (&GroupSettings, &GroupSettings),
-    rescaled: &BTreeSet<Arc<str>>,
+    deployment: GroupDeployment<'_>,
+    settings_before: &GroupSettings,
 ) -> NewReplicas {
+    let GroupDeployment { spec, facts, rescaled, settings } = deployment;
     let goes_back = |new: &PipelineSpec| {
         let incarnation = state.groups.get(&id)?.incarnation_of(&new.name)?;
         let newest = PipelineKey { group: id, name: new.name.clone(), incarnation, replica: 0 };
@@ -220,7 +230,9 @@ fn change(
     let removed: Vec<_> = group.pipelines.keys().filter(|key| !named.contains(&*key.name)).cloned().collect();
     // Those that have not begun go, and the ones before them go on as if nothing had been asked of them.
     for (newest, _) in back.values() {
-        replicas_of(state, newest).iter().for_each(|key| remove(state, now_ms, key));
+        for key in &replicas_of(state, newest) {
+            remove(state, now_ms, key);
+        }
     }
     for key in renewed {
         if let Some(pipeline) = state.pipeline_mut(&key) {
@@ -259,12 +271,16 @@ fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newe
     let newest = first(&successor, newest.0);
     let before = rescaling_ahead(state, &newest).cloned();
     if before.is_some() {
-        replicas_of(state, &newest).iter().for_each(|key| remove(state, now_ms, key));
+        for key in &replicas_of(state, &newest) {
+            remove(state, now_ms, key);
+        }
     }
     let rescaling = before.unwrap_or(Rescaling { before: newest.incarnation, partition_key });
     let predecessor = first(&newest, rescaling.before);
     state.rescalings.insert(successor, rescaling);
-    replicas_of(state, &predecessor).iter().for_each(|key| placements::renew(state, now_ms, key));
+    for key in &replicas_of(state, &predecessor) {
+        placements::renew(state, now_ms, key);
+    }
 }
 
 /// Places the pipelines of a group that have no placement, as far as there are workers.

@@ -56,29 +56,32 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             workers::register(state, now_ms, worker, call)
         }
         Change::WorkerStatus { worker, instance, status, reason, moves } => {
-            workers::status(state, now_ms, (worker, *instance), (*status, reason), moves)
+            workers::status(state, now_ms, worker, *instance, *status, reason, moves)
         }
         Change::Leave { worker, instance } => workers::leave(state, now_ms, worker, *instance),
         Change::Deregister { worker } => workers::deregister(state, now_ms, worker),
         Change::PutConnector { spec, replace } => connectors::put(state, now_ms, spec, *replace),
         Change::RemoveConnector { name } => connectors::remove(state, name),
         Change::Deploy { id, spec, replace, facts } => {
-            groups::deploy(state, now_ms, *id, (spec, facts), *replace, (&BTreeSet::new(), &BTreeMap::new()), false)
+            let deployment =
+                groups::GroupDeployment { spec, facts, rescaled: &BTreeSet::new(), settings: &BTreeMap::new() };
+            groups::deploy(state, now_ms, *id, deployment, *replace, false)
         }
         Change::Rescale { id, spec, facts, pipelines } => {
-            groups::deploy(state, now_ms, *id, (spec, facts), true, (pipelines, &BTreeMap::new()), false)
+            let deployment = groups::GroupDeployment { spec, facts, rescaled: pipelines, settings: &BTreeMap::new() };
+            groups::deploy(state, now_ms, *id, deployment, true, false)
         }
         Change::Retire { pipelines } => groups::retire(state, now_ms, pipelines),
         Change::Delete { group } => groups::delete(state, now_ms, *group),
         Change::Place { moves } => placements::place(state, now_ms, moves),
         Change::Release { pipeline, seen, to, migration, reason } => {
-            placements::release(state, now_ms, (pipeline, *seen), to, (*migration, *reason))
+            placements::release(state, now_ms, pipeline, *seen, to, *migration, *reason)
         }
         Change::FailMigration { migration, reason } => placements::fail(state, now_ms, *migration, reason),
         Change::Report { pipeline, epoch, worker, phase, note } => {
-            reports::report(state, now_ms, (pipeline, *epoch), worker, (phase, note))
+            reports::report(state, now_ms, pipeline, *epoch, worker, phase, note)
         }
-        Change::Clients { pipeline, epoch, clients } => reports::clients(state, now_ms, (pipeline, *epoch), clients),
+        Change::Clients { pipeline, epoch, clients } => reports::clients(state, now_ms, pipeline, *epoch, clients),
         Change::Buried { sessions } => Ok(reports::buried(state, sessions)),
         Change::ForgetMigrations { before_ms } => Ok(placements::forget(state, *before_ms)),
         Change::CatchUp { worker, seen } => Ok(catch_up::catch_up(state, now_ms, worker, seen)),
@@ -92,13 +95,14 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Scaling { policy } => Ok(applied_if(std::mem::replace(&mut state.scaling, policy.clone()) != *policy)),
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
-            Ok(checkpoints::commit(state, now_ms, (worker, *instance), checkpoints))
+            Ok(checkpoints::commit(state, now_ms, worker, *instance, checkpoints))
         }
         Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
         | Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen } => {
             groups::is_as_seen(state, spec, settings, *seen)?;
             let routes_records = matches!(change, Change::DeployWithRecordRouting { .. });
-            groups::deploy(state, now_ms, *id, (spec, facts), *replace, (rescaled, settings), routes_records)
+            let deployment = groups::GroupDeployment { spec, facts, rescaled, settings };
+            groups::deploy(state, now_ms, *id, deployment, *replace, routes_records)
         }
     }
 }

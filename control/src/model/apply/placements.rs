@@ -73,9 +73,11 @@ fn shift(state: &mut ClusterState, now_ms: u64, it: &Relocation) -> Result<(), C
 pub(super) fn release(
     state: &mut ClusterState,
     now_ms: u64,
-    (key, seen): (&PipelineKey, EpochNumber),
+    key: &PipelineKey,
+    seen: EpochNumber,
     target: &WorkerId,
-    (id, reason): (Uuid, MigrationReason),
+    id: Uuid,
+    reason: MigrationReason,
 ) -> Result<CommandOutcome, CommandRefusal> {
     newest(state, key, seen)?;
     can_take(state, target, key)?;

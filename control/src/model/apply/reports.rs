@@ -16,9 +16,11 @@ pub const CLIENT_LIMIT_COUNT: usize = 1024;
 pub(super) fn report(
     state: &mut ClusterState,
     now_ms: u64,
-    (key, epoch): (&PipelineKey, EpochNumber),
+    key: &PipelineKey,
+    epoch: EpochNumber,
     worker: &WorkerId,
-    (phase, note): (&Phase, &Option<String>),
+    phase: &Phase,
+    note: &Option<String>,
 ) -> Result<CommandOutcome, CommandRefusal> {
     let pipeline = placements::newest(state, key, epoch)?;
     let Some(placement) = pipeline.placement.as_ref().filter(|it| it.worker == *worker) else {
@@ -87,13 +89,16 @@ fn note_run(state: &mut ClusterState, key: &PipelineKey, has_let_go: bool) {
 /// A pipeline has failed on a worker: if that is the one that keeps its state, nobody is to wait for that any more.
 fn give_up_state(state: &mut ClusterState, key: &PipelineKey, worker: &WorkerId) {
     let run = state.pipeline_mut(key).and_then(|pipeline| pipeline.last_run.as_mut());
-    run.filter(|run| run.worker == *worker).into_iter().for_each(|run| run.has_let_go = false);
+    if let Some(run) = run.filter(|run| run.worker == *worker) {
+        run.has_let_go = false;
+    }
 }
 
 pub(super) fn clients(
     state: &mut ClusterState,
     now_ms: u64,
-    (key, epoch): (&PipelineKey, EpochNumber),
+    key: &PipelineKey,
+    epoch: EpochNumber,
     clients: &BTreeMap<String, ClientSession>,
 ) -> Result<CommandOutcome, CommandRefusal> {
     let pipeline = placements::newest(state, key, epoch)?;

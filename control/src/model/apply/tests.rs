@@ -63,7 +63,9 @@ fn placements_of_lost_changes_are_older_than_those_behind_them() {
     fixture.run_all();
     let a = key(1, "a", 0);
     let mut complete = fixture.state.clone();
-    (0..5).for_each(|_| super::placements::renew(&mut complete, 0, &a));
+    for _ in 0..5 {
+        super::placements::renew(&mut complete, 0, &a);
+    }
     super::renew_placements(&mut fixture.state, 7);
     let placement = fixture.placement(&a);
     assert_eq!((&placement.phase, &placement.worker, placement.since_ms), (&Phase::Deploying, &worker(1), 7));
@@ -129,10 +131,12 @@ fn a_last_checkpoint_counts_only_if_no_other_placement_may_have_begun() {
             // Its worker is to run it anew.
             [] => super::placements::renew(&mut fixture.state, 0, &a),
             // Another one was to, and then it again.
-            _ => through.iter().for_each(|number| {
-                let to = fixture.move_to(&a, *number, None);
-                fixture.done(Change::Place { moves: vec![to] });
-            }),
+            _ => {
+                for number in &through {
+                    let to = fixture.move_to(&a, *number, None);
+                    fixture.done(Change::Place { moves: vec![to] });
+                }
+            }
         }
         assert_eq!(fixture.placement(&a).worker, worker(1));
         let id = CheckpointId { epoch: 1, chunk: 7 };

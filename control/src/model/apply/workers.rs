@@ -72,8 +72,10 @@ fn called(known: Option<&WorkerRecord>, now_ms: u64, call: WorkerDetails<'_>) ->
 pub(super) fn status(
     state: &mut ClusterState,
     now_ms: u64,
-    (id, instance): (&WorkerId, Uuid),
-    (status, reason): (WorkerStatus, &Option<String>),
+    id: &WorkerId,
+    instance: Uuid,
+    status: WorkerStatus,
+    reason: &Option<String>,
     moves: &[Relocation],
 ) -> Result<CommandOutcome, CommandRefusal> {
     let worker = state.workers.get_mut(id).ok_or_else(|| CommandRefusal::UnknownWorker(id.clone()))?;
@@ -96,8 +98,10 @@ pub(super) fn leave(
     instance: Uuid,
 ) -> Result<CommandOutcome, CommandRefusal> {
     let reason = Some("it is about to end".to_string());
-    let left = status(state, now_ms, (id, instance), (WorkerStatus::Draining, &reason), &[])?;
-    state.workers.get_mut(id).into_iter().for_each(|worker| worker.leaves = true);
+    let left = status(state, now_ms, id, instance, WorkerStatus::Draining, &reason, &[])?;
+    if let Some(worker) = state.workers.get_mut(id) {
+        worker.leaves = true;
+    }
     Ok(left)
 }
 

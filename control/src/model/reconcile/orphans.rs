@@ -55,7 +55,11 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
                 let is_migration = old.is_some_and(|old| *old != target);
                 targets.push((key.clone(), target, is_migration));
             }
-            _ => old.into_iter().for_each(|old| occupancy.put(key, old)),
+            _ => {
+                if let Some(old) = old {
+                    occupancy.put(key, old);
+                }
+            }
         }
     }
     let reason = |is_migration: bool| is_migration.then_some(MigrationReason::Failover);

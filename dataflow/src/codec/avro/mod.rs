@@ -41,7 +41,9 @@ impl AvroSchema {
         let invalid = |error| format!("invalid Avro schema: {error}");
         let (root, others) = Schema::parse_str_with_list(text, references).map_err(invalid)?;
         let mut names = HashMap::new();
-        others.iter().chain([&root]).for_each(|schema| collect_names(schema, &mut names));
+        for schema in others.iter().chain([&root]) {
+            collect_names(schema, &mut names);
+        }
         Ok(AvroSchema { root, names })
     }
 
@@ -62,8 +64,16 @@ fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
         names.insert(name.clone(), schema.clone());
     }
     match schema {
-        Schema::Record(record) => record.fields.iter().for_each(|field| collect_names(&field.schema, names)),
-        Schema::Union(union) => union.variants().iter().for_each(|variant| collect_names(variant, names)),
+        Schema::Record(record) => {
+            for field in &record.fields {
+                collect_names(&field.schema, names);
+            }
+        }
+        Schema::Union(union) => {
+            for variant in union.variants() {
+                collect_names(variant, names);
+            }
+        }
         Schema::Array(array) => collect_names(&array.items, names),
         Schema::Map(map) => collect_names(&map.types, names),
         _ => {}

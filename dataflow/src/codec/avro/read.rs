@@ -75,7 +75,9 @@ impl<'p> AvroReader<'p> {
             allowed = allowed
                 .checked_sub(count.unsigned_abs())
                 .ok_or_else(|| self.invalid("a collection has too many items"))?;
-            (0..count.unsigned_abs()).try_for_each(|_| item(self))?;
+            for _ in 0..count.unsigned_abs() {
+                item(self)?;
+            }
         }
     }
 
@@ -119,7 +121,9 @@ impl AvroSchema {
         match self.resolve(schema).map_err(|why| reader.invalid(why))? {
             Schema::Record(record) => {
                 out.open(b'{')?;
-                record.fields.iter().try_for_each(|field| self.value(&field.schema, reader, out.key(&field.name)))?;
+                for field in &record.fields {
+                    self.value(&field.schema, reader, out.key(&field.name))?;
+                }
                 out.close(b'}')
             }
             Schema::Map(map) => {

@@ -93,7 +93,9 @@ impl AvroWriter<'_> {
     ) -> Result<(), String> {
         if count > 0 {
             self.long(count as i64);
-            items.into_iter().try_for_each(|next| item(self, next))?;
+            for next in items {
+                item(self, next)?;
+            }
         }
         self.long(0);
         Ok(())

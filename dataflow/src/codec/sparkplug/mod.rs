@@ -195,7 +195,7 @@ fn write_metrics(
                 }
             },
         };
-        open_record((Some(topic.group), topic.node, topic.device), topic.kind_name, name, out)?;
+        open_record(Some(topic.group), topic.node, topic.device, topic.kind_name, name, out)?;
         let name = name.unwrap_or_default();
         let ty = if metric.datatype == 0 { type_of(name) } else { metric.datatype };
         let value = metric.value.filter(|_| !metric.is_null);
@@ -222,7 +222,9 @@ fn write_metrics(
 }
 
 fn open_record(
-    (group, node, device): (Option<&str>, &str, &str),
+    group: Option<&str>,
+    node: &str,
+    device: &str,
     kind: &str,
     name: Option<&str>,
     out: &mut DecodedPayload,
@@ -256,7 +258,7 @@ fn host_state(host: &str, payload: &[u8], out: &mut DecodedPayload) -> Result<()
         online: bool,
     }
     let state: HostState = serde_json::from_slice(payload).map_err(invalid)?;
-    open_record((None, host, ""), "STATE", Some("online"), out)?;
+    open_record(None, host, "", "STATE", Some("online"), out)?;
     out.key("value").literal(state.online);
     close_record(None, out)
 }

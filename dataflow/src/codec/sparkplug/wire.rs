@@ -226,7 +226,9 @@ fn write_array(bytes: &[u8], element: u32, out: &mut DecodedPayload) -> Result<(
             }
         }
         datatype::STRING => {
-            str::from_utf8(bytes).map_err(|_| malformed())?.split_terminator('\0').for_each(|text| out.text(text));
+            for text in str::from_utf8(bytes).map_err(|_| malformed())?.split_terminator('\0') {
+                out.text(text);
+            }
         }
         _ => {
             let width = match element {

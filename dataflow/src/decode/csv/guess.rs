@@ -216,7 +216,9 @@ fn better<'t>(best: Option<Sample<'t>>, other: Sample<'t>) -> Option<Sample<'t>>
 fn widest(rows: &[SampleRow<'_>]) -> (usize, usize) {
     let widths = rows.iter().map(|row| row.cells.len()).filter(|width| *width > 1);
     let mut counts = std::collections::BTreeMap::new();
-    widths.for_each(|width| *counts.entry(width).or_insert(0) += 1);
+    for width in widths {
+        *counts.entry(width).or_insert(0) += 1;
+    }
     counts.into_iter().map(|(width, count)| (count, width)).max().unwrap_or((0, 1))
 }
 
@@ -340,7 +342,9 @@ fn decimal_mark(delimiter: u8, data: &[&SampleRow<'_>]) -> DecimalMark {
     let mut commas = 0;
     for column in 0..width {
         let mut evidence = MarkEvidence::default();
-        data.iter().filter_map(|row| row.cells.get(column)).for_each(|cell| evidence.see(&cell.text));
+        for cell in data.iter().filter_map(|row| row.cells.get(column)) {
+            evidence.see(&cell.text);
+        }
         let (point, comma) = evidence.settled(delimiter);
         points += usize::from(point);
         commas += usize::from(comma);

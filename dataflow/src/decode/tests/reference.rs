@@ -90,7 +90,9 @@ pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
     if !declares("data") {
         let more: Vec<_> =
             beside.iter().filter(|(name, _)| declares(name)).map(|(a, b)| (a.clone(), b.clone())).collect();
-        more.into_iter().for_each(|(name, value)| _ = record.entry(name).or_insert(value));
+        for (name, value) in more {
+            record.entry(name).or_insert(value);
+        }
     }
     let times = input.map(|input| inputs[input].times.clone()).unwrap_or_default();
     let times = TimeReader::try_from(times).expect("the notation is right");

@@ -188,7 +188,11 @@ impl Cells {
             Cells::Bool(cells) => cells.append_nulls(count),
             Cells::Int(cells) | Cells::Time(cells) | Cells::Duration(cells) => cells.append_nulls(count),
             Cells::Float(cells) => cells.append_nulls(count),
-            Cells::Str(texts) => (0..count).for_each(|_| texts.push(None)),
+            Cells::Str(texts) => {
+                for _ in 0..count {
+                    texts.push(None);
+                }
+            }
             Cells::Any(values) => values.resize(values.len() + count, Value::Null),
         }
     }

@@ -68,7 +68,9 @@ impl Chains {
 
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
-        self.head(hash).into_iter().for_each(prefetch);
+        if let Some(entry) = self.head(hash) {
+            prefetch(entry);
+        }
     }
 
     /// Prefetches the link of the newest row in a bucket, and returns that row.

@@ -51,7 +51,9 @@ impl Tuples {
     /// Appends others, of which the same inputs are found.
     pub fn append(&mut self, mut others: Tuples) {
         self.entry.append(&mut others.entry);
-        self.rows.iter_mut().zip(&mut others.rows).for_each(|(rows, more)| rows.append(more));
+        for (rows, more) in self.rows.iter_mut().zip(&mut others.rows) {
+            rows.append(more);
+        }
     }
 }
 

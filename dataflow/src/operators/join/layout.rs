@@ -203,7 +203,9 @@ fn route(from: usize, classes: &[EquivalenceClass], inputs: &mut [JoinInput], co
         found[input] = true;
         let ready = |place: &usize| !asked[*place] && reads(&conditions[*place]).iter().all(|(read, _)| found[*read]);
         let ready: Vec<usize> = (0..conditions.len()).filter(ready).collect();
-        ready.iter().for_each(|place| asked[*place] = true);
+        for place in &ready {
+            asked[*place] = true;
+        }
         let condition = ready.iter().map(|place| conditions[*place].clone());
         let condition = condition.reduce(|all, next| Expr::And(Box::new(all), Box::new(next)));
         steps.push(LookupStep { condition, ..step });

@@ -76,11 +76,15 @@ impl Lookups {
             let Some(index) = step.index else { continue };
             let hash = probe_hash(sides, step, |_| entry.row as usize);
             // Its own index usually has the same hash.
-            [step.input, entry.input as usize].into_iter().for_each(|input| sides[input].prefetch_buckets(hash));
+            for input in [step.input, entry.input as usize] {
+                sides[input].prefetch_buckets(hash);
+            }
             probes[count] = (step.input, index, hash);
             count += 1;
         }
-        probes[..count].iter().for_each(|(input, index, hash)| sides[*input].prefetch_newest(*index, *hash));
+        for (input, index, hash) in &probes[..count] {
+            sides[*input].prefetch_newest(*index, *hash);
+        }
     }
 
     /// Finds what an entry matches among those that entered before it.
@@ -108,7 +112,9 @@ impl Lookups {
 
     /// Follows the routes to their ends.
     pub fn finish(&mut self, sides: &[JoinSide], entering: &EnteringChunk, found: &mut Tuples) {
-        (0..self.first.len()).for_each(|route| self.flush(route, sides, entering, found));
+        for route in 0..self.first.len() {
+            self.flush(route, sides, entering, found);
+        }
     }
 
     fn flush(&mut self, route: usize, sides: &[JoinSide], entering: &EnteringChunk, found: &mut Tuples) {

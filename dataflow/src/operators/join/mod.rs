@@ -97,13 +97,13 @@ impl Join {
         let mut places = Vec::new();
         if self.waiting.len() == 0 && all().all(reached) {
             for (input, passed) in all() {
-                self.take((input, &order[input]), passed, chunk.order(), &mut places);
+                self.take(input, &order[input], passed, chunk.order(), &mut places);
             }
             // The places of each input are in order already.
             places.sort();
         } else {
             for (input, passed) in all() {
-                let place = |row: u32| place((input, &order[input]), passed, chunk.order(), row);
+                let place = |row: u32| place(input, &order[input], passed, chunk.order(), row);
                 let picked: Vec<WaitingRecord> = passed.picked.iter().map(|row| place(*row)).collect();
                 self.waiting.push(input, &passed.new_records, &passed.picked, &picked);
             }
@@ -127,7 +127,8 @@ impl Join {
     /// Takes records all of which enter at once.
     fn take(
         &mut self,
-        (input, order): (usize, &[u32]),
+        input: usize,
+        order: &[u32],
         passed: &FilteredRows,
         chunk: u64,
         places: &mut Vec<WaitingRecord>,
@@ -140,7 +141,7 @@ impl Join {
         let first = self.sides[input].records.len() as u32;
         self.sides[input].append(&passed.new_records, &sorted, self.kept[input]);
         let numbered =
-            |(&row, number): (&u32, u32)| WaitingRecord { row: number, ..place((input, order), passed, chunk, row) };
+            |(&row, number): (&u32, u32)| WaitingRecord { row: number, ..place(input, order, passed, chunk, row) };
         places.extend(sorted.iter().zip(first..).map(numbered));
     }
 
@@ -161,7 +162,9 @@ impl Join {
         }
         self.lookups.finish(&self.sides, entering, &mut found);
         for input in (0..self.sides.len()).filter(|input| self.kept[*input]) {
-            found.rows[input].iter().for_each(|row| self.sides[input].match_row(*row));
+            for row in &found.rows[input] {
+                self.sides[input].match_row(*row);
+            }
         }
         self.entered += entering.entries.len() as u64;
         self.results.matched(found, &self.sides, &self.layout, entering)
@@ -185,7 +188,7 @@ impl Join {
                 }
                 side.front += 1;
             }
-            parts.extend(self.results.unmatched(input, &left, &self.sides, &self.layout, (chunk, context)));
+            parts.extend(self.results.unmatched(input, &left, &self.sides, &self.layout, chunk, context));
         }
         parts
     }
@@ -197,7 +200,7 @@ fn has_left(end: i64, w: i64) -> bool {
 }
 
 /// Where a row of an input stands, given the places of its rows in the chunk.
-fn place((input, order): (usize, &[u32]), passed: &FilteredRows, chunk: u64, row: u32) -> WaitingRecord {
+fn place(input: usize, order: &[u32], passed: &FilteredRows, chunk: u64, row: u32) -> WaitingRecord {
     let time = passed.rows.time[row as usize];
     let pos = passed.rows.pos[row as usize];
     WaitingRecord { time, chunk, pos, order: order[row as usize], row, input: input as u32 }
@@ -247,10 +250,16 @@ impl Operator for Join {
         }
         let ports = self.arrival_order.ports();
         late.sort_by_key(|(input, _)| ports.iter().position(|port| port == input));
-        late.iter().for_each(|(input, rows)| (0..rows.len()).for_each(|row| context.late(*input, rows, row)));
+        for (input, rows) in &late {
+            for row in 0..rows.len() {
+                context.late(*input, rows, row);
+            }
+        }
         let entries = self.arrive(chunk, &passed, &progress);
         let matched = self.enter(&EnteringChunk { chunk, entries: &entries, context });
-        self.sides.iter_mut().zip(&self.layout.inputs).for_each(|(side, join_input)| side.put_in_order(join_input));
+        for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
+            side.put_in_order(join_input);
+        }
         let mut parts = self.leave(chunk, &progress, context);
         parts.splice(0..0, matched);
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {

@@ -78,9 +78,13 @@ impl StoredRecords {
 
     /// Forgets the first records.
     pub fn trim(&mut self, count: usize) {
-        self.cells.iter_mut().for_each(|cells| cells.trim(count));
+        for cells in &mut self.cells {
+            cells.trim(count);
+        }
         trim(&mut self.time, count);
         trim(&mut self.began, count);
-        self.hashes.iter_mut().for_each(|hashes| trim(hashes, count));
+        for hashes in &mut self.hashes {
+            trim(hashes, count);
+        }
     }
 }

@@ -72,7 +72,9 @@ impl ReorderBuffer {
         }
         let new_records = self.gather(&places);
         if self.places.is_empty() {
-            self.records.iter_mut().for_each(|records| records.trim(records.len()));
+            for records in &mut self.records {
+                records.trim(records.len());
+            }
             self.places.shrink_to(KEPT);
         } else if self.records.iter().map(StoredRecords::len).sum::<usize>() > 2 * self.places.len() + TRIM_ROWS {
             self.compact();
@@ -100,7 +102,9 @@ impl ReorderBuffer {
         for Reverse(place) in &self.places {
             batches.entry((place.input, place.chunk)).or_default().0 += 1;
         }
-        batches.iter_mut().for_each(|(batch, (_, written))| *written = self.written.get(batch).copied());
+        for (batch, (_, written)) in &mut batches {
+            *written = self.written.get(batch).copied();
+        }
         let of_batches = batches.values_mut().map(|(records, written)| WrittenBatch { records: *records, written });
         let taken = changed_batches::take_changed(of_batches.collect(), into);
         self.written = batches.iter().filter_map(|(batch, (_, written))| Some((*batch, (*written)?))).collect();
@@ -124,7 +128,9 @@ impl ReorderBuffer {
 
     fn gather(&self, places: &[WaitingRecord]) -> Vec<NewRecords> {
         let mut rows = vec![Vec::new(); self.records.len()];
-        places.iter().for_each(|place| rows[place.input as usize].push(place.row));
+        for place in places {
+            rows[place.input as usize].push(place.row);
+        }
         self.records.iter().zip(&rows).map(|(records, rows)| records.gather(rows)).collect()
     }
 

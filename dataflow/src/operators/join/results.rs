@@ -9,7 +9,7 @@ use crate::batch::{Chunk, EventTypes, Rows};
 use crate::kernel::RowRecord;
 use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
-use crate::trace::{RowId, Tracer};
+use crate::trace::{RowId, TracePoint, Tracer};
 use crate::whole::Whole;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::plan::{self, Expr};
@@ -81,7 +81,7 @@ impl JoinResults {
             hidden.rank.push(rank);
         }
         number_ties(&hidden.pos, &hidden.time, &mut hidden.rank);
-        self.rows(&found.rows, hidden, (sides, layout), entering.chunk, entering.context)
+        self.rows(&found.rows, hidden, sides, layout, entering.chunk, entering.context)
     }
 
     /// Records of one input that nothing matched, with position and time of their rows.
@@ -91,7 +91,8 @@ impl JoinResults {
         left: &[(u64, i64, u32)],
         sides: &[JoinSide],
         layout: &JoinLayout,
-        (chunk, context): (&Chunk, &OperatorContext),
+        chunk: &Chunk,
+        context: &OperatorContext,
     ) -> Option<Rows> {
         let join_input = &layout.inputs[input];
         let records = &sides[input].records;
@@ -107,14 +108,15 @@ impl JoinResults {
             time: left.iter().map(|(_, time, _)| *time).collect(),
             rank: left.iter().map(|(.., row)| rank(*row as usize)).collect(),
         };
-        self.rows(&rows, hidden, (sides, layout), chunk, context)
+        self.rows(&rows, hidden, sides, layout, chunk, context)
     }
 
     fn rows(
         &mut self,
         rows: &[Vec<u32>],
         hidden: Hidden,
-        (sides, layout): (&[JoinSide], &JoinLayout),
+        sides: &[JoinSide],
+        layout: &JoinLayout,
         chunk: &Chunk,
         context: &OperatorContext,
     ) -> Option<Rows> {
@@ -131,11 +133,13 @@ impl JoinResults {
         }
         if let Some(tracer) = context.tracer() {
             let part = |index: usize, input: usize| {
-                let stored = (&layout.inputs[input], &sides[input].records, *rows[input].get(index)? as usize);
-                Some((input as u32, locate(tracer, input, stored, context)))
+                let join_input = &layout.inputs[input];
+                let records = &sides[input].records;
+                let stored = *rows[input].get(index)? as usize;
+                Some((input as u32, locate(tracer, input, join_input, records, stored, context)))
             };
             let parts = (0..table.len()).map(|index| (0..rows.len()).filter_map(|input| part(index, input)).collect());
-            columns.push(tracer.parts_column((chunk.seq, context.node), parts.collect()));
+            columns.push(tracer.parts_column(TracePoint { chunk: chunk.seq, node: context.node }, parts.collect()));
         }
         let event = EventTypes::One(context.stream());
         Some(Rows { columns, event, whole, rank: Some(Arc::new(rank)), ..table })
@@ -171,11 +175,13 @@ impl JoinResults {
 fn locate(
     tracer: &Tracer,
     input: usize,
-    (join_input, records, stored): (&JoinInput, &StoredRecords, usize),
+    join_input: &JoinInput,
+    records: &StoredRecords,
+    stored: usize,
     context: &OperatorContext,
 ) -> Option<RowId> {
     let (chunk, index) = records.began[stored].record();
-    tracer.locate((chunk, context.node().inputs[input]), index, |rows, row| {
+    tracer.locate(TracePoint { chunk, node: context.node().inputs[input] }, index, |rows, row| {
         let record = RowRecord { rows, layout: context.input_layout(input), row, parts: &[] };
         let value = |source: &CellSource| match source {
             CellSource::Column(column) => record.column(*column),

@@ -75,7 +75,7 @@ struct HeldRecords {
 }
 
 /// Writes a part of the state of a bin. `within`: what else names it among the changes of the bin.
-fn write(into: &mut SnapshotWriter, (bin, within): (usize, u64), part: SavedRecords, numbers: &[u64]) {
+fn write(into: &mut SnapshotWriter, bin: usize, within: u64, part: SavedRecords, numbers: &[u64]) {
     if part.records.len() == 0 {
         return;
     }
@@ -103,14 +103,16 @@ impl Join {
                 let numbers: Vec<u64> = rows.iter().map(|row| side.entered[*row as usize]).collect();
                 let records = side.records.pick(&rows);
                 let part = SavedRecords { input: input as u32, records, matched, places: None };
-                write(into, (bin, snapshot), part, &numbers);
+                write(into, bin, snapshot, part, &numbers);
             }
         }
         let waiting = match into.changes() {
             None => (0..self.sides.len()).map(|input| self.waiting.in_order(input)).collect(),
             Some(_) => self.waiting.take_changed(into),
         };
-        waiting.into_iter().for_each(|places| self.save_waiting(places, into));
+        for places in waiting {
+            self.save_waiting(places, into);
+        }
     }
 
     /// Writes records of one input that wait.
@@ -124,7 +126,7 @@ impl Join {
         }
         for (bin, places) in places.into_iter().enumerate() {
             let records = records.pick(&places.iter().map(|place| place.row).collect::<Vec<_>>());
-            write(into, (bin, chunk), SavedRecords { input, records, matched: Vec::new(), places: Some(places) }, &[]);
+            write(into, bin, chunk, SavedRecords { input, records, matched: Vec::new(), places: Some(places) }, &[]);
         }
     }
 

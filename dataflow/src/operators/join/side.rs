@@ -107,7 +107,9 @@ impl JoinSide {
         if kept {
             side.matched = order.iter().map(|row| self.matched[*row as usize]).collect();
         }
-        order.iter().for_each(|row| side.enter(join_input, self.entered[*row as usize]));
+        for row in &order {
+            side.enter(join_input, self.entered[*row as usize]);
+        }
         side.go_on_since(None);
         *self = side;
     }
@@ -128,7 +130,9 @@ impl JoinSide {
 
     #[inline]
     pub fn prefetch_buckets(&self, hash: u64) {
-        self.indexes.iter().for_each(|index| index.prefetch_bucket(hash));
+        for index in &self.indexes {
+            index.prefetch_bucket(hash);
+        }
     }
 
     /// Prefetches the row that [`JoinSide::walk`] looks at first.
@@ -137,7 +141,9 @@ impl JoinSide {
         if let Some(row) = self.indexes[index].prefetch_newest(hash).filter(|row| *row >= self.front) {
             prefetch(&self.records.time[row]);
             prefetch(&self.entered[row]);
-            self.records.cells.iter().for_each(|cells| cells.prefetch(row));
+            for cells in &self.records.cells {
+                cells.prefetch(row);
+            }
         }
     }
 

@@ -221,7 +221,9 @@ fn expected(case: &Case, events: &[Event]) -> (Vec<String>, u64) {
         if event.time < w {
             late += u64::from(!inputs.is_empty());
         } else {
-            inputs.into_iter().for_each(|input| accepted[input].push(event));
+            for input in inputs {
+                accepted[input].push(event);
+            }
         }
         w = w.max(event.time - case.out_of_order);
     }
@@ -231,7 +233,9 @@ fn expected(case: &Case, events: &[Event]) -> (Vec<String>, u64) {
     while accepted.iter().all(|records| !records.is_empty()) {
         let records: Vec<&Event> = picked.iter().zip(&accepted).map(|(row, records)| records[*row]).collect();
         if holds(join, &records) {
-            picked.iter().enumerate().for_each(|(input, row)| matched[input][*row] = true);
+            for (input, row) in picked.iter().enumerate() {
+                matched[input][*row] = true;
+            }
             let all: Vec<Option<&Event>> = records.iter().map(|record| Some(*record)).collect();
             let time = records.iter().map(|record| record.time).max().unwrap();
             rows.push((time, false, join.items.iter().map(|item| value(item, &all)).collect()));

@@ -126,8 +126,12 @@ impl SourceTime {
         }
         if self.passed < UNHEARD {
             self.passed = now.map_or(time, |now| now.min(time));
-            self.keys.values_mut().for_each(|clock| clock.spoke = self.passed);
-            (0..self.keys.len()).for_each(|place| self.changed.touch(place));
+            for clock in self.keys.values_mut() {
+                clock.spoke = self.passed;
+            }
+            for place in 0..self.keys.len() {
+                self.changed.touch(place);
+            }
         }
         let passed = self.passed;
         let fresh = KeyClock { time, spoke: passed, ahead: time.saturating_sub(passed).max(0), heard: true };
@@ -268,9 +272,9 @@ impl KeyClocks {
             }
             told(KeyMoment { record, key, was, clock: Some(clock) });
             if self.sources[source].keys.len() > self.most {
-                self.forget(source).into_iter().for_each(|(key, was)| {
+                for (key, was) in self.forget(source) {
                     told(KeyMoment { record, key, was: Some(was), clock: None });
-                });
+                }
             }
         }
         if let Some(clock) = chunk.clocks.last() {
@@ -297,7 +301,9 @@ impl KeyClocks {
         silent.sort_unstable();
         let mut gone = |(_, key): &(i64, u64)| {
             let clock = self.sources[source].keys.get(key).copied()?;
-            self.sources.iter_mut().enumerate().for_each(|(number, source)| source.forget(number, *key));
+            for (number, source) in self.sources.iter_mut().enumerate() {
+                source.forget(number, *key);
+            }
             Some((*key, clock))
         };
         silent.iter().filter_map(&mut gone).collect()

@@ -170,7 +170,9 @@ impl PerKey {
             }
         });
         if std::mem::take(&mut self.stale) || self.clocks.counting() != counting {
-            self.alarms.iter_mut().for_each(BinaryHeap::clear);
+            for alarm in &mut self.alarms {
+                alarm.clear();
+            }
             for (key, of_key) in &mut self.held {
                 of_key.alarm = None;
                 turns.of(*key);
@@ -252,7 +254,7 @@ impl Operator for PerKey {
             };
             let here = KeyAt { source, clock, passed: passage.before(0) };
             let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
-            let mut steps = KeySteps::new(step, self.out_of_order, (&mut of_key, &mut self.spare), here);
+            let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
             let is_known = steps.take(turn);
             let here = steps.here;
             let has_changed = steps.has_changed;
@@ -276,7 +278,9 @@ impl Operator for PerKey {
     }
 
     fn end(&self, context: &OperatorContext) {
-        self.held.values().flat_map(|of_key| &of_key.operator).for_each(|operator| operator.end(context));
+        for operator in self.held.values().flat_map(|of_key| &of_key.operator) {
+            operator.end(context);
+        }
     }
 
     fn open(&self) -> u64 {

@@ -110,7 +110,9 @@ impl PerKey {
         let mut operator = None;
         if let Some(parts) = parts {
             let mut state = template.clone();
-            parts.into_iter().try_for_each(|(bin, bytes)| state.add_part(bin, bytes))?;
+            for (bin, bytes) in parts {
+                state.add_part(bin, bytes)?;
+            }
             let mut fresh = build_operator(context).map_err(SnapshotError::Misfit)?;
             fresh.restore(&SnapshotReader::new(&state, 0, 1), context)?;
             operator = Some(fresh);

@@ -52,7 +52,8 @@ impl<'c> KeySteps<'c> {
     pub fn new(
         of: KeyStep<'c>,
         out_of_order: i64,
-        (of_key, spare): (&'c mut KeyOperator, &'c mut Vec<Box<dyn Operator + Send>>),
+        of_key: &'c mut KeyOperator,
+        spare: &'c mut Vec<Box<dyn Operator + Send>>,
         here: KeyAt,
     ) -> KeySteps<'c> {
         let results = Vec::new();

@@ -24,7 +24,9 @@ impl SequenceEngine {
         let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
         if strict || automaton.by_partition[port] & mask != 0 {
-            runs.of_partition(partition).filter(|&run| wanted(run)).for_each(|run| self.touched.push(run));
+            for run in runs.of_partition(partition).filter(|&run| wanted(run)) {
+                self.touched.push(run);
+            }
             return;
         }
         for (bit, lookup) in &automaton.by_lookup[port] {
@@ -130,7 +132,7 @@ impl SequenceEngine {
     #[inline]
     fn fits(&mut self, candidate: &Candidate, run: u32, incoming: &IncomingRecord) -> bool {
         match candidate.step.drops {
-            Some(group) => self.takes_without((candidate.taker, group), run, incoming),
+            Some(group) => self.takes_without(candidate.taker, group, run, incoming),
             None if candidate.member.is_some_and(|member| member.bit & self.store.runs.get(run).filled != 0) => false,
             None => self.takes(candidate.taker, Some(run), incoming),
         }
@@ -153,7 +155,9 @@ impl SequenceEngine {
             self.store.list(run, usize::MAX, incoming.automaton, &mut self.interpreter);
             self.trace_change(run, RunChange::Switched);
         } else if state.reports {
-            state.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
+            if let Some(group) = state.drops {
+                self.drop_iteration(run, group);
+            }
             self.end_all(run, incoming, context);
         } else {
             self.end_with_followers(run, RunEnd::Interrupted, context);
@@ -166,13 +170,19 @@ impl SequenceEngine {
         let automaton = incoming.automaton;
         let taker = &automaton.takers[candidate.taker];
         let step = &candidate.step;
-        step.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
+        if let Some(group) = step.drops {
+            self.drop_iteration(run, group);
+        }
         for note in &taker.notes {
             self.say(note, run, incoming, context);
         }
         self.store.capture(run, taker, incoming, self.event);
-        step.opens.iter().for_each(|group| self.begin_iteration(run, *group, incoming));
-        automaton.absence_slot.into_iter().for_each(|slot| self.mark_if_too_soon(run, slot, incoming));
+        for group in &step.opens {
+            self.begin_iteration(run, *group, incoming);
+        }
+        if let Some(slot) = automaton.absence_slot {
+            self.mark_if_too_soon(run, slot, incoming);
+        }
         let at = self.store.runs.get_mut(run);
         let (next, emits) = match candidate.member {
             Some(member) if at.filled | member.bit != member.all => {

@@ -51,9 +51,15 @@ pub fn aggregate(call: &AggregateCall, slot: usize, run: &RunView) -> Value {
 pub fn summed(sequence: &Sequence) -> Vec<Vec<u32>> {
     let found = RefCell::new(vec![Vec::new(); sequence.slots.len()]);
     let look = |expr: &Expr| look_for_sums(expr, &found);
-    sequence.items.iter().for_each(look);
+    for expr in &sequence.items {
+        look(expr);
+    }
     let elements = sequence.alternatives.iter().flatten().flat_map(Element::events);
-    elements.chain(&sequence.nots).chain(&sequence.untils).for_each(|event| exprs_of(event).for_each(look));
+    for event in elements.chain(&sequence.nots).chain(&sequence.untils) {
+        for expr in exprs_of(event) {
+            look(expr);
+        }
+    }
     found.into_inner()
 }
 

@@ -217,7 +217,7 @@ impl Automaton {
         let takers: Vec<_> = sequence.alternatives.iter().map(of_alternative).collect::<Result<_, _>>()?;
         for state in &graph.states {
             let first = &graph.states[graph.starts[state.alternative] as usize];
-            let state = automaton.state(sequence, (state, first), &takers[state.alternative], &nots);
+            let state = automaton.state(sequence, state, first, &takers[state.alternative], &nots);
             automaton.states.push(state);
         }
         for (index, first) in graph.starts.into_iter().enumerate() {
@@ -312,7 +312,8 @@ impl Automaton {
     fn state(
         &mut self,
         sequence: &Sequence,
-        (of, first): (&StepState, &StepState),
+        of: &StepState,
+        first: &StepState,
         takers: &[Vec<usize>],
         nots: &[usize],
     ) -> AutomatonState {
@@ -345,7 +346,9 @@ impl Automaton {
     fn add_alternative(&mut self, sequence: &Sequence, first: u32, takers: &[Vec<usize>]) {
         let index = self.alternatives.len();
         let opens = &self.states[first as usize].candidates;
-        opens.iter().map(|of| &self.takers[of.taker]).for_each(|taker| self.opening[taker.port] |= taker.bit);
+        for taker in opens.iter().map(|of| &self.takers[of.taker]) {
+            self.opening[taker.port] |= taker.bit;
+        }
         self.alternatives.push(Alternative {
             first,
             has_optional_start: opens.iter().any(|of| of.step.element != opens[0].step.element),

@@ -138,7 +138,9 @@ impl CaptureBuffer {
 
     /// Records come in any order while the state of a key is read.
     pub fn read_state(&mut self, is_read: bool) {
-        self.pools.iter_mut().for_each(|pool| pool.records.read_state(is_read));
+        for pool in &mut self.pools {
+            pool.records.read_state(is_read);
+        }
     }
 
     #[inline]

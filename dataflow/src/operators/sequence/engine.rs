@@ -19,7 +19,7 @@ use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
 use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
-use crate::trace::RunEnd;
+use crate::trace::{RunEnd, TracePoint};
 use rarog_lang::plan::{Element, Sequence, SequenceEvent};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -162,9 +162,15 @@ impl SequenceEngine {
 
     /// Frees the keys that have expired at the watermark, after a chunk of so many records.
     pub fn expire_keys(&mut self, w: i64, records: usize) {
-        self.absences.iter_mut().for_each(|absences| absences.expire(w, records));
-        self.trends.iter_mut().for_each(|trends| trends.keys.expire(w, records));
-        self.forecaster.iter_mut().for_each(|forecaster| forecaster.contexts.expire(w, records));
+        if let Some(absences) = &mut self.absences {
+            absences.expire(w, records);
+        }
+        if let Some(trends) = &mut self.trends {
+            trends.keys.expire(w, records);
+        }
+        if let Some(forecaster) = &mut self.forecaster {
+            forecaster.contexts.expire(w, records);
+        }
     }
 
     /// The records of all matches since the last call.
@@ -172,7 +178,7 @@ impl SequenceEngine {
         let Some((trace, tracer)) = self.trace.as_mut().zip(context.tracer()) else {
             return self.items.rows(chunk, None, context);
         };
-        let at = (chunk.seq, context.node);
+        let at = TracePoint { chunk: chunk.seq, node: context.node };
         tracer.run_events(at, std::mem::take(&mut trace.events));
         self.items.rows(chunk, Some(tracer.parts_column(at, std::mem::take(&mut trace.matches))), context)
     }
@@ -211,7 +217,11 @@ impl SequenceEngine {
                 self.store.runs.touch(partition);
             }
             match self.automaton.skip {
-                None => touched.iter().for_each(|&run| self.advance(run, incoming, context)),
+                None => {
+                    for &run in &touched {
+                        self.advance(run, incoming, context);
+                    }
+                }
                 Some(_) => self.advance_unused(&touched, incoming, context),
             }
             self.touched = touched;
@@ -341,7 +351,7 @@ impl SequenceEngine {
     /// Ends all runs whose deadline lies before a time; at the end of input, all.
     pub fn expire(&mut self, time: i64, progress: &Progress, context: &OperatorContext) {
         if let Some(trends) = &mut self.trends {
-            return trends.fire((time, progress), &mut self.items, &mut self.interpreter, self.trace.as_deref_mut());
+            return trends.fire(time, progress, &mut self.items, &mut self.interpreter, self.trace.as_deref_mut());
         }
         while let Some(&first) = self.deadlines.front() {
             if first.time >= time && time != FOREVER {
@@ -382,10 +392,14 @@ impl SequenceEngine {
         let reports = state.reports;
         let drops = state.drops;
         self.used_up = 0;
-        self.trace.iter_mut().for_each(|trace| trace.cause = (None, time));
+        if let Some(trace) = &mut self.trace {
+            trace.cause = (None, time);
+        }
         if reports && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
-            drops.into_iter().for_each(|group| self.drop_iteration(run, group));
+            if let Some(group) = drops {
+                self.drop_iteration(run, group);
+            }
             self.complete(run, &MatchEnd { time, pos, began }, context);
         } else {
             self.count_end(run, if reports { RunEnd::Cancelled } else { RunEnd::Expired }, context);
@@ -444,7 +458,9 @@ impl SequenceEngine {
         let mut events = std::mem::take(&mut self.compared);
         events.clear();
         let slots = 0..self.automaton.slots;
-        slots.for_each(|slot| events.extend(self.store.events(run, slot)));
+        for slot in slots {
+            events.extend(self.store.events(run, slot));
+        }
         events.sort_unstable();
         // A member of a group has its record in two slots.
         events.dedup();

@@ -109,8 +109,12 @@ impl RunStore {
         let members: Vec<u32> = std::iter::once(run).chain(self.runs.followers(run)).collect();
         self.index.remove_all(run);
         self.runs.unlink(run);
-        members[1..].iter().for_each(|&member| self.settle(member, run, automaton));
-        members.into_iter().for_each(|member| self.add_follower(member, leader, ahead));
+        for &member in &members[1..] {
+            self.settle(member, run, automaton);
+        }
+        for member in members {
+            self.add_follower(member, leader, ahead);
+        }
         true
     }
 

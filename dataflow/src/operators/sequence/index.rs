@@ -116,7 +116,9 @@ impl RunIndex {
 
     /// Takes a run out of all lists.
     pub fn remove_all(&mut self, run: u32) {
-        (0..self.signatures).for_each(|signature| self.remove(run, signature));
+        for signature in 0..self.signatures {
+            self.remove(run, signature);
+        }
     }
 
     /// Adds the runs that are listed under a hash.

@@ -34,26 +34,25 @@ impl SequenceEngine {
 
     pub(super) fn drop_iteration(&mut self, run: u32, group: usize) {
         let (kept, latest) = self.before_iteration(run, group);
-        kept.into_iter().enumerate().for_each(|(slot, chain)| self.store.cut(run, slot, chain));
+        for (slot, chain) in kept.into_iter().enumerate() {
+            self.store.cut(run, slot, chain);
+        }
         let at = self.store.runs.get_mut(run);
         (at.last, at.filled) = (latest, 0);
     }
 
     /// Returns whether a taker would take the record if the run dropped the group's latest iteration.
     #[cold]
-    pub(super) fn takes_without(
-        &mut self,
-        (taker, group): (usize, usize),
-        run: u32,
-        incoming: &IncomingRecord,
-    ) -> bool {
+    pub(super) fn takes_without(&mut self, taker: usize, group: usize, run: u32, incoming: &IncomingRecord) -> bool {
         if !incoming.passes(&incoming.automaton.takers[taker]) {
             return false;
         }
         let (mut chains, mut last) = self.before_iteration(run, group);
         let mut swap = |engine: &mut SequenceEngine| {
             let runs = &mut engine.store.runs;
-            chains.iter_mut().enumerate().for_each(|(slot, chain)| std::mem::swap(runs.chain_mut(run, slot), chain));
+            for (slot, chain) in chains.iter_mut().enumerate() {
+                std::mem::swap(runs.chain_mut(run, slot), chain);
+            }
             std::mem::swap(&mut runs.get_mut(run).last, &mut last);
         };
         swap(self);

@@ -31,7 +31,9 @@ impl LookAhead {
         let expiring = || engine.expiring(last.time()).take(BLOCK);
         self.partitions.clear();
         self.runs.clear();
-        expiring().for_each(|(run, ..)| runs.prefetch(run));
+        for (run, ..) in expiring() {
+            runs.prefetch(run);
+        }
         for entry in block {
             let keys = &batches[entry.batch()].keys;
             keys.prefetch(entry.row());
@@ -51,12 +53,16 @@ impl LookAhead {
             for index in level.clone() {
                 let run = self.runs[index];
                 let chains = runs.chains(run).iter().enumerate();
-                chains.for_each(|(slot, chain)| engine.store.buffer.prefetch(slot, chain.last));
+                for (slot, chain) in chains {
+                    engine.store.buffer.prefetch(slot, chain.last);
+                }
                 self.runs.extend(runs.next(run).filter(|_| depth < RUNS).inspect(|next| runs.prefetch(*next)));
             }
             level = level.end..self.runs.len();
         }
-        self.partitions.iter().for_each(|partition| prefetch_texts(&runs.partition(*partition).key));
+        for partition in &self.partitions {
+            prefetch_texts(&runs.partition(*partition).key);
+        }
         block.len()
     }
 }

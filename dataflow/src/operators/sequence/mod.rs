@@ -94,7 +94,7 @@ impl Sequence {
         let state = OperatorState::of(vec![written]);
         let columns = saved::columns(context);
         let from = SnapshotReader::new(&state, 0, 1);
-        saved::read(&mut fresh.engine, &mut fresh.queue, (&from, self.watermark.now()), &columns, context)?;
+        saved::read(&mut fresh.engine, &mut fresh.queue, &from, self.watermark.now(), &columns, context)?;
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
         fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
@@ -164,14 +164,16 @@ impl Operator for Sequence {
         into.common(&(self.watermark.saved(), saved::columns(context)));
         let keys = saved::changed_keys(&mut self.engine, into);
         saved::write_runs(&mut self.engine, into);
-        keys.iter().for_each(|(id, entry)| into.entry(*id, entry));
+        for (id, entry) in &keys {
+            into.entry(*id, entry);
+        }
         saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark.now(), into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let (watermark, columns) = from.common()?;
         self.watermark.restore(watermark);
-        saved::read(&mut self.engine, &mut self.queue, (from, self.watermark.now()), &columns, context)
+        saved::read(&mut self.engine, &mut self.queue, from, self.watermark.now(), &columns, context)
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -187,7 +189,9 @@ impl Operator for Sequence {
         if let Some(arrival) = chunk.waited_arrival() {
             self.engine.waited.mark(arrival);
         }
-        batches.iter().for_each(|batch| self.engine.waited.add(batch, &self.engine.automaton));
+        for batch in &batches {
+            self.engine.waited.add(batch, &self.engine.automaton);
+        }
         self.take(&batches, chunk, &progress, context);
         self.engine.expire(progress.last(), &progress, context);
         self.watermark.pass(chunk);

@@ -67,11 +67,17 @@ impl OutcomeTree {
     pub fn learn(&mut self, mut node: u32, times: std::ops::RangeInclusive<usize>, success: Option<(usize, f32)>) {
         while let Some(((parent, _), counts)) = self.nodes.get_index_mut(node as usize) {
             let [forecasts, successes, waits] = counts;
-            forecasts[times.clone()].iter_mut().for_each(|count| *count += 1.0);
+            for count in &mut forecasts[times.clone()] {
+                *count += 1.0;
+            }
             if let Some((first, wait)) = success {
                 let times = first.clamp(*times.start(), *times.end())..=*times.end();
-                successes[times.clone()].iter_mut().for_each(|count| *count += 1.0);
-                waits[times].iter_mut().for_each(|sum| *sum += wait);
+                for count in &mut successes[times.clone()] {
+                    *count += 1.0;
+                }
+                for sum in &mut waits[times] {
+                    *sum += wait;
+                }
             }
             if forecasts[*times.start()] >= MEMORY {
                 counts.iter_mut().flatten().for_each(|count| *count /= 2.0);

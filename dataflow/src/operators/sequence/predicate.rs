@@ -127,8 +127,12 @@ impl Predicate {
     pub fn of(equalities: &[(Expr, Expr)], condition: Option<&Expr>) -> Predicate {
         let equal = |(a, b): &(Expr, Expr)| Expr::Binary(BinOp::Eq, Box::new(a.clone()), Box::new(b.clone()));
         let mut parts = Vec::new();
-        equalities.iter().for_each(|pair| Predicate::collect(&equal(pair), &mut parts));
-        condition.into_iter().for_each(|condition| Predicate::collect(condition, &mut parts));
+        for pair in equalities {
+            Predicate::collect(&equal(pair), &mut parts);
+        }
+        if let Some(condition) = condition {
+            Predicate::collect(condition, &mut parts);
+        }
         Predicate(parts)
     }
 
@@ -228,7 +232,9 @@ fn visit_captures(expr: &Expr, visit: &dyn Fn(u32)) {
                 match capture {
                     Capture::At(_, index) => visit_captures(index, visit),
                     Capture::Aggregate(call) => {
-                        call.argument.iter().for_each(|argument| visit_captures(argument, visit));
+                        if let Some(argument) = &call.argument {
+                            visit_captures(argument, visit);
+                        }
                     }
                     _ => {}
                 }

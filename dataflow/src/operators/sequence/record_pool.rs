@@ -108,7 +108,9 @@ impl RecordPool {
         if self.cells.len() < from + self.columns {
             self.cells.resize(from + self.columns, Value::Null);
         }
-        self.cells[from..from + self.columns].iter_mut().enumerate().for_each(|(column, cell)| read(column, cell));
+        for (column, cell) in self.cells[from..from + self.columns].iter_mut().enumerate() {
+            read(column, cell);
+        }
         if self.whole {
             match self.wholes.get_mut(place as usize) {
                 Some(at) => *at = whole(),
@@ -125,7 +127,9 @@ impl RecordPool {
             return;
         }
         let from = place as usize * self.columns;
-        self.cells[from..from + self.columns].iter_mut().for_each(|cell| *cell = Value::Null);
+        for cell in &mut self.cells[from..from + self.columns] {
+            *cell = Value::Null;
+        }
         if self.whole {
             self.wholes[place as usize] = Value::Null;
         }

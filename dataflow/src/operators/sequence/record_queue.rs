@@ -125,7 +125,9 @@ impl RecordQueue {
         let is_late = |row: usize| rows.time[row] < progress.before((rows.pos[row] >> phase::BITS) as usize);
         let rows = if (0..rows.len()).any(is_late) {
             let (late, timely): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|&row| is_late(row as usize));
-            late.into_iter().for_each(|row| context.late(port, &rows, row as usize));
+            for row in late {
+                context.late(port, &rows, row as usize);
+            }
             rows.select(&timely)?
         } else {
             rows
@@ -143,9 +145,15 @@ impl RecordQueue {
         let mut masks = vec![0; rows.len()];
         for (bit, filter) in at.filters.iter_mut().enumerate() {
             match filter {
-                None => masks.iter_mut().for_each(|mask| *mask |= 1 << bit),
+                None => {
+                    for mask in &mut masks {
+                        *mask |= 1 << bit;
+                    }
+                }
                 Some(kernel) => {
-                    kernel.select(&rows).into_iter().for_each(|row| masks[row as usize] |= 1 << bit);
+                    for row in kernel.select(&rows) {
+                        masks[row as usize] |= 1 << bit;
+                    }
                 }
             }
         }
@@ -184,7 +192,9 @@ impl RecordQueue {
     pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) {
         let batch = EventBatch { places, ..self.evaluate(port, seq, rows) };
         // What ran into a limit was reported then.
-        self.ports[port].filters.iter_mut().flatten().for_each(|kernel| _ = kernel.limit_hits());
+        for kernel in self.ports[port].filters.iter_mut().flatten() {
+            kernel.limit_hits();
+        }
         let batches = [batch];
         let entries = self.entries(&batches);
         self.keep(&batches, &entries, written);
@@ -193,9 +203,13 @@ impl RecordQueue {
     /// Gives the rows of the batches of one chunk their places.
     pub fn place(&self, batches: &mut [EventBatch]) {
         let mut ports = vec![None; self.ports.len()];
-        batches.iter().for_each(|batch| ports[batch.port] = Some(&batch.rows));
+        for batch in batches.iter() {
+            ports[batch.port] = Some(&batch.rows);
+        }
         let mut places = self.arrival_order.order(&ports);
-        batches.iter_mut().for_each(|batch| batch.places = std::mem::take(&mut places[batch.port]));
+        for batch in batches.iter_mut() {
+            batch.places = std::mem::take(&mut places[batch.port]);
+        }
     }
 
     /// The records of the batches of one chunk, in order.
@@ -313,7 +327,9 @@ impl EventBatch {
     /// Copies of some rows, which hold nothing of the chunk.
     pub fn take(&self, rows: &[u32]) -> EventBatch {
         let mut taken = self.rows.take(rows);
-        taken.columns.iter_mut().for_each(own);
+        for column in &mut taken.columns {
+            own(column);
+        }
         if let Some(whole) = &taken.whole {
             taken.whole = Some(Whole::Values(Arc::new((0..whole.len()).map(|row| whole.get(row)).collect())));
         }

@@ -173,7 +173,9 @@ impl Runs {
     #[inline]
     pub fn prefetch(&self, run: u32) {
         prefetch_all(self.get(run));
-        self.chains(run).iter().for_each(prefetch);
+        for entry in self.chains(run) {
+            prefetch(entry);
+        }
     }
 
     #[inline]

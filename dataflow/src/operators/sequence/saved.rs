@@ -205,7 +205,9 @@ pub fn write_waiting(queue: &mut RecordQueue, waited: &WaitedRecords, w: i64, in
             |bin: u8| EntryId { hash: u64::from(bin) << 32, check: batch.port as u64 }.within(batch.seq.into());
         written.extend(bins.into_iter().map(|(bin, records)| (of_batch(bin), SavedEntry::Batch(records))));
     }
-    written.iter().for_each(|(id, records)| into.entry(*id, records));
+    for (id, records) in &written {
+        into.entry(*id, records);
+    }
 }
 
 fn saved_captures(buffer: &CaptureBuffer, slot: usize, chain: CaptureChain) -> Vec<SavedCapture> {
@@ -282,7 +284,8 @@ fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> Saved
 pub fn read(
     engine: &mut SequenceEngine,
     queue: &mut RecordQueue,
-    (from, w): (&SnapshotReader<'_>, i64),
+    from: &SnapshotReader<'_>,
+    w: i64,
     then: &SavedColumns,
     context: &OperatorContext,
 ) -> Result<(), SnapshotError> {
@@ -301,7 +304,9 @@ pub fn read(
                 return Ok(());
             }
             SavedEntry::Batch(records) => {
-                records.into_iter().filter(|record| record.time > w).for_each(&mut wait);
+                for record in records.into_iter().filter(|record| record.time > w) {
+                    wait(record);
+                }
                 return Ok(());
             }
             SavedEntry::Absences(saved) => {
@@ -337,26 +342,36 @@ pub fn read(
             let records: Vec<Vec<u32>> =
                 chains.map(|(slot, chain)| engine.store.buffer.records(slot, *chain)).collect();
             for follower in followers {
-                add_follower(engine, (leader, &records), follower, &slots)?;
+                add_follower(engine, leader, &records, follower, &slots)?;
             }
         }
         Ok(())
     })?;
     engine.store.buffer.read_state(false);
     engine.store.runs.go_on_since(from.goes_on_since());
-    engine.absences.iter_mut().for_each(|absences| absences.go_on_since(from.goes_on_since()));
-    engine.trends.iter_mut().for_each(|trends| trends.keys.go_on_since(from.goes_on_since()));
-    engine.forecaster.iter_mut().for_each(|of| of.contexts.go_on_since(from.goes_on_since()));
+    if let Some(absences) = &mut engine.absences {
+        absences.go_on_since(from.goes_on_since());
+    }
+    if let Some(trends) = &mut engine.trends {
+        trends.keys.go_on_since(from.goes_on_since());
+    }
+    if let Some(of) = &mut engine.forecaster {
+        of.contexts.go_on_since(from.goes_on_since());
+    }
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
         let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
         let assumed = context.arrival_order().assumed_place(port);
         let place = |record: &SavedRecord| ((record.pos >> PLACE_SHIFT) as u32).checked_sub(1).unwrap_or(assumed);
         let places = records.iter().map(place).collect();
-        records.iter().filter(|of| of.pos & HAS_WAITED != 0).for_each(|record| engine.waited.mark(record.time));
+        for record in records.iter().filter(|of| of.pos & HAS_WAITED != 0) {
+            engine.waited.mark(record.time);
+        }
         queue.restore(port, seq, rows(records, columns), places, from.goes_on_since());
     }
-    queue.kept_batches().for_each(|batch| engine.waited.add(batch, &engine.automaton));
+    for batch in queue.kept_batches() {
+        engine.waited.add(batch, &engine.automaton);
+    }
     Ok(())
 }
 
@@ -416,7 +431,8 @@ fn add_run(
 /// `of_leader`: the records of the run that it follows, by slot.
 fn add_follower(
     engine: &mut SequenceEngine,
-    (leader, of_leader): (u32, &[Vec<u32>]),
+    leader: u32,
+    of_leader: &[Vec<u32>],
     saved: SavedFollower,
     slots: &[SavedSlot],
 ) -> Result<(), SnapshotError> {

@@ -105,7 +105,11 @@ impl RunStore {
         let read = |index: usize, cell: &mut Value| match into.keys[index].map(|index| &key[index]) {
             // Equal texts look the same, so the key's can be shared.
             Some(Value::Str(text)) => *cell = Value::Str(text.clone()),
-            _ => into.columns[index].into_iter().for_each(|column| rows[column as usize].read_into(row, cell)),
+            _ => {
+                if let Some(column) = into.columns[index] {
+                    rows[column as usize].read_into(row, cell);
+                }
+            }
         };
         let chain = self.buffer.push(slot, previous, captured, read, whole);
         *self.runs.chain_mut(run, slot) = chain;

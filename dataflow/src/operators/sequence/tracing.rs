@@ -3,7 +3,7 @@
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, SequenceEngine};
 use crate::operators::OperatorContext;
-use crate::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, Tracer};
+use crate::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, TracePoint, Tracer};
 use rarog_lang::plan::{Expr, Sequence};
 
 pub struct RunTrace {
@@ -45,7 +45,11 @@ impl SequenceEngine {
         if trace.records.is_empty() || self.store.runs.open() == 0 {
             (trace.records, trace.first_number) = (Vec::new(), self.event);
         }
-        let id = tracer.locate_copy((batch.seq, context.node().inputs[batch.port]), &batch.rows, incoming.row);
+        let id = tracer.locate_copy(
+            TracePoint { chunk: batch.seq, node: context.node().inputs[batch.port] },
+            &batch.rows,
+            incoming.row,
+        );
         trace.records.push(id);
         trace.cause = (id, incoming.time());
     }
@@ -95,7 +99,9 @@ impl SequenceEngine {
     /// Called before a run ends alone.
     #[inline]
     pub(super) fn count_end(&mut self, run: u32, end: RunEnd, context: &OperatorContext) {
-        self.forecaster.iter_mut().for_each(|forecaster| forecaster.end(self.store.runs.get(run).creation));
+        if let Some(forecaster) = &mut self.forecaster {
+            forecaster.end(self.store.runs.get(run).creation);
+        }
         self.count(run, end, 1, context);
         self.trace_change(run, RunChange::Ended(end));
     }
@@ -107,7 +113,9 @@ impl SequenceEngine {
             let followers: Vec<u32> = self.store.runs.followers(run).collect();
             self.count(run, end, followers.len() as u64, context);
             if self.trace.is_some() {
-                followers.into_iter().for_each(|follower| self.add_run_event(follower, run, RunChange::Ended(end)));
+                for follower in followers {
+                    self.add_run_event(follower, run, RunChange::Ended(end));
+                }
             }
         }
         self.store.end(run);

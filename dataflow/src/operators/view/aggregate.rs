@@ -149,7 +149,9 @@ impl ViewAggregate {
             self.put(group, values, round.time(*moment), *count);
         }
         round.close(&mut self.totals);
-        [&mut self.distinct, &mut self.values].into_iter().for_each(|input| round.close(input));
+        for input in [&mut self.distinct, &mut self.values] {
+            round.close(input);
+        }
         self.nested.run();
         let before = self.groups.len() as i64;
         let changed = self.changed_groups(round, turn);
@@ -166,7 +168,7 @@ impl ViewAggregate {
             let (input, form) = match function {
                 AggregateFn::CountDistinct => (&mut self.distinct, CellForm::Key),
                 _ if is_ranked(function) => {
-                    self.rankings.update((time, count), (group.into(), call as usize), function, &value);
+                    self.rankings.update(time, count, (group.into(), call as usize), function, &value);
                     continue;
                 }
                 _ if is_reduced(function) => (&mut self.values, CellForm::Exact),

@@ -67,9 +67,13 @@ impl NestedWorker {
         let worker = Worker::new(WorkerConfig::default(), Allocator::Thread(Default::default()), Some(Instant::now()));
         if let Some(mut log) = worker.log_register() {
             log.insert::<DifferentialEventBuilder, _>("differential/arrange", move |_, events| {
-                events.iter().flatten().for_each(|(_, event)| memory.count_entries(event));
+                for (_, event) in events.iter().flatten() {
+                    memory.count_entries(event);
+                }
                 // The logger reuses the buffer.
-                events.iter_mut().for_each(Vec::clear);
+                for event in events.iter_mut() {
+                    event.clear();
+                }
             });
         }
         NestedWorker { worker, probe: ProbeHandle::new(), now: 0 }

@@ -110,9 +110,9 @@ impl ViewInput {
                     bytes[start..].copy_from_slice(UNEQUAL[*side]);
                 }
             }
-            self.columns
-                .iter()
-                .for_each(|column| pack_at(&mut bytes, &deltas.rows.columns[*column], row, CellForm::Exact));
+            for column in &self.columns {
+                pack_at(&mut bytes, &deltas.rows.columns[*column], row, CellForm::Exact);
+            }
             if tuples.pop_if(|(last, at, by)| (*at, *by) == (moment, -count) && **last == *bytes).is_none() {
                 tuples.push((bytes[..].into(), moment, count));
             }

@@ -61,7 +61,9 @@ impl TableJoin {
         for (input, (tuple, moment, count)) in updates {
             self.inputs[*input].update_at((Packed::default(), tuple.clone()), round.time(*moment), *count);
         }
-        self.inputs.iter_mut().for_each(|input| round.close(input));
+        for input in &mut self.inputs {
+            round.close(input);
+        }
         self.nested.run();
         let mut joined = self.output.take();
         consolidate_updates(&mut joined);
@@ -118,7 +120,9 @@ fn keyed<'scope>((tuples, all): TupleCollection<'scope>, key: &[TupleCell]) -> T
             .each_ref()
             .map(|places| {
                 bytes.clear();
-                places.iter().for_each(|place| bytes.extend_from_slice(cells[*place]));
+                for place in places {
+                    bytes.extend_from_slice(cells[*place]);
+                }
                 Packed::from(&bytes[..])
             })
             .into()

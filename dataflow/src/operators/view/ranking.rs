@@ -53,7 +53,7 @@ pub struct Rankings {
 
 impl Rankings {
     /// Queues a change in the number of rows that have this argument.
-    pub fn update(&mut self, (time, count): (u64, isize), of: GroupCall, function: AggregateFn, argument: &Value) {
+    pub fn update(&mut self, time: u64, count: isize, of: GroupCall, function: AggregateFn, argument: &Value) {
         let packed = |value| Packed::of(value, CellForm::Exact);
         let row = if function.ranks() {
             pair(argument)

@@ -41,7 +41,9 @@ impl IsZero for Totals {
 
 impl Semigroup for Totals {
     fn plus_equals(&mut self, other: &Totals) {
-        other.0.iter().for_each(|(of, amount)| self.add(*of, *amount));
+        for (of, amount) in &other.0 {
+            self.add(*of, *amount);
+        }
     }
 }
 
@@ -96,7 +98,9 @@ impl Totals {
             return self.add((call, TotalKind::Special), count);
         }
         self.add_float(call, TotalKind::Floats, float, count);
-        product(float, float).into_iter().for_each(|part| self.add_float(call, TotalKind::Squares, part, count));
+        for part in product(float, float) {
+            self.add_float(call, TotalKind::Squares, part, count);
+        }
     }
 
     /// The value of a call.
@@ -166,7 +170,9 @@ mod tests {
 
     fn result(function: AggregateFn, changes: &[(f64, isize)]) -> Value {
         let mut totals = Totals::default();
-        changes.iter().for_each(|(float, count)| totals.add_value(0, function, &Value::Float(*float), *count));
+        for (float, count) in changes {
+            totals.add_value(0, function, &Value::Float(*float), *count);
+        }
         totals.result(0, function)
     }
 

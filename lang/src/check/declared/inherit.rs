@@ -56,7 +56,11 @@ impl<'a> Declaration<'a> {
         let mut found = Vec::new();
         match self {
             Declaration::Type(ast::TypeDecl { body: TypeBody::Alias(ty), .. }) => names(ty, &mut found),
-            other => other.fields().iter().for_each(|field| names(&field.ty, &mut found)),
+            other => {
+                for field in other.fields() {
+                    names(&field.ty, &mut found);
+                }
+            }
         }
         found
     }

@@ -80,7 +80,9 @@ impl Expressions<'_> {
         } else if self.is_user_function(&name.name) {
             self.call_user_function(name, receiver, args, scope)
         } else if matches!(self.globals.get(&name.name), Some(Global::Refused)) {
-            args.iter().for_each(|arg| self.check_loosely(&arg.value, scope));
+            for arg in args {
+                self.check_loosely(&arg.value, scope);
+            }
             self.refused()
         } else if matches!(&*name.name, "event_time" | "event_type") {
             self.call_record_function(name, receiver, args, scope)

@@ -97,7 +97,9 @@ impl Expressions<'_> {
             }
             _ => None,
         };
-        problem.into_iter().for_each(|problem| self.report(problem));
+        if let Some(problem) = problem {
+            self.report(problem);
+        }
     }
 
     /// Compiles each distinct pattern once, at the expense of the steps for constants.

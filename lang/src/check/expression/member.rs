@@ -61,7 +61,8 @@ impl Expressions<'_> {
     /// `left[index]`
     pub(super) fn index(
         &mut self,
-        (left, receiver): (Resolution, &AstExpr),
+        left: Resolution,
+        receiver: &AstExpr,
         bracket: Span,
         index: &AstExpr,
         scope: &mut dyn Scope,

@@ -240,7 +240,7 @@ impl<'a> Expressions<'a> {
                 return self.log_name(name.span, NameMeaning::Member(receiver.span), found);
             }
             ExprKind::Index(receiver, bracket, index) => {
-                return self.index((left, receiver), *bracket, index, scope);
+                return self.index(left, receiver, *bracket, index, scope);
             }
             ExprKind::Slice(receiver, bracket, from, to) => {
                 let left = self.value_of(left, receiver, scope);
@@ -250,7 +250,7 @@ impl<'a> Expressions<'a> {
                 let left = self.value_of(left, receiver, scope);
                 return self.call(name, Some(left), args, scope);
             }
-            ExprKind::Binary(op, symbol, a, b) => self.binary(*op, *symbol, (left, a), b, scope),
+            ExprKind::Binary(op, symbol, a, b) => self.binary(*op, *symbol, left, a, b, scope),
             ExprKind::And(symbol, a, b) => {
                 let left = self.value_of(left, a, scope);
                 self.logic(true, *symbol, left, b, scope)

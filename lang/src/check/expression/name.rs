@@ -26,7 +26,9 @@ impl Expressions<'_> {
 
     /// Records a resolved name for an editor.
     pub(in crate::check) fn log_name(&mut self, span: Span, kind: NameMeaning, found: Resolution) -> Resolution {
-        self.problems.names.iter_mut().for_each(|names| names.add(span, kind, &found));
+        if let Some(names) = &mut self.problems.names {
+            names.add(span, kind, &found);
+        }
         found
     }
 

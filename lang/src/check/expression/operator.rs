@@ -34,7 +34,8 @@ impl Expressions<'_> {
         &mut self,
         op: BinOp,
         symbol: Span,
-        (left, left_ast): (Resolution, &AstExpr),
+        left: Resolution,
+        left_ast: &AstExpr,
         right: &AstExpr,
         scope: &mut dyn Scope,
     ) -> TypedExpr {

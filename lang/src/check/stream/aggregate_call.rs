@@ -82,7 +82,9 @@ impl<'e> BoundCall<'e> {
         if expressions.refusals() != refusals {
             return None;
         }
-        ty.iter().for_each(|ty| super::in_vain::warn_of_argument_type(function, name, ty, expressions));
+        if let Some(ty) = &ty {
+            super::in_vain::warn_of_argument_type(function, name, ty, expressions);
+        }
         let mut argument = match function {
             AggregateFn::TimeAvg => Some(Expr::Array([Expr::EventTime].into_iter().chain(value).collect())),
             AggregateFn::FirstWhere | AggregateFn::LastWhere => Some(Expr::Array(Vec::from_iter(value))),

@@ -51,7 +51,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 _ => {}
             }
         }
-        let (shape, fields) = if changes.snapshots {
+        let (shape, (fields, others)) = if changes.snapshots {
             (table.shape.clone(), (vec![AddedField::row(&name.name, 0, &name.name, &table.shape)], OtherFields::OfRows))
         } else {
             let fields = fields_of_change(&name.name, &table);
@@ -60,7 +60,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 (fields, OtherFields::None),
             )
         };
-        let (node, _) = self.graph.extend(vec![table.node], fields, stream, name.span);
+        let (node, _) = self.graph.extend(vec![table.node], fields, others, stream, name.span);
         self.graph.nodes[node as usize].op = Op::Changes(changes);
         let names = step.alias.iter().map(|alias| alias.name.clone()).collect();
         Some((

@@ -130,7 +130,9 @@ impl Graph {
             slot.whole = true;
             nodes.clone_from(&slot.nodes);
         }
-        nodes.into_iter().for_each(|node| self.need_whole(node));
+        for node in nodes {
+            self.need_whole(node);
+        }
     }
 
     /// The number of an index in `part[i]`.
@@ -283,7 +285,9 @@ impl Graph {
         }
         // Those that were read already stand in the order of reading: they stay, hidden, for those who read them.
         let layout = self.layout_of(self.composites[id as usize].node) as usize;
-        self.layouts[layout].columns.iter_mut().for_each(|def| def.hidden = true);
+        for def in &mut self.layouts[layout].columns {
+            def.hidden = true;
+        }
         self.places[layout].clear();
         for name in matched.shape().fields.keys() {
             if let Some(typed) = matched.record_field(self, name) {

@@ -67,7 +67,11 @@ fn visit(expr: &Expr, found: &RefCell<Reads>) {
                 drop(noted);
                 match capture {
                     Capture::At(_, index) => visit(index, found),
-                    Capture::Aggregate(call) => call.argument.iter().for_each(|argument| visit(argument, found)),
+                    Capture::Aggregate(call) => {
+                        if let Some(argument) = &call.argument {
+                            visit(argument, found);
+                        }
+                    }
                     _ => {}
                 }
             }

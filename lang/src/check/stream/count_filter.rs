@@ -23,7 +23,9 @@ pub(super) fn warn_of_count_filters(nodes: &[Node], expressions: &mut Expression
             }
             Op::Project { items, .. } => items.iter().map(step_of).collect(),
             Op::Filter(condition) => {
-                step_of(condition).into_iter().for_each(|step| expressions.report(warning(&step, node)));
+                if let Some(step) = step_of(condition) {
+                    expressions.report(warning(&step, node));
+                }
                 continue;
             }
             _ => continue,

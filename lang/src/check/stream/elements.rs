@@ -124,17 +124,23 @@ impl<'e> DraftElements<'e> {
                 }
                 AstOp::Call(name, args) if matches!(&*name.name, "where" | "filter") && args.len() == 1 => {
                     for element in self.alternatives.iter_mut().filter_map(|list| list.last_mut()) {
-                        element.members.iter_mut().for_each(|member| member.more.push(&args[0].value));
+                        for member in &mut element.members {
+                            member.more.push(&args[0].value);
+                        }
                     }
                 }
                 AstOp::Call(name, args) if &*name.name == "within" && args.len() == 1 && Some(index) != of_whole => {
                     for element in self.alternatives.iter_mut().filter_map(|list| list.last_mut()) {
-                        element.members.iter_mut().for_each(|member| member.within = Some(&args[0].value));
+                        for member in &mut element.members {
+                            member.within = Some(&args[0].value);
+                        }
                     }
                 }
                 AstOp::Call(name, args) if matches!(&*name.name, "print" | "log") => {
                     for element in self.alternatives.iter_mut().filter_map(|list| list.last_mut()) {
-                        element.members.iter_mut().for_each(|member| member.notes.push((name, args)));
+                        for member in &mut element.members {
+                            member.notes.push((name, args));
+                        }
                     }
                 }
                 _ => {}
@@ -217,14 +223,20 @@ impl<'e> DraftElements<'e> {
             ([element], _) if matches!(element.kind, ElementKind::And | ElementKind::Or) => {
                 element.alias = element.alias.or(alias);
             }
-            ([element], _) => element.members.iter_mut().for_each(|member| member.alias = member.alias.or(alias)),
+            ([element], _) => {
+                for member in &mut element.members {
+                    member.alias = member.alias.or(alias);
+                }
+            }
             (_, Some(alias)) => {
                 self.problems.push(not_yet("an alias for several steps", alias.span).help("give each step an alias"));
             }
             (_, None) => {}
         }
         let repeats = step.is_counted() || matches!(step.quantifier, Some((Quantifier::Plus | Quantifier::Star, _)));
-        inner.iter_mut().for_each(|element| element.is_in_loop |= repeats);
+        for element in &mut inner {
+            element.is_in_loop |= repeats;
+        }
         let count = inner.len();
         if let Some(first) = inner.first_mut().filter(|_| step.quantifier.is_some() || !step.clauses.is_empty()) {
             first.opens.insert(0, (step, count));

@@ -41,13 +41,13 @@ impl Chain<'_, '_> {
             self.has_output = true;
             return;
         };
-        let topic = self.output_topic(word, args, (connector, &params));
+        let topic = self.output_topic(word, args, connector, &params);
         self.known_to_connector(
             connector,
             &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "create"],
             args,
         );
-        let mut payload = Box::new(self.payload(word, args, (connector, &params)));
+        let mut payload = Box::new(self.payload(word, args, connector, &params));
         if self.expressions.has_parameter(connector, "create") {
             payload.row = Some(self.row_shape(argument(args, "key"), payload.body.as_ref()));
         } else {

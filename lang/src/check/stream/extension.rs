@@ -65,7 +65,8 @@ impl Graph {
     pub fn extend(
         &mut self,
         inputs: Vec<NodeId>,
-        (added, others): (Vec<AddedField>, OtherFields),
+        added: Vec<AddedField>,
+        others: OtherFields,
         stream: StreamId,
         span: Span,
     ) -> (NodeId, ExtensionId) {

@@ -212,7 +212,9 @@ impl Graph {
         self.places[id].insert(name.clone(), place);
         if let Some(property) = property {
             let of_layout = self.inputs.iter_mut().filter(|input| input.layout as usize == id);
-            of_layout.for_each(|input| input.properties.push((place, property.clone())));
+            for input in of_layout {
+                input.properties.push((place, property.clone()));
+            }
         }
         Some(place)
     }

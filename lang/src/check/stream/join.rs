@@ -28,7 +28,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     pub(super) fn join(
         &mut self,
         ast: &StreamDecl,
-        (kind, word): (JoinKind, Span),
+        kind: JoinKind,
+        word: Span,
         inputs: &[InputClause],
         stream: StreamId,
     ) -> (StreamRecord, Vec<ClockTerm>) {
@@ -88,7 +89,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for all in [sources, by_type] {
             for (part, names) in all.iter().enumerate() {
                 let is_alone = |name: &&Arc<str>| all.iter().filter(|names| names.contains(name)).count() == 1;
-                names.iter().filter(is_alone).for_each(|name| matched.name(part, name.clone()));
+                for name in names.iter().filter(is_alone) {
+                    matched.name(part, name.clone());
+                }
             }
         }
         let nodes = matched.parts.iter().map(|part| part.node).collect();
@@ -206,9 +209,9 @@ impl Chain<'_, '_> {
                 }
             }
             args => {
-                args.iter().for_each(|arg| {
+                for arg in args {
                     self.check(&arg.value);
-                });
+                }
                 let what = "one positive duration";
                 let help = "the first .window sets the join window: .window(1m)";
                 self.expressions.misfit("window", what, help, word.span);

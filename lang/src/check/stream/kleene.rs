@@ -13,7 +13,9 @@ impl MatchScope<'_> {
     /// Parts that repeat and of which these arguments read single elements.
     fn repeating(&self, args: &[Arg]) -> Vec<usize> {
         let mut names = Vec::new();
-        args.iter().for_each(|arg| super::mentions::elements(&arg.value, &mut names));
+        for arg in args {
+            super::mentions::elements(&arg.value, &mut names);
+        }
         let mut parts: Vec<usize> =
             names.iter().filter_map(|name| self.find(name)).filter(|part| self.part(*part).repeats).collect();
         parts.sort_unstable();

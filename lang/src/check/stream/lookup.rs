@@ -41,7 +41,9 @@ impl Chain<'_, '_> {
             self.extend(vec![AddedField::row(&alias.name, 0, name, &table.shape)], Some(table.node), word.span);
         let mut rest = Vec::new();
         let refusals = self.expressions.refusals();
-        bound.args[0].iter().for_each(|on| conjuncts::split(self.condition(&on.value), &mut rest));
+        if let Some(on) = &bound.args[0] {
+            conjuncts::split(self.condition(&on.value), &mut rest);
+        }
         let whole = rest.clone();
         let mut key: Option<Vec<Expr>> =
             table.key.iter().map(|(part, _)| self.graph.take_key(extension, part, &mut rest)).collect();
@@ -56,7 +58,9 @@ impl Chain<'_, '_> {
         }
         // Rows may be as late as their table says.
         let delay = table.clock.iter().map(|term| term.delay).max().unwrap_or_default();
-        self.clock.iter_mut().for_each(|term| term.delay = term.delay.max(delay));
+        for term in &mut self.clock {
+            term.delay = term.delay.max(delay);
+        }
         self.graph.nodes[self.record.node as usize].op = Op::Lookup(Lookup {
             key: key.unwrap_or_default(),
             residual: conjuncts::all(rest),
@@ -77,8 +81,7 @@ impl Chain<'_, '_> {
     pub(super) fn extend(&mut self, added: Vec<AddedField>, table: Option<NodeId>, span: Span) -> ExtensionId {
         self.record.shape.fields.extend(added.iter().map(|field| (field.name.clone(), field.ty.clone())));
         let inputs = std::iter::once(self.record.node).chain(table).collect();
-        let (node, extension) =
-            self.graph.extend(inputs, (added, OtherFields::Of(self.record.node)), self.stream, span);
+        let (node, extension) = self.graph.extend(inputs, added, OtherFields::Of(self.record.node), self.stream, span);
         self.record.node = node;
         self.each_needed_key(|graph, key, _| {
             let columns = key.value.columns().into_iter();
@@ -136,10 +139,14 @@ fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnos
 /// Says what each lookup waits for, when the watermarks of all streams are known.
 pub(super) fn set_waits(graph: &mut Graph, streams: &[Stream], key_clocks: &[KeyClock]) {
     let mut leads_to_key_clock = vec![false; graph.nodes.len()];
-    key_clocks.iter().flat_map(|clock| &clock.operators).for_each(|of| leads_to_key_clock[of.node as usize] = true);
+    for of in key_clocks.iter().flat_map(|clock| &clock.operators) {
+        leads_to_key_clock[of.node as usize] = true;
+    }
     for (id, node) in graph.nodes.iter_mut().enumerate().rev() {
         if leads_to_key_clock[id] && !matches!(node.op, Op::Table(_)) {
-            node.inputs.iter().for_each(|input| leads_to_key_clock[*input as usize] = true);
+            for input in &node.inputs {
+                leads_to_key_clock[*input as usize] = true;
+            }
         }
         let Op::Lookup(lookup) = &mut node.op else { continue };
         if leads_to_key_clock[id] {

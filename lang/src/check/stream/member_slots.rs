@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 /// Gives the slots from `from` on numbers from `to` on, and forgets those that nothing reads.
 pub(super) fn place(sequence: &mut Sequence, from: u32, to: u32) {
     let places = MemberPlaces { from, to, read: RefCell::default() };
-    sequence.items.iter_mut().for_each(|item| places.renumber(item));
+    for item in &mut sequence.items {
+        places.renumber(item);
+    }
     if let Some(MatchSkip::ToFirst(slot) | MatchSkip::ToLast(slot)) = &mut sequence.skip {
         *slot = places.of(*slot);
         places.read.borrow_mut().insert(*slot);
@@ -19,20 +21,32 @@ pub(super) fn place(sequence: &mut Sequence, from: u32, to: u32) {
     let mut events: Vec<&mut SequenceEvent> = elements.chain(&mut sequence.nots).chain(&mut sequence.untils).collect();
     for event in &mut events {
         event.slot = places.of(event.slot);
-        event.equalities.iter_mut().for_each(|(_, captured)| places.renumber(captured));
-        event.condition.iter_mut().for_each(|condition| places.renumber(condition));
+        for (_, captured) in &mut event.equalities {
+            places.renumber(captured);
+        }
+        if let Some(condition) = &mut event.condition {
+            places.renumber(condition);
+        }
         for note in &mut event.notes {
             match note {
-                Note::Print(items) => items.iter_mut().for_each(|item| places.renumber(item)),
+                Note::Print(items) => {
+                    for item in items.iter_mut() {
+                        places.renumber(item);
+                    }
+                }
                 Note::Log { message, data, .. } => {
-                    message.iter_mut().chain(data).for_each(|part| places.renumber(part))
+                    for part in message.iter_mut().chain(data) {
+                        places.renumber(part);
+                    }
                 }
             }
         }
     }
     let read = places.read.borrow();
     for event in events {
-        event.member.iter_mut().for_each(|member| member.slot = places.of(member.slot));
+        if let Some(member) = &mut event.member {
+            member.slot = places.of(member.slot);
+        }
         event.member.take_if(|member| !read.contains(&member.slot));
     }
 }

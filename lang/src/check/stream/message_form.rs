@@ -66,7 +66,7 @@ impl Chain<'_, '_> {
         let format = match (given.as_deref(), codec) {
             // The connector converts such payloads to JSON.
             (Some(name), _) if self.is_of_registry(connector, name, args) => Some(MessageFormat::Json),
-            (_, Some(codec)) => Some(self.decoded_by(codec, settings, transport, (span, args))),
+            (_, Some(codec)) => Some(self.decoded_by(codec, settings, transport, span, args)),
             (Some("text"), _) => Some(MessageFormat::Text),
             (Some("hex"), _) => Some(MessageFormat::Hex),
             (None, _) => None,
@@ -142,7 +142,8 @@ impl Chain<'_, '_> {
         codec: &CodecInfo,
         settings: CodecUse,
         transport: Transport,
-        (span, args): (Span, &[Arg]),
+        span: Span,
+        args: &[Arg],
     ) -> MessageFormat {
         let name = codec.name;
         if codec.parameters.contains(&"schema") && place(args, "schema").is_none() {

@@ -375,7 +375,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         self.graph.finish();
         count_filter::warn_of_count_filters(&self.graph.nodes, &mut self.expressions);
         let declared = self.expressions.declared();
-        declared.event_names().for_each(|event| self.graph.declared_input(event));
+        for event in declared.event_names() {
+            self.graph.declared_input(event);
+        }
         for (input, idle) in self.idle {
             let event = input.map(|input| &self.graph.inputs[input as usize].event);
             let has_own = self.subscriptions.iter().any(|of| Some(&of.event) == event);

@@ -20,7 +20,8 @@ impl Chain<'_, '_> {
         &mut self,
         word: &Ident,
         args: &[Arg],
-        (connector, params): (u32, &[(Arc<str>, Value)]),
+        connector: u32,
+        params: &[(Arc<str>, Value)],
     ) -> Vec<TopicPart> {
         let Some((parameter, Value::Str(text))) = self.destination(connector, params) else { return Vec::new() };
         let is_url = self.expressions.kind_info(connector).is_some_and(|kind| kind.topic == Some("path"));

@@ -24,7 +24,8 @@ impl Chain<'_, '_> {
         &mut self,
         word: &Ident,
         args: &[Arg],
-        (connector, params): (u32, &[(Arc<str>, Value)]),
+        connector: u32,
+        params: &[(Arc<str>, Value)],
     ) -> Payload {
         let mut payload = self.request_payload(argument(args, "body"), argument(args, "headers"));
         if !self.expressions.has_parameter(connector, "ordered") {

@@ -14,7 +14,11 @@ pub(super) fn reads(stream: &StreamDecl) -> Vec<&Arc<str>> {
             names.extend(inputs.iter().map(|input| &input.source.name));
         }
         StreamSource::Late(_, name) => names.push(&name.name),
-        StreamSource::Sequence(_, steps) => steps.iter().for_each(|(_, step)| of_step(step, &mut names)),
+        StreamSource::Sequence(_, steps) => {
+            for (_, step) in steps {
+                of_step(step, &mut names);
+            }
+        }
         StreamSource::Step(step) => of_step(step, &mut names),
         StreamSource::Pattern(pattern) => of_pattern(pattern, &mut names),
         StreamSource::Timer(..) | StreamSource::Unsupported(_) => {}
@@ -49,7 +53,9 @@ fn of_step<'s>(step: &'s SequenceStep, names: &mut Vec<&'s Arc<str>>) {
 pub(super) fn of_pattern<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<str>>) {
     match &pattern.kind {
         PatternExprKind::Seq(parts) | PatternExprKind::And(parts, _) | PatternExprKind::Or(parts, _) => {
-            parts.iter().for_each(|part| of_pattern(part, names));
+            for part in parts {
+                of_pattern(part, names);
+            }
         }
         PatternExprKind::Step(step) => of_step(step, names),
     }

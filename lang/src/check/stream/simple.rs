@@ -34,7 +34,9 @@ impl Chain<'_, '_> {
             let problem = Diagnostic::new("E0506", word.span, ".having needs an .aggregate before it");
             self.expressions.report(problem.help("use .where for a condition on records"));
         }
-        args.iter().for_each(|condition| self.warn_of_empty_windows(&condition.value));
+        for condition in args {
+            self.warn_of_empty_windows(&condition.value);
+        }
         self.filter(word, args);
     }
 

@@ -143,7 +143,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         match &ast.source {
             StreamSource::Join(kind, word, inputs) => {
-                let (record, clock) = self.join(ast, (*kind, *word), inputs, stream);
+                let (record, clock) = self.join(ast, *kind, *word, inputs, stream);
                 (record, clock, None)
             }
             StreamSource::Step(step) => {

@@ -75,7 +75,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn until(&mut self, end: &'s SequenceStep, seen: &MatchShape, draft: &mut DraftSequence) -> std::ops::Range<u32> {
         let taken = DraftElements::of_condition("until", end);
         let first = count(draft.untils.len());
-        taken.problems.into_iter().for_each(|problem| self.expressions.report(problem));
+        for problem in taken.problems {
+            self.expressions.report(problem);
+        }
         for member in taken.alternatives.iter().flatten().flat_map(|element| &element.members) {
             let event = self.watched_event(member, Some(seen), draft);
             draft.untils.push(event);

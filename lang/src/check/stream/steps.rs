@@ -64,7 +64,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let first_group = draft.groups.len();
             for (index, element) in list.iter().enumerate() {
                 elements.push(self.element(element, index == 0, &types, &mut seen, draft));
-                self.end_groups(alternatives.len(), (&list[..=index], &mut elements[index]), &seen, draft);
+                self.end_groups(alternatives.len(), &list[..=index], &mut elements[index], &seen, draft);
             }
             // They were added from the inside out.
             draft.groups[first_group..].reverse();
@@ -78,7 +78,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn end_groups(
         &mut self,
         alternative: usize,
-        (list, element): (&[DraftElement<'s>], &mut plan::Element),
+        list: &[DraftElement<'s>],
+        element: &mut plan::Element,
         seen: &MatchShape,
         draft: &mut DraftSequence,
     ) {
@@ -129,7 +130,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         if element.kind == ElementKind::And {
             // What one member has taken the conditions of the others can read.
-            taken.iter().for_each(|step| keep(step.part.clone(), seen, draft));
+            for step in &taken {
+                keep(step.part.clone(), seen, draft);
+            }
         }
         let mut events = Vec::with_capacity(taken.len());
         for (member, step) in element.members.iter().zip(&taken) {
@@ -146,9 +149,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     whole.shape = std::mem::take(&mut whole.shape).union(&part.shape);
                     whole
                 });
-                union.into_iter().chain(named.into_iter().flatten()).for_each(|part| keep(part, seen, draft));
+                for part in union.into_iter().chain(named.into_iter().flatten()) {
+                    keep(part, seen, draft);
+                }
             }
-            _ => parts.into_iter().for_each(|part| keep(part, seen, draft)),
+            _ => {
+                for part in parts {
+                    keep(part, seen, draft);
+                }
+            }
         }
         match element.kind {
             ElementKind::And => plan::Element::And(events),
@@ -400,7 +409,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for op in &ast.ops {
             let AstOp::Not(_, step) = op else { continue };
             let taken = DraftElements::of_condition("not", step);
-            taken.problems.into_iter().for_each(|problem| self.expressions.report(problem));
+            for problem in taken.problems {
+                self.expressions.report(problem);
+            }
             for member in taken.alternatives.iter().flatten().flat_map(|element| &element.members) {
                 if let Some(alias) = member.alias.filter(|alias| !seen.insert(&alias.name)) {
                     self.used_twice(alias);
@@ -442,10 +453,16 @@ fn keep(part: MatchPart, seen: &mut MatchShape, draft: &mut DraftSequence) {
 /// Aliases, and types of steps without one.
 fn names_in_pattern<'p>(pattern: &'p PatternExpr, names: &mut Vec<&'p Ident>) {
     match &pattern.kind {
-        PatternExprKind::Seq(parts) => parts.iter().for_each(|part| names_in_pattern(part, names)),
+        PatternExprKind::Seq(parts) => {
+            for part in parts {
+                names_in_pattern(part, names);
+            }
+        }
         PatternExprKind::And(parts, alias) | PatternExprKind::Or(parts, alias) => {
             names.extend(alias);
-            parts.iter().for_each(|part| names_in_pattern(part, names));
+            for part in parts {
+                names_in_pattern(part, names);
+            }
         }
         PatternExprKind::Step(step) => names_in_step(step, names),
     }

@@ -53,7 +53,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
         }
         let summary = match kind {
-            SummaryKind::Trends => SequenceSummary::Trends(self.trends(ast, (word, args), sequence, draft)),
+            SummaryKind::Trends => SequenceSummary::Trends(self.trends(ast, word, args, sequence, draft)),
             SummaryKind::Forecast => SequenceSummary::Forecast(self.forecast(word, args, sequence, &mut draft.matched)),
         };
         draft.matched.summary = Some(kind);

@@ -64,7 +64,8 @@ pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Express
 /// The word and the arguments of an operator, if it is one of these; E0404 if not.
 pub(super) fn allowed<'o>(
     op: &'o AstOp,
-    (kind, known): (ChainKind, &[&str]),
+    kind: ChainKind,
+    known: &[&str],
     expressions: &mut Expressions,
 ) -> Option<(&'o Ident, &'o [Arg])> {
     let (word, span) = match op {
@@ -168,11 +169,13 @@ impl Chain<'_, '_> {
             table.command = Some(self.graph.table_member(self.record.node, CHANGE_MEMBER));
             table.addressee = Some(self.graph.table_member(self.record.node, TABLE_MEMBER));
         }
-        conditions.iter().for_each(|condition| self.table_condition(&mut table, condition));
+        for condition in conditions {
+            self.table_condition(&mut table, condition);
+        }
         let mut is_understood = true;
         for op in &self.ast.ops {
             self.once(op);
-            match allowed(op, (ChainKind::Table, &OPERATORS), self.expressions) {
+            match allowed(op, ChainKind::Table, &OPERATORS, self.expressions) {
                 Some((word, args)) => self.table_operator(&mut table, word, args),
                 None => is_understood = false,
             }

@@ -57,7 +57,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     pub(super) fn trends(
         &mut self,
         ast: &StreamDecl,
-        (word, args): (&Ident, &[Arg]),
+        word: &Ident,
+        args: &[Arg],
         sequence: &Sequence,
         draft: &mut DraftSequence,
     ) -> Trends {

@@ -40,7 +40,7 @@ impl Chain<'_, '_> {
         let [size, slide, session, calendar, time_zone, offset, same, max, _] = bound.args[..] else { return None };
         if same.or(max).is_some() {
             let others = [size, slide, calendar, time_zone, offset].iter().any(Option::is_some);
-            return self.segments(word, (session, same, max), others);
+            return self.segments(word, session, same, max, others);
         }
         match (size, session, calendar) {
             (Some(size), None, None) => {
@@ -82,7 +82,9 @@ impl Chain<'_, '_> {
     fn segments(
         &mut self,
         word: &Ident,
-        (session, same, max): (Option<&Arg>, Option<&Arg>, Option<&Arg>),
+        session: Option<&Arg>,
+        same: Option<&Arg>,
+        max: Option<&Arg>,
         has_others: bool,
     ) -> Option<Window> {
         let max = max.map(|max| self.duration("max", &max.value));

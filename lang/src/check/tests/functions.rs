@@ -166,7 +166,9 @@ fn a_map_may_lack_fields_of_a_struct() {
 fn all_constants_of_a_program_share_one_budget() {
     let doubled = |number: usize| format!("fn f{number}(x): f{0}(x) + f{0}(x)\n", number - 1);
     let mut text: String = "fn f0(x): x\n".to_owned() + &(1..=14).map(doubled).collect::<String>();
-    (0..200).for_each(|number| text += &format!("const c{number} = f14(1)\n"));
+    for number in 0..200 {
+        text += &format!("const c{number} = f14(1)\n");
+    }
     let outcome = outcome(&text, "", &mut Record::closed());
     let errors = outcome.errors();
     assert!(!errors.is_empty() && errors.len() < 190, "each of them could be computed alone: {errors:?}");

@@ -94,7 +94,9 @@ fn values(expr: &Expr, fields: &[Field], used: &[usize]) -> Vec<Value> {
     let mut values = Vec::new();
     loop {
         let mut row: Vec<&Value> = fields.iter().map(|field| &field.samples[0]).collect();
-        used.iter().zip(&chosen).for_each(|(field, sample)| row[*field] = &fields[*field].samples[*sample]);
+        for (field, sample) in used.iter().zip(&chosen) {
+            row[*field] = &fields[*field].samples[*sample];
+        }
         values.push(evaluator.eval(expr, &Row(&row)));
         let Some(next) = (0..used.len()).find(|place| chosen[*place] + 1 < fields[used[*place]].samples.len()) else {
             return values;

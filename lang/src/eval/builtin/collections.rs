@@ -84,6 +84,8 @@ fn kind(value: &Value) -> Option<u8> {
 
 fn sum(items: &[Value]) -> Sum {
     let mut sum = Sum::default();
-    items.iter().for_each(|item| sum.add(item));
+    for item in items {
+        sum.add(item);
+    }
     sum
 }

@@ -62,7 +62,8 @@ pub(super) fn binary(op: BinOp, left: &Value, right: &Value) -> (Value, usize) {
 impl EvalMachine<'_> {
     /// Leaves a value that was worth this.
     #[inline]
-    pub(super) fn push_worth(&mut self, (value, size): (Value, usize)) {
+    pub(super) fn push_worth(&mut self, result: (Value, usize)) {
+        let (value, size) = result;
         let value = if self.charge(size) { value } else { Value::Null };
         self.push(value);
     }

@@ -156,7 +156,9 @@ impl GraphBuilder<'_> {
         let mut candidates = Vec::new();
         for mut step in moves {
             // The steps after an optional group start runs of their own.
-            step.iterations.iter_mut().for_each(|iteration| iteration.is_optional = false);
+            for iteration in &mut step.iterations {
+                iteration.is_optional = false;
+            }
             let loops = step.opens.iter().chain([&step.token]);
             let unless = loops.flat_map(|token| &self.tokens.bounds(*token).2.until).copied().collect();
             candidates.push(StepCandidate { forks: false, unless, ..self.candidate(&place, step) });
@@ -202,7 +204,9 @@ impl GraphBuilder<'_> {
         }
         for &(element, open) in &scan.commits {
             let mut next = place.clone();
-            next.iterations.iter_mut().for_each(|iteration| iteration.is_optional &= iteration.open != open);
+            for iteration in &mut next.iterations {
+                iteration.is_optional &= iteration.open != open;
+            }
             switches.push((StateTrigger::Absence(element), self.number(next)));
         }
         switches
@@ -214,7 +218,9 @@ impl GraphBuilder<'_> {
         let element = tokens.index(token);
         let forks = strategy == SelectionStrategy::Any;
         // The run that stays behind already is the one without this iteration.
-        iterations.iter_mut().for_each(|iteration| iteration.is_optional &= !forks);
+        for iteration in &mut iterations {
+            iteration.is_optional &= !forks;
+        }
         let is_reopened = |closed: usize| opens.iter().any(|open| (*open..tokens.end(*open)).contains(&closed));
         let closed = from.closed.iter().copied().filter(|closed| *closed > token && !is_reopened(*closed)).collect();
         let place = RunPlace { token, count: 1, iterations, closed, ..RunPlace::default() };

@@ -163,7 +163,9 @@ impl<'s> StepTokens<'s> {
 
     pub fn scan(&self, place: &RunPlace) -> PlaceScan {
         let mut walk = StepWalk { of: self, place, has_skipped: place.has_skipped, found: PlaceScan::default() };
-        place.iterations.iter().for_each(|iteration| _ = walk.is_closed(iteration.open));
+        for iteration in &place.iterations {
+            walk.is_closed(iteration.open);
+        }
         let (moves, mut stop) = walk.walk(place.token, place.count, place.iterations.clone(), &GroupEntry::default());
         walk.found.is_accepting = stop.is_none();
         if moves.is_empty() && stop.is_some() {

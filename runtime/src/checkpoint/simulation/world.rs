@@ -347,7 +347,9 @@ impl SimulatedPipeline {
     fn confirm_once(&mut self) {
         let Some(output) = self.random.take(&mut self.unconfirmed_once) else { return };
         self.oracle.confirmed(id(&output));
-        self.outbox.iter().for_each(|outbox| outbox.confirmed(vec![output.tag]));
+        if let Some(outbox) = &self.outbox {
+            outbox.confirmed(vec![output.tag]);
+        }
         self.apply(CheckpointInput::OutputsChanged { is_awaited: false });
     }
 
@@ -370,7 +372,9 @@ impl SimulatedPipeline {
             ThreadStep::Execute(action) => self.execute(action)?,
             ThreadStep::StorageResult(chunk) => self.storage_result(chunk),
             ThreadStep::Acknowledge(messages) => {
-                messages.into_iter().try_for_each(|message| self.oracle.acknowledged(message))?;
+                for message in messages {
+                    self.oracle.acknowledged(message)?;
+                }
                 Vec::new()
             }
             ThreadStep::LeaveWriter => {
@@ -407,7 +411,9 @@ impl SimulatedPipeline {
             }
             CheckpointAction::Notify(notice) => return self.callback(notice),
             CheckpointAction::Answer { requests, copy: Some(copy) } => {
-                requests.into_iter().for_each(|request| _ = request.send(copy.clone()));
+                for request in requests {
+                    _ = request.send(copy.clone());
+                }
             }
             CheckpointAction::Answer { copy: None, .. } | CheckpointAction::Report(_) => {}
         }
@@ -464,7 +470,9 @@ impl SimulatedPipeline {
         let CheckpointNotice::Stored(chunk) = notice else { return Ok(vec![ThreadStep::LeaveCallback]) };
         let covered = self.hold.stored(chunk + u64::from(self.has(PlantedDefect::AcknowledgeOneChunkMore)));
         let sink = SimulatedSink::default();
-        self.outbox.iter().for_each(|outbox| outbox.stored(chunk, &sink).expect("the sink accepts everything"));
+        if let Some(outbox) = &self.outbox {
+            outbox.stored(chunk, &sink).expect("the sink accepts everything");
+        }
         for output in sink.0.into_inner() {
             self.oracle.sent_once(id(&output))?;
             self.unconfirmed_once.push(output);

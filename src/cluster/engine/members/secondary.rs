@@ -126,7 +126,9 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
             supervisor.set_open(open.clone());
             let ended = watch(&supervisor, &open).await;
             supervisor::end(&open).await;
-            open.pipeline.member().iter().for_each(|member| member.disconnect());
+            if let Some(member) = open.pipeline.member() {
+                member.disconnect();
+            }
             ended
         };
         if let Some(Err(error)) = guarded(run).await {
@@ -144,7 +146,9 @@ async fn watch(supervisor: &PipelineSupervisor, open: &Arc<OpenPipeline>) -> Res
         if failure.is_none() {
             member.report(supervisor.trouble());
             failure = own_failure(supervisor, open, member).await;
-            failure.iter().for_each(|error| member.report_end(error.clone()));
+            if let Some(error) = &failure {
+                member.report_end(error.clone());
+            }
         }
         if member.is_closed() && failure.is_none() {
             supervisor::close(open, Instant::now() + GRACE).await;

@@ -101,9 +101,13 @@ fn all_coordinators(run: &mut Run) -> String {
     run.under_traffic(|stage, phase| {
         let services: Vec<String> = (0..stage.suite.coordinators()).map(coordinator).collect();
         stage.note(phase, "all coordinators killed");
-        services.iter().for_each(|service| stage.docker.kill(service));
+        for service in &services {
+            stage.docker.kill(service);
+        }
         thread::sleep(DOWN);
-        services.iter().for_each(|service| stage.docker.start(service));
+        for service in &services {
+            stage.docker.start(service);
+        }
         stage.wait_whole();
     });
     run.burst(200);
@@ -125,8 +129,12 @@ fn rolling_restart(run: &mut Run) -> String {
 fn cold_start(run: &mut Run) -> String {
     let all = services(&run.stage);
     run.stage.note(run.phase, "everything killed");
-    all.iter().for_each(|service| run.stage.docker.kill(service));
-    all.iter().for_each(|service| run.stage.docker.start(service));
+    for service in &all {
+        run.stage.docker.kill(service);
+    }
+    for service in &all {
+        run.stage.docker.start(service);
+    }
     run.stage.wait_whole();
     run.burst(500);
     "nothing was redeployed".into()

@@ -18,7 +18,9 @@ pub const PHASES: &[Entry] = &[
 ];
 
 fn formation(run: &mut Run) -> String {
-    (0..3).for_each(|index| _ = run.stage.calls.wait_for_workers(index, 4, PATIENCE));
+    for index in 0..3 {
+        run.stage.calls.wait_for_workers(index, 4, PATIENCE);
+    }
     let state = |index: usize| {
         let metrics = run.stage.calls.coordinator(index).get("/raft/metrics").ok()?.json();
         Some(metrics["state"].as_str()?.to_owned())
@@ -34,7 +36,9 @@ fn formation(run: &mut Run) -> String {
 
 fn replication(run: &mut Run) -> String {
     let inputs = run.stage.suite.inputs();
-    inputs.iter().for_each(|input| run.deploy(*input));
+    for input in &inputs {
+        run.deploy(*input);
+    }
     for index in 0..3 {
         for input in &inputs {
             run.stage.calls.wait_placed(index, &pipeline(*input), "", PATIENCE);
@@ -84,7 +88,9 @@ fn recovery(run: &mut Run) -> String {
     }
     run.stage.wait_whole();
     // Nothing has to be registered or deployed again; scripts that do so all the same change nothing.
-    run.stage.suite.inputs().into_iter().for_each(|input| run.deploy(input));
+    for input in run.stage.suite.inputs() {
+        run.deploy(input);
+    }
     run.burst(500);
     "1 leader, 2 followers, 4 workers".into()
 }

@@ -19,7 +19,9 @@ pub const PHASES: &[Entry] = &[
 fn setup(run: &mut Run) -> String {
     run.stage.calls.wait_for_workers(0, 2, PATIENCE);
     run.stage.calls.wait_for_workers(1, 1, PATIENCE);
-    run.stage.suite.inputs().into_iter().for_each(|input| run.deploy(input));
+    for input in run.stage.suite.inputs() {
+        run.deploy(input);
+    }
     run.burst(100);
     "2 coordinators, 3 workers, 3 pipelines".into()
 }
@@ -83,7 +85,9 @@ fn recovery(run: &mut Run) -> String {
     }
     run.stage.wait_whole();
     // Nothing has to be registered or deployed again; scripts that do so all the same change nothing.
-    run.stage.suite.inputs().into_iter().for_each(|input| run.deploy(input));
+    for input in run.stage.suite.inputs() {
+        run.deploy(input);
+    }
     run.burst(500);
     "coord-1 WS=2, coord-2 WS=1".into()
 }

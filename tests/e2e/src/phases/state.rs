@@ -81,10 +81,9 @@ impl Stateful {
             publisher.publish("state/readings", 1, sums::reading(number));
             if number.is_multiple_of(BEGINS) {
                 publisher.publish("state/halves", 1, half("First", number));
-                number
-                    .checked_sub(LATER)
-                    .into_iter()
-                    .for_each(|n| publisher.publish("state/halves", 1, half("Second", n)));
+                if let Some(n) = number.checked_sub(LATER) {
+                    publisher.publish("state/halves", 1, half("Second", n));
+                }
             }
         }
         publisher.finish();
@@ -139,8 +138,12 @@ pub(super) fn everything_killed(run: &mut Run) -> String {
     thread::sleep(SAVED);
     let all = services(&run.stage);
     run.stage.note(run.phase, "everything killed");
-    all.iter().for_each(|service| run.stage.docker.kill(service));
-    all.iter().for_each(|service| run.stage.docker.start(service));
+    for service in &all {
+        run.stage.docker.kill(service);
+    }
+    for service in &all {
+        run.stage.docker.start(service);
+    }
     run.stage.wait_whole();
     stateful.places(&run.stage);
     stateful.publish(READINGS + 1);

@@ -94,7 +94,7 @@ fn restored(bytes: &[u8]) -> Result<(), String> {
     let plan = PROGRAM.clone();
     let reporter = Reporter::new(|_| {});
     let state = InitialState::of(bytes.to_vec());
-    let (_, resumed) = Checkpoints::of_cluster(("operators", 0), &plan, Some(state), None, &reporter)?;
+    let (_, resumed) = Checkpoints::of_cluster("operators", 0, &plan, Some(state), None, &reporter)?;
     let start = resumed.map(|resumed| resumed.start).unwrap_or_default();
     let decoder = Arc::new(Decoder::new(&plan));
     let job = PipelineJob {

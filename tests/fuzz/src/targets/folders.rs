@@ -36,7 +36,9 @@ pub static COORDINATOR_FOLDER: Target = Target {
     memory: MemoryLimit { base: 64 << 20, per_byte: 64 },
     run: |input| {
         let disk = MemoryDisk::new();
-        OF_COORDINATOR.iter().for_each(|name| put(&disk, name, &stored(name)));
+        for name in &OF_COORDINATOR {
+            put(&disk, name, &stored(name));
+        }
         put_input(&disk, input);
         simulate(async {
             let net = MemoryNet::default();
@@ -73,9 +75,16 @@ pub static WORKER_FOLDER: Target = Target {
         let second = AssignmentStore::new(disk.clone()).load().expect("it can still be read");
         assert_eq!(first.orders.len(), second.orders.len(), "a second start finds what the first one has found");
         simulate(async {
-            let parts = (disk as _, Arc::new(StillClock) as _, Arc::new(Counting::default()) as _);
             let rules = rarog::connector_kinds::rules();
-            let open = Standalone::open(Arc::new(FakeEngine::default()), parts, (4, CopyStore::in_memory()), rules);
+            let open = Standalone::open(
+                Arc::new(FakeEngine::default()),
+                disk,
+                Arc::new(StillClock),
+                Arc::new(Counting::default()),
+                4,
+                CopyStore::in_memory(),
+                rules,
+            );
             _ = open.expect("what is damaged is set aside").all();
         });
     },

@@ -198,7 +198,6 @@ GET /api/v1/pipelines/00000000-0000-0001-0000-000000000002/dlq?after=1&limit=5&r
 
 fn worker() -> Arc<WorkerApi> {
     let engine = Arc::new(FakeEngine::default());
-    let parts = (Arc::new(MemoryDisk::new()) as _, Arc::new(StillClock) as _, Arc::new(Counting::default()) as _);
     let rules = rarog::connector_kinds::rules();
     Arc::new(WorkerApi {
         name: "w".into(),
@@ -208,8 +207,16 @@ fn worker() -> Arc<WorkerApi> {
         letters: Arc::new(Idle),
         states: Arc::new(Idle),
         transfers: Transfers::default(),
-        standalone: Standalone::open(engine, parts, (4, CopyStore::in_memory()), rules)
-            .expect("the folder can be read"),
+        standalone: Standalone::open(
+            engine,
+            Arc::new(MemoryDisk::new()),
+            Arc::new(StillClock),
+            Arc::new(Counting::default()),
+            4,
+            CopyStore::in_memory(),
+            rules,
+        )
+        .expect("the folder can be read"),
         membership: Arc::new(NoCluster),
         keys: ApiKeys::none(),
         rate: Arc::new(RateLimit::new(0)),
@@ -263,7 +270,9 @@ impl Letters for Idle {
     }
 
     fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
-        letters.iter().for_each(|letter| drop(letter.bytes()));
+        for letter in &letters {
+            drop(letter.bytes());
+        }
         Box::pin(std::future::ready(Ok(0)))
     }
 }

@@ -102,7 +102,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
             };
             let engine = Arc::new(FakeEngine::default());
             let seams = seams(&net, MemoryDisk::new());
-            let agent = Agent::start(config, engine, seams, (CopyStore::in_memory(), ObjectStores::default()));
+            let agent = Agent::start(config, engine, seams, CopyStore::in_memory(), ObjectStores::default());
             let agent = agent.expect("its disk is empty");
             let call = calls.recv().await.expect("it calls");
             let mut socket = tokio_tungstenite::accept_async(call).await.expect("it speaks WebSocket");

@@ -47,7 +47,9 @@ fn it_runs_without_coordinators() {
     let mut scene = Scene::start(&Layout::raft(1, &[0, 0, 0]).patient(), 3, 1);
     scene.wait_for_workers(3, "");
     scene.cluster.coordinators[0].kill();
-    (0..3).for_each(|_| scene.wait_for_progress());
+    for _ in 0..3 {
+        scene.wait_for_progress();
+    }
     assert_eq!(scene.judge(), 0);
 }
 

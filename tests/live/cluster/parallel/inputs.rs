@@ -106,7 +106,9 @@ fn wall_clock_drives_untimed_events_and_memory_state_is_rescaled() {
     cluster.wait_placed(0, "p", "", PATIENCE);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "doors");
     let mut publish = |topic: &str, keys: std::ops::Range<u64>| {
-        keys.for_each(|k| publisher.publish(topic, 1, json!({"k": k}).to_string()))
+        for k in keys {
+            publisher.publish(topic, 1, json!({"k": k}).to_string());
+        }
     };
     let assert_keys = |topic: &str, keys: std::ops::Range<u64>| {
         let of_topic = |seen: &[Seen]| {

@@ -29,7 +29,9 @@ fn workers_share_the_work_and_show_as_one_pipeline() {
     assert!((0..UNITS).all(|wanted| tapped.lines().any(|line| unit(line) == Some(wanted))), "{tapped}");
 
     let mut publisher = Publisher::connect(&scene.cluster.broker.uri(), "stranger");
-    (0..UNITS).for_each(|unit| publisher.publish(&format!("in/{unit}"), 1, "{no JSON"));
+    for unit in 0..UNITS {
+        publisher.publish(&format!("in/{unit}"), 1, "{no JSON");
+    }
     wait_until("each worker's dead letters are listed", PATIENCE, || {
         let listed: Value = scene.rarog("dlq ls p --json").parse().expect("it is JSON");
         (listed["total"] == UNITS).then_some(())

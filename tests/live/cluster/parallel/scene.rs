@@ -76,7 +76,9 @@ impl Scene {
             let count = steps
                 .map(|step| (publish(step as i64, step), thread::sleep(Duration::from_millis(STEP_MS))))
                 .count() as u64;
-            (0..UNITS).for_each(|unit| publish(-1, count + 10_000 + unit));
+            for unit in 0..UNITS {
+                publish(-1, count + 10_000 + unit);
+            }
             assert_eq!(publisher.finish(), 0, "no reading is published twice");
             count
         });

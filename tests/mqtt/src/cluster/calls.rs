@@ -55,8 +55,8 @@ pub struct Calls {
 
 impl Calls {
     /// Coordinators in the order of their node ids, and the broker's host and port as workers reach it.
-    pub fn new(coordinators: Vec<Rest>, broker: (&str, u16)) -> Calls {
-        Calls { coordinators, broker: (broker.0.into(), broker.1) }
+    pub fn new(coordinators: Vec<Rest>, broker_host: &str, broker_port: u16) -> Calls {
+        Calls { coordinators, broker: (broker_host.into(), broker_port) }
     }
 
     /// The REST interface of a coordinator.

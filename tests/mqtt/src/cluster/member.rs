@@ -26,7 +26,7 @@ pub struct Member {
 impl Member {
     /// Starts it.
     pub fn start(directory: &Path, name: &str, port: u16, data: PathBuf, arguments: Vec<String>) -> Member {
-        Member::start_with(directory, name, port, data, (arguments, Vec::new()))
+        Member::start_with(directory, name, port, data, arguments, Vec::new())
     }
 
     /// Starts it with these variables of its environment.
@@ -35,7 +35,8 @@ impl Member {
         name: &str,
         port: u16,
         data: PathBuf,
-        (arguments, environment): (Vec<String>, Vec<(String, String)>),
+        arguments: Vec<String>,
+        environment: Vec<(String, String)>,
     ) -> Member {
         let mut member = Member {
             name: name.into(),

@@ -130,11 +130,11 @@ impl Cluster {
                 ["server", "--worker-id", &name, "--coordinator", &urls.join(",")].map(String::from).into();
             arguments.extend(["--port".into(), port.to_string(), "--state-dir".into(), data.display().to_string()]);
             arguments.extend(certificates.iter().chain(&layout.worker_options).cloned());
-            Member::start_with(&directory, &name, port, data, (arguments, layout.worker_environment.clone()))
+            Member::start_with(&directory, &name, port, data, arguments, layout.worker_environment.clone())
         };
         let workers = layout.homes.iter().enumerate().map(worker).collect();
         let coordinator = |port: &u16| Rest { secure: layout.secure, ..Rest::at(*port) };
-        let calls = Calls::new(ports.iter().map(coordinator).collect(), ("127.0.0.1", broker.port()));
+        let calls = Calls::new(ports.iter().map(coordinator).collect(), "127.0.0.1", broker.port());
         Cluster { directory, calls, broker, coordinators, workers }
     }
 

@@ -67,7 +67,7 @@ impl GraphScene<'_> {
             }
         } else {
             let summary: Vec<&str> = shown.iter().map(|id| text_of(&operators[*id])).collect();
-            self.card((&title, String::new()), &summary.join(" "), ids)
+            self.card(&title, String::new(), &summary.join(" "), ids)
         };
         let mut height = head.height;
         let mut rows = Vec::new();
@@ -82,7 +82,7 @@ impl GraphScene<'_> {
     fn operator(&self, id: usize) -> GraphBox {
         let operator = &self.now.operators[id];
         let line = operator.written.as_ref().and_then(|written| written.line).map(|line| format!("line {line}"));
-        let card = self.card((action(operator), line.unwrap_or_default()), text_of(operator), &[id]);
+        let card = self.card(action(operator), line.unwrap_or_default(), text_of(operator), &[id]);
         let url = urls::with_parameter(self.url, "operator", Some(id.to_string()));
         let is_chosen = (self.view.operator == Some(id)).then_some("true");
         GraphBox {
@@ -118,7 +118,7 @@ impl GraphScene<'_> {
         lines.into_iter().filter(|line| !line.is_empty()).collect()
     }
 
-    fn card(&self, (title, corner): (&str, String), text: &str, ids: &[usize]) -> GraphBox {
+    fn card(&self, title: &str, corner: String, text: &str, ids: &[usize]) -> GraphBox {
         let last = &self.now.operators[ids[ids.len() - 1]];
         let load = self.load(ids);
         let lines = folded(&shortened(text, LINES * (LETTERS - 6)), LETTERS);

@@ -145,7 +145,11 @@ impl TapReader {
         let deadline = live::end_of(time);
         self.open = loop {
             match timeout_at(deadline, body.frame()).await {
-                Ok(Some(Ok(frame))) => frame.data_ref().iter().for_each(|bytes| self.seen.take(bytes)),
+                Ok(Some(Ok(frame))) => {
+                    if let Some(bytes) = &frame.data_ref() {
+                        self.seen.take(bytes);
+                    }
+                }
                 Ok(_) => break None,
                 Err(_) => break Some(body),
             }
@@ -179,7 +183,9 @@ mod tests {
             (0..12).map(record).collect::<String>() + ":\n\nevent: warning\ndata: {\"missed\":3}\n\n" + &record(12);
         for length in [1, 7, 1000] {
             let mut seen = SeenRecords::default();
-            text.as_bytes().chunks(length).for_each(|bytes| seen.take(bytes));
+            for bytes in text.as_bytes().chunks(length) {
+                seen.take(bytes);
+            }
             let numbers: Vec<_> = seen.records.iter().map(|record| record.data["ä"].as_u64()).collect();
             assert_eq!((numbers, seen.has_missed), ((3..=12).rev().map(Some).collect(), true), "{length}");
         }

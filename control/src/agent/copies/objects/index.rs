@@ -161,7 +161,9 @@ impl ObjectIndex {
 
     /// What earlier placements had left is removed.
     pub fn swept(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) {
-        self.placement(pipeline, epoch).into_iter().for_each(|known| known.is_swept = true);
+        if let Some(known) = self.placement(pipeline, epoch) {
+            known.is_swept = true;
+        }
     }
 
     /// Which of these objects are left by placements before this one, and needed by nobody.

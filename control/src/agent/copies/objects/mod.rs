@@ -183,7 +183,8 @@ impl ObjectCopies {
     /// Stores a segment, which a checkpoint of a placement is to name soon.
     pub async fn store_segment(
         &self,
-        (pipeline, epoch): (&PipelineKey, EpochNumber),
+        pipeline: &PipelineKey,
+        epoch: EpochNumber,
         Segment { id, bytes }: Segment,
     ) -> io::Result<()> {
         if self.0.state.lock().index.upload_of(pipeline, id).is_some() {

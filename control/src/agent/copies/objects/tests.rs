@@ -119,7 +119,7 @@ async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them(
     assert_eq!(store(&old, 1, 1, &named).await, CopyVerdict::Lacks(vec![kept.id, dropped.id]));
     // The last one has no checkpoint when its worker dies.
     for segment in [&kept, &dropped, &lost] {
-        old.store_segment((&key(), 1), segment.clone()).await.expect("the store works");
+        old.store_segment(&key(), 1, segment.clone()).await.expect("the store works");
     }
     assert_eq!(store(&old, 1, 1, &named).await, CopyVerdict::Stored);
 
@@ -146,7 +146,7 @@ async fn a_placement_that_was_replaced_removes_nothing() {
     let same = segment(b"the same bytes");
     for copies in [&old, &new] {
         let epoch = if Arc::ptr_eq(&copies.0, &old.0) { 1 } else { 2 };
-        copies.store_segment((&key(), epoch), same.clone()).await.expect("the store works");
+        copies.store_segment(&key(), epoch, same.clone()).await.expect("the store works");
         assert_eq!(store(copies, epoch, 1, &[&same]).await, CopyVerdict::Stored);
     }
     find(&new, 2).await;
@@ -163,7 +163,7 @@ async fn a_store_that_is_away_or_mute_costs_time_alone() {
     let segment = segment(b"segment");
     for (condition, chunk) in [(StoreCondition::Away, 1), (StoreCondition::Mute, 2)] {
         shared.set_condition(condition, Duration::ZERO);
-        assert!(copies.store_segment((&key(), 1), segment.clone()).await.is_err());
+        assert!(copies.store_segment(&key(), 1, segment.clone()).await.is_err());
         assert!(copies.store(vec![copy(1, chunk, &[])]).await.is_err());
         assert!(copies.find(&key(), 1).await.is_err());
         shared.set_condition(StoreCondition::Well, Duration::ZERO);
@@ -179,7 +179,7 @@ async fn pipelines_that_are_gone_leave_nothing_and_other_clusters_are_left_alone
     let other = worker(&shared, 2);
     let segment = segment(b"segment");
     for copies in [&copies, &other] {
-        copies.store_segment((&key(), 1), segment.clone()).await.expect("the store works");
+        copies.store_segment(&key(), 1, segment.clone()).await.expect("the store works");
         assert_eq!(store(copies, 1, 1, &[&segment]).await, CopyVerdict::Stored);
         find(copies, 1).await;
     }

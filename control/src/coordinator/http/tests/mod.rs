@@ -285,7 +285,7 @@ impl Cluster {
         let text = String::from_utf8(body.to_vec()).expect("answers are texts");
         let status = head.status.as_u16();
         let body = serde_json::from_str(&text).unwrap_or(Value::Null);
-        conformance::check(&DOCUMENT, (&method, &path), status, &body);
+        conformance::check(&DOCUMENT, &method, &path, status, &body);
         Answer { status, headers: head.headers, body, text }
     }
 

@@ -148,8 +148,12 @@ pub struct TakerShare {
 impl TakerShare {
     #[inline]
     pub fn add_to(&self, tally: &mut Tally) {
-        self.values.iter().for_each(|(measure, value, has_extremes)| tally.add_value(*measure, value, *has_extremes));
-        self.events.iter().for_each(|(slot, event)| tally.add_event(*slot, event));
+        for (measure, value, has_extremes) in &self.values {
+            tally.add_value(*measure, value, *has_extremes);
+        }
+        for (slot, event) in &self.events {
+            tally.add_event(*slot, event);
+        }
     }
 }
 
@@ -195,7 +199,9 @@ impl TrendStep<'_> {
             );
             state == Some(run.state)
         });
-        switched.into_iter().for_each(|(run, tally)| cohort.runs.entry(run).or_default().merge(&tally));
+        for (run, tally) in switched {
+            cohort.runs.entry(run).or_default().merge(&tally);
+        }
         self.settle(&mut cohort.runs);
     }
 

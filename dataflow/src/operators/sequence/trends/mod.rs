@@ -101,7 +101,9 @@ impl TrendEngine {
     }
 
     pub fn restore(&mut self, saved: SavedExpiringKey<KeyTrends>) {
-        saved.2.windows.keys().for_each(|end| self.due.entry(*end).or_default().push(saved.2.key.clone()));
+        for end in saved.2.windows.keys() {
+            self.due.entry(*end).or_default().push(saved.2.key.clone());
+        }
         self.keys.restore(saved);
     }
 
@@ -155,7 +157,9 @@ impl TrendEngine {
                 TakerShare::default()
             };
         }
-        of_key.cohorts.iter_mut().for_each(|cohort| step.advance(cohort));
+        for cohort in &mut of_key.cohorts {
+            step.advance(cohort);
+        }
         of_key.cohorts.push_back(Cohort { start: time, runs: begin(&mut step) });
         of_key.drop_excess(automaton.max_runs, context);
         let mut completed = Tally::default();
@@ -177,7 +181,8 @@ impl TrendEngine {
     /// Produces the results of the windows that end at or before `time`.
     pub fn fire(
         &mut self,
-        (time, progress): (i64, &Progress),
+        time: i64,
+        progress: &Progress,
         items: &mut MatchItems,
         interpreter: &mut SequenceInterpreter,
         mut trace: Option<&mut RunTrace>,
@@ -292,7 +297,9 @@ impl RecordAccess for WindowTrends<'_> {
     }
 
     fn aggregate(&self, call: u32) -> Value {
-        self.tally.result(self.trends.calls[call as usize], self.bounds)
+        let (function, measure) = self.trends.calls[call as usize];
+        let (start, end) = self.bounds;
+        self.tally.result(function, measure, start, end)
     }
 
     fn key(&self, key: u32) -> Value {

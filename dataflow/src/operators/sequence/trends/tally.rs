@@ -92,7 +92,9 @@ impl MeasureTally {
     fn add(&mut self, values: WideCount, sum: WideFloat, extremes: Option<[&Value; 2]>) {
         self.values.add(values);
         self.sum.add(sum);
-        extremes.into_iter().for_each(|extremes| self.widen(extremes));
+        if let Some(extremes) = extremes {
+            self.widen(extremes);
+        }
     }
 
     fn widen(&mut self, [low, high]: [&Value; 2]) {
@@ -166,7 +168,9 @@ impl Tally {
             at(&mut self.measures, index).add(of.values, of.sum, of.extremes.as_ref().map(<[Value; 2]>::each_ref));
         }
         for (slot, event) in other.events.iter().enumerate() {
-            event.iter().for_each(|event| self.add_event(slot, event));
+            if let Some(event) = event {
+                self.add_event(slot, event);
+            }
         }
     }
 
@@ -197,7 +201,7 @@ impl Tally {
         self.events.get(slot as usize)?.as_deref()
     }
 
-    pub fn result(&self, (function, measure): (TrendFn, u32), (start, end): (i64, i64)) -> Value {
+    pub fn result(&self, function: TrendFn, measure: u32, start: i64, end: i64) -> Value {
         let of = self.measures.get(measure as usize).cloned().unwrap_or_default();
         let WideFloat { mantissa, exponent } = self.trends.wide;
         match function {
@@ -223,11 +227,12 @@ mod tests {
     #[test]
     fn means_and_logarithms_stay_right_beyond_floats() {
         let mut tally = Tally::one();
-        (0..5000).for_each(|_| tally.merge(&tally.clone()));
-        [Value::Float(1e-300), Value::Float(-f64::MAX), Value::Int(0)]
-            .iter()
-            .enumerate()
-            .for_each(|(index, value)| tally.add_value(index, value, false));
+        for _ in 0..5000 {
+            tally.merge(&tally.clone());
+        }
+        for (index, value) in [Value::Float(1e-300), Value::Float(-f64::MAX), Value::Int(0)].iter().enumerate() {
+            tally.add_value(index, value, false);
+        }
         let calls = [
             (TrendFn::Count, 0),
             (TrendFn::Log2, 0),
@@ -237,7 +242,7 @@ mod tests {
             (TrendFn::Sum, 2),
         ];
         assert_eq!(
-            calls.map(|call| tally.result(call, (0, 0))),
+            calls.map(|(function, measure)| tally.result(function, measure, 0, 0)),
             [f64::MAX, 5000.0, 1e-300, f64::MIN, f64::MIN, 0.0].map(Value::Float)
         );
     }

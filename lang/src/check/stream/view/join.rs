@@ -30,9 +30,13 @@ impl DraftView<'_, '_> {
             self.chain.expressions.report(problem.help("add a join condition: .on(a.id == b.id)"));
         }
         for (input, number) in inputs.iter().zip(0..) {
-            input.conditions.iter().for_each(|condition| self.join_condition(extension, condition, Some(number)));
+            for condition in &input.conditions {
+                self.join_condition(extension, condition, Some(number));
+            }
         }
-        conditions.into_iter().for_each(|condition| self.join_condition(extension, condition, None));
+        for condition in conditions {
+            self.join_condition(extension, condition, None);
+        }
         // Only what is needed gets a column: rows that are alike in that are one row with a count.
         let groups = words.iter().any(|word| matches!(*word, "aggregate" | "group_by" | "distinct"));
         let replaces = words.iter().find(|word| matches!(**word, "aggregate" | "group_by" | "select" | "distinct"));
@@ -40,7 +44,7 @@ impl DraftView<'_, '_> {
         let keyed = if groups { BTreeSet::new() } else { self.keyed_inputs(extension, tables) };
         for ((input, table), number) in inputs.iter().zip(tables).zip(0..) {
             let prefix = (inputs.len() > 1).then(|| &*alias(input).name);
-            self.take_rows(extension, (number, prefix, table), keyed.contains(&number), keeps_fields);
+            self.take_rows(extension, number, prefix, table, keyed.contains(&number), keeps_fields);
         }
     }
 
@@ -104,7 +108,9 @@ impl DraftView<'_, '_> {
     fn take_rows(
         &mut self,
         extension: ExtensionId,
-        (input, prefix, table): (u32, Option<&str>, &KnownTable),
+        input: u32,
+        prefix: Option<&str>,
+        table: &KnownTable,
         has_key: bool,
         has_fields: bool,
     ) {

@@ -49,7 +49,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             AddedField::row(&alias(input).name, number, &input.source.name, &table.shape)
         });
         let nodes = tables.iter().map(|table| table.node).collect();
-        let (node, extension) = self.graph.extend(nodes, (rows.collect(), OtherFields::OfRows), stream, ast.name.span);
+        let (node, extension) = self.graph.extend(nodes, rows.collect(), OtherFields::OfRows, stream, ast.name.span);
         let fields =
             tables.iter().flat_map(|table| table.shape.fields.iter()).map(|(name, ty)| (name.clone(), ty.clone()));
         let shape = RecordShape { fields: fields.collect(), open: tables.iter().any(|table| table.shape.open) };

@@ -21,7 +21,7 @@ impl DraftView<'_, '_> {
         let mut ops = self.chain.ast.ops.iter().peekable();
         while let Some(op) = ops.next() {
             self.chain.once(op);
-            let (word, args) = allowed(op, (ChainKind::View, &OPERATORS), self.chain.expressions)?;
+            let (word, args) = allowed(op, ChainKind::View, &OPERATORS, self.chain.expressions)?;
             match &*word.name {
                 "on" => {}
                 "every" => self.every = duration(self.chain.expressions, word, args),

@@ -76,7 +76,9 @@ impl Reference<'_> {
             }
             Expr::Apply(slots, body, args) => {
                 let args: Vec<Value> = args.iter().map(|arg| self.eval(arg)).collect();
-                slots.iter().zip(args).for_each(|(slot, arg)| self.store(*slot, arg));
+                for (slot, arg) in slots.iter().zip(args) {
+                    self.store(*slot, arg);
+                }
                 self.body(body)
             }
             other => panic!("not generated: {other:?}"),
