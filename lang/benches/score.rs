@@ -1,5 +1,5 @@
-//! Rows per second of models, beside those of ONNX Runtime: `cargo bench -p rarog-lang --bench score -- FOLDER`, right after
-//! `tests/models/export.py FOLDER --bench`.
+//! Compares model throughput in rows per second with ONNX Runtime. Run `tests/models/export.py FOLDER --bench`, then
+//! `cargo bench -p rarog-lang --bench score -- FOLDER`.
 
 use rarog_lang::model::Model;
 use serde_json::Value;

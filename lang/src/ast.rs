@@ -1,22 +1,20 @@
-//! The syntax tree that the parser makes and the checker reads. One type per rule of the grammar (docs/language.md, "Grammar").
+//! The syntax tree, with one type per grammar rule (docs/language.md, "Grammar").
 //!
 //! Every node that a diagnostic can point at carries a [`Span`]. `for` templates are expanded before this tree exists.
 
 use crate::span::Span;
 use std::sync::Arc;
 
-/// A name as it stands in the text.
+/// An identifier.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ident {
-    /// The text.
     pub name: Arc<str>,
     pub span: Span,
 }
 
-/// A whole program: its declarations in the order of the text.
+/// A program's declarations, in source order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Program {
-    /// Declarations.
     pub items: Vec<Item>,
 }
 
@@ -41,7 +39,7 @@ pub enum Item {
     Global(Let),
     /// `import "f"`
     Import(Import),
-    /// `config …` (ignored, W0101); the span is that of the word.
+    /// `config …` (ignored, W0101), with the keyword's span.
     Config(Span),
 }
 
@@ -49,9 +47,9 @@ pub enum Item {
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventDecl {
     pub name: Ident,
-    /// Parent.
+    /// The parent event.
     pub extends: Option<Ident>,
-    /// Own fields.
+    /// Excludes inherited fields.
     pub fields: Vec<FieldDecl>,
 }
 
@@ -66,16 +64,15 @@ pub struct FieldDecl {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TypeDecl {
     pub name: Ident,
-    /// What it stands for.
     pub body: TypeBody,
 }
 
-/// Right side of a `type`.
+/// The right-hand side of a `type` declaration.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TypeBody {
     /// `= T`
     Alias(TypeExpr),
-    /// fields
+    /// A field list.
     Struct(Vec<FieldDecl>),
 }
 
@@ -86,7 +83,6 @@ pub struct TypeExpr {
     pub span: Span,
 }
 
-/// Forms of a type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TypeKind {
     Name(Ident),
@@ -94,11 +90,11 @@ pub enum TypeKind {
     Array(Box<TypeExpr>),
     /// `{K: V}`
     Map(Box<TypeExpr>, Box<TypeExpr>),
-    /// `StreamDecl<T>`
+    /// `Stream<T>`
     Stream(Box<TypeExpr>),
     /// `T?`
     Optional(Box<TypeExpr>),
-    /// `(T, U)`: parsed so that it can be refused by name (E0902).
+    /// `(T, U)`: parsed only to report a specific error (E0902).
     Tuple,
 }
 
@@ -108,7 +104,6 @@ pub struct ConnectorDecl {
     pub name: Ident,
     /// `mqtt`, `file`, …
     pub kind: Ident,
-    /// Parameters.
     pub args: Vec<Arg>,
 }
 
@@ -125,11 +120,11 @@ pub struct ContextDecl {
 pub struct Import {
     /// As written.
     pub path: Arc<str>,
-    /// The string's place.
+    /// The span of the string literal.
     pub span: Span,
 }
 
-/// Which word introduced a binding.
+/// The keyword that introduced a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LetKind {
     /// `let`
@@ -143,12 +138,11 @@ pub enum LetKind {
 /// `let ID [: T] = expr`, at top level or in a function.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Let {
-    /// Word.
     pub kind: LetKind,
-    /// The word's place.
+    /// The keyword's span.
     pub word: Span,
     pub name: Ident,
-    /// Annotation.
+    /// The type annotation.
     pub ty: Option<TypeExpr>,
     pub value: AstExpr,
 }
@@ -157,11 +151,9 @@ pub struct Let {
 #[derive(Clone, Debug, PartialEq)]
 pub struct FnDecl {
     pub name: Ident,
-    /// Parameters.
     pub params: Vec<Param>,
-    /// Result type.
+    /// The return type.
     pub ret: Option<TypeExpr>,
-    /// Statements.
     pub body: Vec<AstStmt>,
 }
 
@@ -172,7 +164,7 @@ pub struct Param {
     pub ty: Option<TypeExpr>,
 }
 
-/// A statement with its place.
+/// A statement with its span.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AstStmt {
     pub kind: StmtKind,
@@ -180,7 +172,6 @@ pub struct AstStmt {
     pub span: Span,
 }
 
-/// Forms of a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StmtKind {
     /// A binding.
@@ -201,11 +192,10 @@ pub enum StmtKind {
     Continue,
     /// `emit X(…)`
     Emit(Ident, Vec<Arg>),
-    /// An expression.
     Expr(AstExpr),
 }
 
-/// The word with which a chain of operators is declared.
+/// The keyword that declares an operator chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChainKind {
     /// `stream`
@@ -217,7 +207,7 @@ pub enum ChainKind {
 }
 
 impl ChainKind {
-    /// As it is written.
+    /// Returns the keyword.
     pub fn word(self) -> &'static str {
         match self {
             ChainKind::Stream => "stream",
@@ -230,21 +220,19 @@ impl ChainKind {
 /// `stream ID [: T] = source ops`, and the same with `table` or `view`
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamDecl {
-    /// Word.
     pub kind: ChainKind,
     pub name: Ident,
-    /// Annotation (W0102).
+    /// The type annotation (W0102).
     pub ty: Option<TypeExpr>,
-    /// Where the records come from.
     pub source: StreamSource,
-    /// Operators in the order of the text.
+    /// The operators in source order.
     pub ops: Vec<AstOp>,
 }
 
-/// First part of a stream.
+/// The source of a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamSource {
-    /// `merge(…)`; the span is the word's.
+    /// `merge(…)`, with the keyword's span.
     Merge(Span, Vec<InputClause>),
     /// `join(…)` and its outer forms.
     Join(JoinKind, Span, Vec<InputClause>),
@@ -254,7 +242,7 @@ pub enum StreamSource {
     Late(Span, Ident),
     /// `sequence(a: A, …)`: each step with its name as alias.
     Sequence(Span, Vec<(Ident, SequenceStep)>),
-    /// `fork(…)` and other source words that are known and refused (E0901).
+    /// `fork(…)` and other recognized but unsupported sources (E0901).
     Unsupported(Ident),
     /// A type, stream or pattern name, possibly the first step of a sequence.
     Step(Box<SequenceStep>),
@@ -276,7 +264,7 @@ pub enum JoinKind {
 }
 
 impl JoinKind {
-    /// Does it keep those of this input?
+    /// Returns whether the unmatched records of `input` are kept.
     pub fn keeps(self, input: u32) -> bool {
         matches!((self, input), (JoinKind::Full, _) | (JoinKind::Left, 0) | (JoinKind::Right, 1))
     }
@@ -293,25 +281,24 @@ pub struct InputClause {
     pub alias: Option<Ident>,
     /// `where e`, `.where(e)`, `.filter(e)`
     pub conditions: Vec<AstExpr>,
-    /// `on e`, `.on(e)`; the span is the word's.
+    /// `on e` or `.on(e)`, with the keyword's span.
     pub on: Vec<(Span, AstExpr)>,
 }
 
 /// An operator of a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AstOp {
-    /// `-> step`; the span is the arrow's.
+    /// `-> step`, with the arrow's span.
     Then(Span, SequenceStep),
     /// `.emit as T(args)`
     EmitAs {
-        /// The word `emit`.
+        /// The span of `emit`.
         word: Span,
         /// `T`
         ty: Ident,
-        /// Items.
         args: Vec<Arg>,
     },
-    /// `.not(step)`; the span is the word's.
+    /// `.not(step)`, with the keyword's span.
     Not(Span, SequenceStep),
     /// `.name(args)`. The `T as t` of `.lookup` is the first argument, `t: T`.
     Call(Ident, Vec<Arg>),
@@ -331,27 +318,27 @@ pub enum Quantifier {
 /// A step of a sequence, or a plain source name (then only `target` and perhaps `alias` and `conditions` are set).
 #[derive(Clone, Debug, PartialEq)]
 pub struct SequenceStep {
-    /// `not`/`NOT` before it.
+    /// Whether the step has a `not` or `NOT` prefix.
     pub negated: bool,
-    /// `all` before it.
+    /// Whether the step has an `all` prefix.
     pub all: bool,
     pub target: StepTarget,
-    /// `+ * ?` with its place.
+    /// `+`, `*` or `?`, with its span.
     pub quantifier: Option<(Quantifier, Span)>,
-    /// `where e` and `[e]`; they add up.
+    /// `where e` and `[e]`, combined with `and`.
     pub conditions: Vec<AstExpr>,
     /// `as X`
     pub alias: Option<Ident>,
-    /// `.increasing(f)` (true) or `.decreasing(f)` (false); the span is the word's.
+    /// `.increasing(f)` (true) or `.decreasing(f)` (false), with the keyword's span.
     pub monotone: Vec<(bool, Span, Ident)>,
-    /// `.within(e)` of a step in `sequence()`, or `within d` of a step in a pattern; the span is the word's.
+    /// `.within(e)` on a step in `sequence()`, or `within d` on a step in a pattern, with the keyword's span.
     pub within: Option<(Span, AstExpr)>,
     pub clauses: Vec<StepClause>,
     /// The whole step.
     pub span: Span,
 }
 
-/// A clause that says how a step or group repeats, or follows the one before.
+/// A repetition or contiguity clause of a step or group.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepClause {
     /// `.until(step)`
@@ -375,13 +362,14 @@ impl SequenceStep {
     }
 }
 
-/// What a step takes.
+/// The input that a step matches.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepTarget {
     /// An event type, stream or pattern.
     Name(Ident),
-    /// `( pexpr )`. In a pattern only where the group carries a quantifier, a sign, or an alias and is neither `And` nor `Or`:
-    /// otherwise the group is what stands in it, `(A OR B) as x` the `Or` with that alias. Behind `->` in a stream always.
+    /// `( pexpr )`. Always used after `->` in a stream. In a pattern, used only if the group has a quantifier or a
+    /// prefix, or has an alias and is neither `And` nor `Or`. Otherwise the parentheses are dropped: `(A OR B) as x` is
+    /// an `Or` with that alias.
     Group(Box<PatternExpr>),
 }
 
@@ -389,11 +377,10 @@ pub enum StepTarget {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PatternDecl {
     pub name: Ident,
-    /// Body.
     pub expr: PatternExpr,
-    /// Each `within e`; the span is the word's.
+    /// Each `within e`, with the keyword's span.
     pub within: Vec<(Span, AstExpr)>,
-    /// Each `partition by`; the span is the word's. A key is a field or a nested field, and has no explicit name.
+    /// Each `partition by`, with the keyword's span. A key is a field or a nested field, and has no explicit name.
     pub partition: Vec<(Span, Vec<Arg>)>,
 }
 
@@ -404,7 +391,6 @@ pub struct PatternExpr {
     pub span: Span,
 }
 
-/// Forms of a pattern expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PatternExprKind {
     /// `a -> b -> …` or `SEQ(a, b, …)`, at least two (a `SEQ` may have one).
@@ -419,12 +405,11 @@ pub enum PatternExprKind {
 /// `[ID:] expr`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Arg {
-    /// Name, if given.
     pub name: Option<Ident>,
     pub value: AstExpr,
 }
 
-/// An expression with its place.
+/// An expression with its span.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AstExpr {
     pub kind: ExprKind,
@@ -432,7 +417,7 @@ pub struct AstExpr {
     pub span: Span,
 }
 
-/// Binary operators, without `and or ?? in` and ranges, which have forms of their own.
+/// Binary operators, except `and or ?? in` and ranges, which have their own expression kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[allow(missing_docs)]
 pub enum BinOp {
@@ -456,7 +441,7 @@ pub enum BinOp {
 }
 
 impl BinOp {
-    /// As it is written.
+    /// Returns the operator's source text.
     pub fn symbol(self) -> &'static str {
         match self {
             BinOp::Eq => "==",
@@ -491,7 +476,7 @@ pub enum UnOp {
     Not,
 }
 
-/// Forms of an expression. Where a form has an operator symbol or name, its place is the `Span` beside it.
+/// The kinds of expression. The `Span` in a variant locates its operator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExprKind {
     /// Integer literal.
@@ -525,7 +510,7 @@ pub enum ExprKind {
     In(bool, Span, Box<AstExpr>, Box<AstExpr>),
     /// `a is [not] null`; true when negated.
     IsNull(bool, Span, Box<AstExpr>),
-    /// `a is X` with something else than `null` (E0902); the span is that of X.
+    /// `a is X` where X is not `null` (E0902), with the span of X.
     IsOther(Span, Box<AstExpr>),
     /// `a..b`, `a..=b` (true).
     Range(bool, Span, Box<AstExpr>, Box<AstExpr>),
@@ -543,16 +528,15 @@ pub enum ExprKind {
     Method(Box<AstExpr>, Ident, Vec<Arg>),
     /// `f(args)`
     Call(Ident, Vec<Arg>),
-    /// `e[i]`; the span is the bracket's.
+    /// `e[i]`, with the bracket's span.
     Index(Box<AstExpr>, Span, Box<AstExpr>),
     /// `e[a:b]`
     Slice(Box<AstExpr>, Span, Option<Box<AstExpr>>, Option<Box<AstExpr>>),
 }
 
-/// What stands behind `=>`.
+/// The part of a lambda after `=>`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LambdaBody {
-    /// An expression.
     Expr(AstExpr),
     /// `{ stmt; stmt }`
     Block(Vec<AstStmt>),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the checker knows about a codec.
+/// Describes a codec to the checker.
 #[derive(Clone, Copy, Debug)]
 pub struct CodecInfo {
     /// The value of `format:` that selects it.
@@ -41,7 +41,7 @@ pub struct CodecUse {
     pub schema: Option<Arc<str>>,
     /// The name of a message type in the schema.
     pub message: Option<Arc<str>>,
-    /// Whether to ask senders to repeat what the decoder has missed.
+    /// Whether to ask senders to resend state that the decoder has missed.
     pub rebirth: bool,
     pub measurement: Option<Measurement>,
     pub tags: Vec<Arc<str>>,

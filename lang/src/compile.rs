@@ -24,7 +24,7 @@ use crate::span::Span;
 /// display name and text of the imported file, or an error message. Equal display names denote the same file.
 pub type ReadImport<'o> = &'o dyn Fn(&str, &str) -> Result<(String, String), String>;
 
-/// Gets the name of a program and a path in it, and returns the file as a `data:` URL.
+/// Callback that takes a program name and a path in that program, and returns the file as a `data:` URL.
 pub type ReadEmbedded<'o> = &'o dyn Fn(EmbeddedFile, &str, &str) -> Result<String, String>;
 
 /// The environment in which a program is compiled.
@@ -63,7 +63,7 @@ pub struct Compiled {
 pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     let mut loaded = import::load(text, options);
     let sources = std::mem::take(&mut loaded.sources);
-    // Errors of lexer and parser stop the later phases; others that are met while reading do not.
+    // Lexer and parser errors stop compilation. Other load errors do not.
     if loaded.diagnostics.iter().any(|problem| problem.code.starts_with("E01") || problem.code.starts_with("E09")) {
         let mut diagnostics = loaded.diagnostics;
         diagnostics.sort_by_key(|problem| problem.span);

@@ -1,11 +1,11 @@
-//! Joins and sequences as text for people: one line each, with the names that the program has for their parts.
+//! Formats joins and sequences as single human-readable lines, using the program's aliases.
 
 use crate::describe::{ExprNames, duration};
 use crate::plan::{
     Capture, Element, Expr, Join, JoinKind, Node, Op, Plan, SelectionStrategy, Sequence, SequenceEvent, StepRules,
 };
 
-/// What the records of an input are called.
+/// Returns the event type or stream name of an input.
 pub fn source(plan: &Plan, node: &Node, input: u32) -> String {
     let Some(source) = node.inputs.get(input as usize).and_then(|input| plan.nodes.get(*input as usize)) else {
         return format!("input {input}");
@@ -17,7 +17,7 @@ pub fn source(plan: &Plan, node: &Node, input: u32) -> String {
     }
 }
 
-/// The names that an expression over the records of an input, and over the parts of the node, has.
+/// Returns the names for formatting expressions over an input and the node's parts.
 pub fn names<'n>(plan: &'n Plan, node: &'n Node, input: u32) -> ExprNames<'n> {
     let source = node.inputs.get(input as usize).and_then(|input| plan.nodes.get(*input as usize));
     let layout = source.and_then(|source| plan.layouts.get(source.layout as usize));

@@ -45,7 +45,7 @@ impl ExprNames<'_> {
         known.map_or_else(|| format!("column {column}"), |column| column.name.to_string())
     }
 
-    /// What an input of the join or a slot of the sequence is called, and a column of it.
+    /// Returns the name of a join input or sequence slot.
     fn part(&self, place: u32) -> String {
         let known = match self.parts.map(|node| &node.op) {
             Some(Op::Join(join)) => join.names.get(place as usize),
@@ -231,7 +231,7 @@ pub fn input_layout<'p>(plan: &'p Plan, node: &Node) -> Option<&'p Layout> {
     plan.layouts.get(input.layout as usize)
 }
 
-/// Constant parameters, `, name: value` each.
+/// Formats constant parameters, each as `, name: value`.
 fn params(params: &[(Arc<str>, Value)]) -> String {
     params.iter().fold(String::new(), |mut text, (name, value)| {
         // Writing to a string cannot fail.
@@ -361,7 +361,7 @@ fn per(key: &[Key], names: &ExprNames) -> String {
     }
 }
 
-/// What grows with the records of a group, if anything does.
+/// Describes the aggregate state that grows with the number of records, if any.
 fn grows(aggregate: &Aggregate) -> Option<&'static str> {
     let keeps = |memory| aggregate.calls.iter().any(|call| call.function.properties().memory == memory);
     if keeps(AggregateMemory::Values) {
@@ -453,7 +453,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
     Some(format!("{stream} {what}"))
 }
 
-/// How long a window keeps its content, and what bounds it.
+/// Describes a window's retention and limits.
 fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
     let kept = |span: i64, what: &str| {
         let span = duration(span.saturating_add(delay).saturating_add(lateness));
@@ -486,13 +486,13 @@ fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
     }
 }
 
-/// How far the watermark of a node's stream runs behind the newest record, ns.
+/// Returns the watermark delay of a node's stream, in ns.
 fn delay(plan: &Plan, node: &Node) -> i64 {
     let clock = plan.streams.get(node.stream as usize).map(|stream| stream.clock.as_slice()).unwrap_or_default();
     clock.iter().map(|term| term.delay).max().unwrap_or(0)
 }
 
-/// What a sequence keeps.
+/// Describes a sequence's state.
 fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
     let per = match sequence.key.as_slice() {
         [] => "in total".to_string(),

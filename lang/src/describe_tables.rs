@@ -1,4 +1,4 @@
-//! Tables, views and their readers as text for people.
+//! Human-readable descriptions of tables, views and the operators that read them.
 
 use crate::describe::{ExprNames, duration, input_layout};
 use crate::limits::{CACHED_ANSWERS, HISTORY_NS, PAST_VERSIONS};
@@ -107,7 +107,7 @@ pub fn score(plan: &Plan, node: &Node, score: &crate::plan::Score) -> String {
     format!(".score(model: {model}, inputs: [{}], outputs: [{}])", inputs.join(", "), score.outputs.join(", "))
 }
 
-/// What one of these keeps. `delay`: how far its watermark runs behind, ns.
+/// Describes the state of a table-related operator. `delay` is its watermark delay in ns.
 pub fn state(op: &Op, delay: i64) -> Option<String> {
     Some(match op {
         Op::Table(table) => {

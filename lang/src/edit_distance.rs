@@ -1,4 +1,4 @@
-//! The edit distance behind "did you mean" hints.
+//! Edit distance for "did you mean" hints.
 
 /// Optimal string alignment distance, ignoring ASCII case: swapping two adjacent characters is one edit.
 pub fn edit_distance(a: &[char], b: &[char]) -> usize {

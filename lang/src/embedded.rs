@@ -1,4 +1,4 @@
-//! The files that become part of a program, as `data:` URLs in place of their paths.
+//! Files that are embedded in a program as `data:` URLs, replacing their paths.
 
 use crate::ast::{Arg, AstOp, ExprKind, Item, Program};
 use crate::span::Span;
@@ -26,7 +26,7 @@ impl EmbeddedFile {
     }
 }
 
-/// Returns the literals of a program that are the paths of such files.
+/// Returns the string literals that name files to embed.
 pub fn paths(program: &mut Program) -> impl Iterator<Item = (EmbeddedFile, &mut Arc<str>, Span)> {
     let ops = program.items.iter_mut().flat_map(|item| match item {
         Item::Stream(stream) => &mut stream.ops[..],
@@ -49,7 +49,7 @@ pub fn paths(program: &mut Program) -> impl Iterator<Item = (EmbeddedFile, &mut 
     })
 }
 
-/// Returns the start of the hash of a URL.
+/// Returns a short hash of a URL.
 pub fn fingerprint(url: &str) -> String {
     HEXLOWER.encode(&Sha256::digest(url)[..6])
 }

@@ -46,13 +46,13 @@ pub fn content(line: &str) -> Option<LineContent<'_>> {
     Some(LineContent::Event(Some(whole_number(digits)?.checked_mul(unit)?), event.trim_start()))
 }
 
-/// What follows `BATCH`: milliseconds, as ns.
+/// Parses the milliseconds after `BATCH` into ns.
 fn batch(rest: &str) -> Option<i64> {
     let offset = rest.strip_prefix([' ', '\t'])?.trim();
     whole_number(offset.strip_suffix(';').unwrap_or(offset).trim_end())?.checked_mul(NS_PER_MS)
 }
 
-/// `\d+` in an i64.
+/// Parses `\d+` as an i64.
 fn whole_number(digits: &str) -> Option<i64> {
     let all = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     if all { digits.parse().ok() } else { None }
@@ -106,23 +106,23 @@ pub struct JsonEvent {
     pub too_deep: bool,
 }
 
-/// What is known of the arrays of a line. A `[` may begin a text as well, which shows only at the end of the line; what stands
-/// behind it is read again then. Without this a line with many of them would take for ever.
+/// Memoizes failed array parses in a line. A `[` may also start a bare string, which only becomes clear at the end of
+/// the line and forces backtracking. Without this, a line with many brackets would take exponential time.
 #[derive(Default)]
 struct ArrayStarts {
-    /// One nests deeper than the limit.
+    /// Whether an array exceeded the nesting limit.
     too_deep: bool,
-    /// Where the elements of those begin that are being read, by what is left of the line.
+    /// The start of each element in the open arrays, as the remaining length of the line.
     open: Vec<usize>,
-    /// The same of those that do not end: whoever comes to such an element comes to the end of the line.
+    /// Element starts in unterminated arrays. Parsing from one of them always reaches the end of the line.
     endless: HashSet<usize>,
 }
 
-/// What is left of the fields of an event.
+/// A cursor over an event's remaining fields.
 struct FieldCursor<'t> {
     text: &'t str,
     close: char,
-    /// Brackets inside of each other at the most.
+    /// The maximum bracket nesting.
     levels: u32,
     arrays: ArrayStarts,
 }
@@ -162,7 +162,7 @@ impl<'t> FieldCursor<'t> {
         }
     }
 
-    /// A name or a quoted text, and the colon.
+    /// Parses a bare or quoted key and its colon.
     fn key(&mut self, out: &mut String) -> Option<()> {
         if let Some((key, rest)) = quoted(self.text) {
             self.text = rest.trim_start().strip_prefix(':')?;
@@ -179,7 +179,7 @@ impl<'t> FieldCursor<'t> {
         Some(())
     }
 
-    /// A value inside of `depth` brackets of the JSON to be.
+    /// Converts a value at nesting level `depth` of the output JSON.
     fn value(&mut self, out: &mut String, depth: u32) -> Option<()> {
         self.text = self.text.trim_start();
         if self.text.starts_with('[') && (self.array(out, depth).is_some() || self.arrays.too_deep) {
@@ -205,13 +205,13 @@ impl<'t> FieldCursor<'t> {
         Some(())
     }
 
-    /// Does a value end here?
+    /// Returns whether `rest` starts with a value terminator.
     fn is_end(&self, rest: &str) -> bool {
         let rest = rest.trim_start();
         rest.is_empty() || rest.starts_with([',', self.close])
     }
 
-    /// `[…]` with values of all kinds; as it was if it is not one.
+    /// Converts an array. Restores the input and output if the text is not one.
     fn array(&mut self, out: &mut String, depth: u32) -> Option<()> {
         let before = self.text;
         let written = out.len();
@@ -265,7 +265,7 @@ impl<'t> FieldCursor<'t> {
         }
     }
 
-    /// Text up to a comma or the closing bracket, those in brackets of its own aside.
+    /// Splits off the text before the next top-level comma or closing bracket.
     fn bare(&self) -> (&'t str, &'t str) {
         let mut open = 0_u32;
         for (at, character) in self.text.char_indices() {
@@ -286,7 +286,8 @@ impl<'t> FieldCursor<'t> {
     }
 }
 
-/// A text in quotes, and what follows it: `\n \t \r`, else `\c` is c.
+/// Parses a quoted string and also returns the remaining input. Decodes the newline, tab and carriage return escapes.
+/// Any other `\c` is `c`.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let quote = text.chars().next().filter(|c| matches!(c, '"' | '\''))?;
     let mut out = String::new();
@@ -306,7 +307,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// An int or float as JSON writes it.
+/// Normalizes an int or float to JSON syntax.
 fn number(text: &str) -> Option<String> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
@@ -323,7 +324,7 @@ fn number(text: &str) -> Option<String> {
         return None;
     }
     let zeros = unsigned.len() - unsigned.trim_start_matches('0').len();
-    // JSON has no zeros in front, but the one of `0` and `0.5`.
+    // JSON forbids leading zeros, except in `0` and `0.5`.
     let from = if unsigned[zeros..].starts_with(|c: char| c.is_ascii_digit()) { zeros } else { zeros - 1 };
     let sign = if text.starts_with('-') { "-" } else { "" };
     Some(format!("{sign}{}", &unsigned[from..]))

@@ -8,7 +8,7 @@ use crate::value::Value;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Wall-clock silence after which a source no longer holds the watermark, ns.
+/// The default wall-clock idle timeout, after which a source no longer holds back the watermark.
 pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 
 /// Explains a plan. The descriptions of connectors come from `kinds`.
@@ -23,7 +23,7 @@ pub fn explain(plan: &Plan, kinds: &[ConnectorKindInfo]) -> String {
     text
 }
 
-/// The inputs that a node stands on; others are only declared.
+/// Returns the inputs that a node reads, omitting events that are only declared.
 fn inputs_read(plan: &Plan) -> impl Iterator<Item = &Input> {
     let mut is_read = vec![false; plan.inputs.len()];
     for node in &plan.nodes {
@@ -95,7 +95,7 @@ fn subscribed(plan: &Plan, subscription: &Subscription, kinds: &[ConnectorKindIn
     }
 }
 
-/// Each stream with what it does.
+/// Lists each stream with its operators.
 fn steps(plan: &Plan) -> Vec<String> {
     let mut lines: Vec<Vec<String>> = plan.streams.iter().map(|stream| vec![stream.name.to_string()]).collect();
     for node in plan.nodes.iter().filter(|node| !matches!(node.op, Op::Input(_))) {
@@ -170,7 +170,7 @@ fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
     lines
 }
 
-/// What holds for records that go to a connector.
+/// Returns the delivery guarantee of a sink.
 fn promise(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[ConnectorKindInfo]) -> &'static str {
     let kind = kinds.iter().find(|kind| *kind.name == *connector.kind);
     kind.and_then(|kind| kind.holds(&kind.sink, params, connector)).unwrap_or("unknown for this connector kind")

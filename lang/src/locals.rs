@@ -1,4 +1,4 @@
-//! Locals that an expression reads and does not set itself: those of a lambda or block around it.
+//! Free variable analysis: the locals that an expression reads from an enclosing lambda or block.
 
 use crate::plan::{Body, Capture, Expr, Stmt};
 use std::cell::RefCell;
@@ -7,7 +7,7 @@ use std::cell::RefCell;
 type Slots = RefCell<(Vec<u32>, Vec<u32>)>;
 
 impl Expr {
-    /// The slots of locals that are set around it, in captures of sequences, too.
+    /// Returns the slots of the free locals, including those inside sequence captures.
     pub fn outer_locals(&self) -> Vec<u32> {
         let found = Slots::default();
         visit(self, &found);
@@ -16,8 +16,8 @@ impl Expr {
         read
     }
 
-    /// Does it read single captured events, or aggregates over them, by locals that it sets? Then these have no value of
-    /// their own that could be worked out before.
+    /// Returns whether an index into captured events, or an aggregate over them, depends on a local and so cannot be
+    /// precomputed.
     pub fn captures_by_local(&self) -> bool {
         let found = RefCell::new(false);
         // The copy that `map` makes is not needed.
@@ -58,7 +58,7 @@ fn visit(expr: &Expr, found: &Slots) {
     });
 }
 
-/// Slots that statements set.
+/// Collects the slots that the statements assign.
 fn set_by(stmts: &[Stmt], slots: &mut Vec<u32>) {
     for stmt in stmts {
         match stmt {

@@ -104,7 +104,7 @@ pub struct Plan {
     /// Per-key clocks. Operators that are not listed here use the watermark of their stream.
     #[serde(default)]
     pub key_clocks: Vec<KeyClock>,
-    /// By node, its source text. Plans of 0.2.0 have none.
+    /// The source text of each node. Empty in plans from 0.2.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<Option<WrittenOperator>>,
     /// The pipeline's group. Within a process, tables with the same name and group share memory.
@@ -148,7 +148,7 @@ impl Plan {
             let Op::Send { connector, params, .. } = &node.op else { return false };
             let of_connector = self.connectors.get(*connector as usize).map_or(&[][..], |connector| &connector.params);
             let delivery = params.iter().chain(of_connector).find(|(name, _)| **name == *DELIVERY);
-            // Varpulis's parameters for Kafka.
+            // Varpulis's Kafka parameters also imply exactly-once delivery.
             let implies = |(name, value): &(Arc<str>, Value)| {
                 &**name == "transactional_id" || &**name == "exactly_once" && *value == Value::Bool(true)
             };
@@ -318,7 +318,7 @@ impl Aggregate {
         (first, of_calls)
     }
 
-    /// Returns whether a value counts beyond its own window, as for `time_avg`.
+    /// Returns whether a value carries over into later windows, as for `time_avg`.
     pub fn holds_values(&self) -> bool {
         self.calls.iter().any(|call| call.function == AggregateFn::TimeAvg)
     }
@@ -333,7 +333,7 @@ pub struct AggregateCall {
 }
 
 impl AggregateCall {
-    /// The call from which a window with `empty:` learns when a key was last active.
+    /// The call that tracks a key's last activity in a window with `empty:`.
     pub const LATEST_TIME: AggregateCall =
         AggregateCall { function: AggregateFn::Max, argument: Some(Expr::EventTime) };
 }
@@ -579,8 +579,8 @@ pub enum Note {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Function {
     pub name: Arc<str>,
-    /// Name and declared type of each parameter. Arguments are converted like event fields; a failed conversion gives
-    /// null.
+    /// Name and declared type of each parameter. Arguments are converted like event fields, and become null if that
+    /// fails.
     pub params: Vec<(Arc<str>, Type)>,
     /// Declared return type. The result is converted like an argument.
     pub ret: Type,
@@ -669,7 +669,7 @@ pub enum Expr {
     Lambda(Vec<u32>, Box<Body>),
     /// A call of a lambda bound by `let`: parameter slots, body and arguments.
     Apply(Vec<u32>, Box<Body>, Vec<Expr>),
-    /// Conversion to a declared type. A failed conversion gives null.
+    /// Conversion to a declared type. Evaluates to null if it fails.
     Convert(Type, Box<Expr>),
     /// A property of the records captured in a slot (sequence), or an input's record (join, [`Capture::Record`] only).
     Captured(u32, Capture),
@@ -690,7 +690,7 @@ pub enum Capture {
     Last(u32),
     /// Column of the record before the candidate, or null: `prev(b).f`.
     Previous(u32),
-    /// Column of record `i`, indexed as in `a[i]`: negative indices count from the end, and out of range gives null.
+    /// Column of record `i`, or null if out of range. As in `a[i]`, negative indices count from the end.
     At(u32, Box<Expr>),
     /// Time of the last record.
     Time,

@@ -16,10 +16,10 @@ use crate::eval::text::write_json_string;
 use crate::span::Span;
 use std::fmt::Write;
 
-/// Bytes between two places of which the number of characters before them is known.
+/// The block size of the character count index.
 const BLOCK_BYTES: usize = 256;
 
-/// Characters of a source line that are shown before and after the first one that is pointed at.
+/// The number of characters shown on each side of a span's start.
 const WINDOW_CHARS: usize = 100;
 
 /// The byte order mark.
@@ -33,7 +33,7 @@ pub struct SourceText {
     pub text: String,
     /// First byte of each line.
     lines: Vec<usize>,
-    /// Characters before each block.
+    /// The number of characters before each block.
     blocks: Vec<usize>,
 }
 
@@ -73,7 +73,7 @@ impl SourceText {
         Position { line: line + 1, column: self.chars_before(within) - self.chars_before(start) - mark + 1 }
     }
 
-    /// A line, from 0, without its line break.
+    /// Returns the line with this zero-based index, without its line break.
     fn content(&self, line: usize) -> &str {
         let start = self.lines[line];
         let end = self.lines.get(line + 1).map_or(self.text.len(), |next| next - 1);
@@ -133,7 +133,7 @@ fn excerpt(source: &SourceText, span: Span, start: Position) -> (String, String)
         shown.push('…');
         carets.push(' ');
     }
-    // Of a line of a megabyte only the window is walked: characters are skipped by way of their bytes.
+    // Seek to the window through the index, so that a very long line is not scanned.
     let from = source.lines[start.line - 1] + (source.content(start.line - 1).len() - content.len());
     let window = byte_of_char(source, from, skipped)..;
     let chars = source.text[window].chars().take_while(|char| *char != '\n' && *char != '\r');
@@ -155,7 +155,7 @@ fn excerpt(source: &SourceText, span: Span, start: Position) -> (String, String)
     (shown, carets)
 }
 
-/// The byte at which the character stands that is `chars` behind the byte `from`.
+/// Returns the byte offset that is `chars` characters after byte `from`.
 fn byte_of_char(source: &SourceText, from: usize, chars: usize) -> usize {
     let target = source.chars_before(from) + chars;
     let block = source.blocks.partition_point(|known| *known <= target).saturating_sub(1);

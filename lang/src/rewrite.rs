@@ -1,11 +1,11 @@
-//! Rewriting of plan expressions: a copy with some of its parts replaced.
+//! Traversal and rewriting of plan expressions.
 
 use crate::plan::{Body, Expr, Stmt};
 
 type Replace<'r> = &'r dyn Fn(&Expr) -> Option<Expr>;
 
 impl Expr {
-    /// The columns that it reads.
+    /// Returns the columns that the expression reads.
     pub fn columns(&self) -> Vec<u32> {
         let found = std::cell::RefCell::new(Vec::new());
         self.map(&|part| {
@@ -22,7 +22,8 @@ impl Expr {
         self.map(&|part| matches!(part, Expr::Record).then_some(Expr::EventTime)) != *self
     }
 
-    /// A copy in which every part for which `replace` has an answer is replaced by it. Captures of sequences are kept.
+    /// Returns a copy with each subexpression replaced where `replace` returns `Some`. Does not descend into sequence
+    /// captures.
     pub fn map(&self, replace: Replace) -> Expr {
         if let Some(replaced) = replace(self) {
             return replaced;

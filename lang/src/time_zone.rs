@@ -1,5 +1,5 @@
-//! Time zones by IANA name or fixed offset. The database is embedded in the binary, so a program gives the same results
-//! on every machine.
+//! Time zones by IANA name or fixed offset. The database is embedded in the binary, so results do not depend on the
+//! host.
 
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 
@@ -7,7 +7,7 @@ use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 pub fn find(name: &str) -> Option<TimeZone> {
     match offset(name) {
         Some(offset) => Some(TimeZone::fixed(offset)),
-        // The database answers to a name for "unknown", which no place has.
+        // The database also accepts `Etc/Unknown`, which is not a real zone.
         None => TimeZoneDatabase::bundled().get(name).ok().filter(|zone| zone.iana_name().is_some()),
     }
 }

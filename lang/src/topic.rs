@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// records.
 pub const MARKER_TOPICS: &str = "rarog/marker/";
 
-/// How a kind of connector writes its topics.
+/// The topic syntax of a connector kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicSyntax {
     /// Levels separated by `/`, with `+` and `#`.
@@ -57,7 +57,7 @@ impl TopicSyntax {
 /// One level of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum TopicLevel {
-    /// This text.
+    /// A literal level.
     Text(Arc<str>),
     /// Any level, `+`; with a name it is a field, `{name}`.
     Any(Option<Arc<str>>),
@@ -68,14 +68,14 @@ enum TopicLevel {
 /// The topics that a `.from` reads.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPattern {
-    /// `$share/GROUP/`, or nothing.
+    /// The `$share/GROUP/` prefix, or an empty string.
     shared: Arc<str>,
     levels: Vec<TopicLevel>,
     #[serde(default, skip_serializing_if = "TopicSyntax::is_mqtt")]
     syntax: TopicSyntax,
 }
 
-/// The ids of operators are derived from this text, so it stays as in 0.2.0, which took other topics for paths.
+/// Operator ids hash this output, so it must match 0.2.0, which treated non-MQTT topics as paths.
 impl std::fmt::Debug for TopicPattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let shown = if self.syntax.is_mqtt() { self } else { &TopicPattern::of_path(&self.to_string()) };
@@ -89,7 +89,7 @@ impl TopicPattern {
         TopicPattern::parse_levels(text, TopicSyntax::Mqtt)
     }
 
-    /// Parses a pattern in any syntax. Only that of MQTT can be invalid here; the connector judges the others.
+    /// Parses a pattern in any syntax. Only MQTT patterns are validated here. Connectors validate the others.
     pub fn parse_as(text: &str, syntax: TopicSyntax) -> Result<TopicPattern, String> {
         let literal = || TopicPattern { shared: "".into(), levels: vec![TopicLevel::Text(text.into())], syntax };
         match syntax {
@@ -242,7 +242,7 @@ impl std::fmt::Display for TopicPattern {
     }
 }
 
-/// Does a level depend on a variable? Where no connector is opened it may be any text.
+/// Returns whether a level contains a variable. Until a connector substitutes it, the level matches any text.
 fn has_variable(text: &str) -> bool {
     text.contains("${") && parts(text).iter().any(|part| matches!(part, TextPart::Variable(_)))
 }

@@ -3,15 +3,15 @@
 //! `$${NAME}` escapes the literal text `${NAME}`: directly before such braces, `$$` means `$`. Any other `$` is
 //! literal. This module only parses; variables are read when the connector is opened.
 
-/// `${NAME}` in a text, with all `$` that stand directly before its braces.
+/// An occurrence of `${NAME}`, including all `$` signs directly before the brace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BracedName<'t> {
-    /// Where the first `$` stands.
+    /// The offset of the first `$`.
     start: usize,
-    /// How many there are.
+    /// The number of `$` signs.
     dollars: usize,
     name: &'t str,
-    /// Behind the closing brace.
+    /// The offset after the closing brace.
     end: usize,
 }
 
@@ -114,7 +114,7 @@ mod tests {
             ("$${A}", "${A}"),
             ("$$${A}", "$<A>"),
             ("$$$${A}${B}", "$${A}<B>"),
-            // Passwords have such texts, which are no variables.
+            // These can occur in passwords and are not variables.
             ("pa$$word", "pa$$word"),
             ("$A", "$A"),
             ("$$", "$$"),

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const SOURCES: [&str; 8] = ["merge", "join", "left_join", "right_join", "full_join", "timer", "late", "sequence"];
 const TYPES: [&str; 7] = ["int", "float", "str", "bool", "timestamp", "duration", "any"];
 
-/// In the order in which they are offered.
+/// Variants are listed in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CompletionKind {
     /// A field, alias, constant, event, stream or connector.
@@ -62,7 +62,7 @@ impl Probe<'_> {
     }
 }
 
-/// Returns what can be written at a byte offset, which must be on a character boundary.
+/// Returns the completions at a byte offset, which must be on a character boundary.
 pub fn complete(text: &str, cursor: usize, options: &CompileOptions) -> Vec<Completion> {
     let before = &text[..cursor - word_before(text, cursor).len()];
     let lines =

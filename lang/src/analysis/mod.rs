@@ -1,4 +1,4 @@
-//! What editors need: diagnostics despite syntax errors, completion, and the definition and type of each name.
+//! Editor support: diagnostics despite syntax errors, completion, and the definition and type of each name.
 //!
 //! The whole program is checked again for every request.
 
@@ -23,7 +23,7 @@ use std::collections::HashSet;
 pub struct Analysis {
     /// In source order.
     pub diagnostics: Vec<Diagnostic>,
-    /// By file number.
+    /// Indexed by file number.
     pub sources: Vec<SourceText>,
     /// Set if there is no error.
     pub plan: Option<Plan>,

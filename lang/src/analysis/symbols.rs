@@ -1,7 +1,7 @@
-//! Finds the definition of each name, and renames.
+//! Go-to-definition and renaming.
 //!
-//! The checker says what kind of thing a name in an expression is. A field is then followed upstream through the syntax
-//! tree, to the item or event that defines it.
+//! The checker classifies each name in an expression. A field is then traced upstream through the syntax tree to the
+//! item or event that defines it.
 
 use super::{Analysis, analyze, declared_name, is_name};
 use crate::ast::{
@@ -45,7 +45,7 @@ type AliasedSource<'a> = (&'a Ident, Option<&'a Ident>);
 
 struct Resolver<'a> {
     analysis: &'a Analysis,
-    /// By the location of their names.
+    /// Keyed by the span of the item's name.
     items: BTreeMap<Span, &'a Item>,
     by_name: HashMap<&'a str, &'a Item>,
 }
@@ -86,7 +86,8 @@ impl Analysis {
         at(&self.symbols(), offset).cloned()
     }
 
-    /// Returns the places at which the name at `offset` is to be replaced. `options` are those of the analysis.
+    /// Returns the spans to replace in order to rename the symbol at `offset`. `options` must match those of the
+    /// analysis.
     pub fn rename(&self, offset: u32, name: &str, options: &CompileOptions) -> Result<Vec<Span>, RenameError> {
         if !is_name(name) {
             return Err(RenameError::InvalidName(name.into()));
@@ -111,7 +112,7 @@ impl Analysis {
         Ok(places)
     }
 
-    /// Names in strings are not renamed, and the new name may be taken or hide another one.
+    /// Rechecks the renamed program: names in strings are not renamed, and the new name may be taken or shadow another.
     fn check_rename(&self, places: &[Span], name: &str, options: &CompileOptions) -> Result<(), RenameError> {
         let mut texts: Vec<String> = self.sources.iter().map(|source| source.text.clone()).collect();
         for place in places.iter().rev() {
@@ -217,7 +218,7 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Returns what a declaration reads, including the steps of the patterns that it uses.
+    /// Returns the sources of a declaration, including the steps of the patterns that it uses.
     fn sources(&self, item: &'a Item) -> Vec<AliasedSource<'a>> {
         let mut sources = own_sources(item);
         let patterns = sources.iter().filter_map(|(source, _)| self.by_name.get(&*source.name));

@@ -11,7 +11,7 @@ use crate::value::Value;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Kinds of other systems that are known and refused (E0904).
+/// Connector kinds that are recognized but unsupported (E0904).
 const UNSUPPORTED_KINDS: [&str; 6] = ["websocket", "pulsar", "kinesis", "amqp", "s3", "elasticsearch"];
 
 /// The connectors defined outside the program, and the available kinds.
@@ -37,7 +37,7 @@ pub struct ConnectorOverride {
 }
 
 impl ConnectorOverride {
-    /// The parameters of the declaration that hold, and its own.
+    /// Merges the override's parameters with the declared ones that it does not replace.
     fn with(&self, declared: Vec<(Arc<str>, Value)>) -> Vec<(Arc<str>, Value)> {
         let own = self.connector.params.iter().map(|(name, _)| name);
         let replaced: Vec<&Arc<str>> = own.chain(&self.replaced).collect();
@@ -85,13 +85,13 @@ fn registered_param(kind: &ConnectorKindInfo, name: &str, text: &str) -> Result<
         let names = kind.parameters.iter().map(|known| known.name).collect::<Vec<_>>().join(", ");
         return Err(format!("{} has no parameter {name}; its parameters are {names}", kind.name));
     };
-    // The value does not show: it may be a secret under any name.
+    // Omit the value from the message: any parameter may hold a secret.
     parameter.takes.read(text).ok_or_else(|| format!("parameter {name} takes {}", parameter.takes.what().0))
 }
 
 impl Expressions<'_> {
-    /// The connector of this name, as an index into the plan's; a connector of the cluster joins them when it is first
-    /// used. E0204 if there is none.
+    /// Returns the connector's index in the plan, or reports E0204. A cluster connector is added to the plan on first
+    /// use.
     pub fn connector(&mut self, name: &Ident) -> Option<u32> {
         let place = self.connectors.iter().position(|connector| connector.name == name.name).or_else(|| {
             let is_meant = |connector: &&plan::Connector| connector.name == name.name;
@@ -117,7 +117,7 @@ impl Expressions<'_> {
         place.map(|place| u32::try_from(place).expect("a program has fewer than 2^32 connectors"))
     }
 
-    /// Do connectors of this one's kind have such a parameter?
+    /// Returns whether the connector's kind has this parameter.
     pub fn has_parameter(&self, connector: u32, name: &str) -> bool {
         let kind = &self.connectors[connector as usize].kind;
         let known = self.known.kinds.iter().find(|known| *known.name == **kind);
@@ -129,12 +129,10 @@ impl Expressions<'_> {
         self.known.kinds.iter().find(|kind| *kind.name == *self.connectors[connector as usize].kind)
     }
 
-    /// The kind of a connector.
     pub fn kind_of(&self, connector: u32) -> Arc<str> {
         self.connectors[connector as usize].kind.clone()
     }
 
-    /// What a connector was given.
     pub fn params_of(&self, connector: u32) -> &[(Arc<str>, Value)] {
         &self.connectors[connector as usize].params
     }
@@ -153,7 +151,7 @@ impl Expressions<'_> {
         let kind = &declared.kind.name;
         let known = self.known.overrides.iter().find(|known| known.connector.name == *name);
         let params = match known {
-            // Nothing of the declaration holds. A URL of PostgreSQL fits both names of its kind.
+            // If the kinds differ, the declaration is ignored. A PostgreSQL URL matches both `database` and `postgres`.
             Some(known)
                 if known.connector.kind != *kind && (&**kind, &*known.connector.kind) != ("database", "postgres") =>
             {
@@ -165,7 +163,7 @@ impl Expressions<'_> {
         plan::Connector { name: name.clone(), kind: kind.clone(), params }
     }
 
-    /// What a declaration says. What it lacks may be said by what takes its place.
+    /// Checks the declared parameters. The override `by` may supply missing required ones.
     fn connector_params(
         &mut self,
         connector: &ast::ConnectorDecl,
@@ -249,7 +247,7 @@ impl Expressions<'_> {
         self.report(problem.help(near.unwrap_or_else(all)));
     }
 
-    /// `context c(cores: e)`: a hint, but a wrong expression is an error all the same.
+    /// Checks `context c(cores: e)`. It is only a hint, but an invalid expression is still an error.
     pub(super) fn check_contexts(&mut self) {
         for context in self.declared.contexts() {
             if let Some(cores) = &context.cores

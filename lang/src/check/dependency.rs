@@ -1,16 +1,16 @@
-//! Which functions and globals rest on which: the order in which they can be lowered and evaluated, the globals that rest on
-//! themselves, the functions that emit, and what functions read of records.
+//! Dependency analysis for functions and globals. Finds the lowering and evaluation order, the cycles, the functions
+//! that emit, and the record fields that functions read.
 //!
-//! Functions may call themselves and each other. A global may not rest on itself, not even through a function that it calls.
+//! Functions may be mutually recursive. A global must not depend on itself, even through a function call.
 
 use crate::ast::{self, Arg, AstExpr, AstStmt, ExprKind, Ident, LambdaBody, StmtKind};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// A function or global, by its index in the list that was given.
+/// The index of a function or global in the node list.
 pub(super) type DeclarationId = usize;
 
-/// A declaration with an inside.
+/// A declaration with a body.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DependencyNode<'a> {
     Function(&'a ast::FnDecl),
@@ -28,24 +28,23 @@ impl<'a> DependencyNode<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Dependencies {
-    /// All nodes, those that others rest on first.
+    /// All nodes, dependencies first.
     pub(super) order: Vec<DeclarationId>,
-    /// Groups of nodes that rest on each other (or one on itself), each in the order of the text.
+    /// Dependency cycles, including self-loops, each in source order.
     pub(super) cycles: Vec<Vec<DeclarationId>>,
-    /// Nodes that emit, themselves or through what they call.
+    /// Nodes that emit, directly or through a callee.
     pub(super) emitting: HashSet<DeclarationId>,
-    /// Names of locals that some function gives another value by `:=`.
+    /// Names of locals that any function reassigns with `:=`.
     pub(super) reassigned: HashSet<Arc<str>>,
-    /// What functions that `.process` calls, also through others, read of the record for which it does.
+    /// The record fields read by each function that is reachable from `.process`.
     pub(super) record_fields: HashMap<DeclarationId, Arc<[Ident]>>,
 }
 
-/// Fields of records that all functions together read at the most, those of functions that they call counted again.
+/// The maximum number of record fields read, summed over all functions. A callee's fields also count for its callers.
 const RECORD_FIELDS: usize = 100_000;
 
 impl Dependencies {
-    /// `named`: the node that a name of the name space of functions and globals stands for. `processing`: functions that
-    /// `.process` calls.
+    /// `named` maps function and global names to nodes. `processing` lists the functions that `.process` calls.
     pub(super) fn of(
         nodes: &[DependencyNode],
         named: &HashMap<Arc<str>, DeclarationId>,
@@ -94,7 +93,7 @@ impl Dependencies {
         found
     }
 
-    /// Notes what functions that call each other read of records, themselves or through others.
+    /// Stores the record fields that a strongly connected component reads, directly or through callees.
     fn add_record_fields(
         &mut self,
         component: &[DeclarationId],
@@ -127,7 +126,7 @@ impl Dependencies {
     }
 }
 
-/// Functions that these call, also through others, and themselves.
+/// Returns the functions reachable from `open`, including `open` itself.
 fn reached(
     nodes: &[DependencyNode],
     uses: &[Vec<DeclarationId>],
@@ -142,7 +141,7 @@ fn reached(
     reached
 }
 
-/// Strongly connected components, those that others rest on first (Tarjan's algorithm with a stack of its own).
+/// Returns the strongly connected components, dependencies first (iterative Tarjan's algorithm).
 pub(super) fn components(uses: &[Vec<DeclarationId>]) -> Vec<Vec<DeclarationId>> {
     const UNSEEN: usize = usize::MAX;
     let mut index = vec![UNSEEN; uses.len()];
@@ -189,15 +188,15 @@ pub(super) fn components(uses: &[Vec<DeclarationId>]) -> Vec<Vec<DeclarationId>>
     components
 }
 
-/// Collects the names that an inside uses, but those that a local or parameter hides.
+/// Collects the names that a body uses, except those shadowed by a local or parameter.
 struct NameCollector<'w> {
     named: &'w HashMap<Arc<str>, DeclarationId>,
     locals: Vec<&'w Arc<str>>,
-    /// How often each name stands in `locals`.
+    /// The number of occurrences of each name in `locals`.
     hidden: HashMap<&'w str, usize>,
     uses: HashSet<DeclarationId>,
     reassigned: Vec<&'w Arc<str>>,
-    /// Names that stand for nothing here.
+    /// Unresolved names.
     unknown: Vec<Ident>,
     emits: bool,
 }
@@ -226,7 +225,7 @@ impl<'w> NameCollector<'w> {
         }
     }
 
-    /// Notes the use of a name; false: it stands for nothing here.
+    /// Records a use of `name`. Returns `false` if it is unresolved.
     fn name(&mut self, name: &str) -> bool {
         if self.hidden.get(name).is_some_and(|times| *times > 0) {
             return true;
@@ -292,7 +291,7 @@ impl<'w> NameCollector<'w> {
         }
     }
 
-    /// Left sides of chains are walked in a loop: the parser allows long ones.
+    /// Iterates over left operands instead of recursing, because the parser allows long chains.
     fn expr(&mut self, mut expr: &'w AstExpr) {
         loop {
             expr = match &expr.kind {

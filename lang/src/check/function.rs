@@ -1,4 +1,4 @@
-//! Functions and globals: statements with block scope, parameters and results with declared types.
+//! Checks and lowers functions and globals: block-scoped statements, parameters and declared return types.
 
 use super::declared::FnType;
 use super::dependency::{DeclarationId, DependencyNode};
@@ -14,11 +14,11 @@ use crate::value::{Type, Value};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The value of a global has at most so many parts and bytes of text: it stands in the plan wherever it is used.
+/// The maximum size of a global, counting elements and string bytes. Its value is inlined at every use.
 const GLOBAL_SIZE: usize = 1 << 20;
 
 impl Expressions<'_> {
-    /// Lowers every function and evaluates every global, what others rest on first.
+    /// Lowers every function and evaluates every global, in dependency order.
     pub(super) fn lower_functions_and_globals(&mut self) {
         let declared = self.declared;
         self.functions = vec![plan::Function::default(); declared.lowered_functions()];
@@ -92,7 +92,7 @@ impl Expressions<'_> {
         } else {
             self.evaluate_global(id, global)
         };
-        // Of two globals of one name the first is meant.
+        // If a global is declared twice, the first declaration wins.
         if self.declared.global(name).is_some_and(|first| first.name.span == global.name.span) {
             self.globals.insert(name.clone(), lowered);
         }
@@ -123,7 +123,7 @@ impl Expressions<'_> {
         Global::Value(value, ty)
     }
 
-    /// E0301 if a value can never be of the declared type.
+    /// Reports E0301 if the value can never have the declared type.
     fn check_declared(&mut self, name: &Ident, declared: Option<&Type>, found: &Type) {
         if let Some(declared) = declared
             && !types::converts(found, declared)
@@ -135,12 +135,12 @@ impl Expressions<'_> {
         }
     }
 
-    /// The statements of a lambda's block.
+    /// Lowers a lambda's block.
     pub(super) fn block(&mut self, statements: &[ast::AstStmt], scope: &mut dyn Scope) -> Vec<Stmt> {
         self.statements(statements, false, scope)
     }
 
-    /// Statements with a scope of their own. `tail`: the value of the last one is the function's.
+    /// Lowers statements in a new scope. If `tail`, the last one is the function's return value.
     fn statements(&mut self, statements: &[ast::AstStmt], tail: bool, scope: &mut dyn Scope) -> Vec<Stmt> {
         let block = self.frame.enter();
         let mut lowered = Vec::with_capacity(statements.len());
@@ -215,7 +215,7 @@ impl Expressions<'_> {
         };
         let ty = match &declared {
             Some(declared) if *declared != Type::Any => declared.clone(),
-            // Later assignments may change what an undeclared variable holds.
+            // Later assignments may change the type of an unannotated variable.
             _ if reassignment != Reassignment::Refused => Type::Any,
             _ => value.ty.clone(),
         };
@@ -253,7 +253,7 @@ impl Expressions<'_> {
         Some(Stmt::Set(slot, declared, value.expr))
     }
 
-    /// An assignment to what is no local: a global is constant, and there is no other variable.
+    /// Reports an assignment to a global or to an unknown variable.
     fn no_such_variable(&mut self, name: &Ident) {
         let problem = match self.declared.global(&name.name).map(|global| global.kind) {
             Some(LetKind::Var) => {
@@ -272,7 +272,7 @@ impl Expressions<'_> {
     }
 
     fn for_loop(&mut self, name: &Ident, iterated: &AstExpr, body: &[ast::AstStmt], scope: &mut dyn Scope) -> Stmt {
-        // A range that is run over is not made into an array: it may be longer than any array.
+        // The range is not materialized, because it may exceed the maximum array length.
         let iterated = match &iterated.kind {
             ExprKind::Range(inclusive, symbol, from, to) => self.range(*inclusive, *symbol, from, to, scope),
             _ => self.check(iterated, scope),
@@ -314,7 +314,7 @@ impl Expressions<'_> {
         body
     }
 
-    /// E0301 if a result can never be of the declared type.
+    /// Reports E0301 if the return value can never have the declared type.
     fn check_result(&mut self, value: &TypedExpr) {
         if let Some((name, declared)) = self.frame.result.clone() {
             self.check_declared(&name, Some(&declared), &value.ty);
@@ -341,7 +341,7 @@ impl Expressions<'_> {
             if !names.insert(item.name.clone()) {
                 self.report(Diagnostic::new("E0217", item.span, format!("field {} is given twice", item.name)));
             }
-            // Only the literal null is kept in the record; the wrapping tells a computed one from it.
+            // Only a literal null is kept in the record, so wrap a computed null to distinguish it.
             let computed_null = value.expr == Expr::Const(Value::Null) && arg.value.kind != ExprKind::Null;
             let value = if computed_null { Expr::Convert(Type::Any, Box::new(value.expr)) } else { value.expr };
             items.push((item.name, value));
@@ -350,7 +350,7 @@ impl Expressions<'_> {
     }
 }
 
-/// The name of an item that is given without one: `f` and `a.f` are named f.
+/// Returns the implicit name of an item: `f` for both `f` and `a.f`.
 pub fn item_name(value: &AstExpr) -> Option<Ident> {
     match &value.kind {
         ExprKind::Name(name) => Some(Ident { name: name.clone(), span: value.span }),
@@ -359,7 +359,7 @@ pub fn item_name(value: &AstExpr) -> Option<Ident> {
     }
 }
 
-/// `expr`, converted to the declared type if there is one.
+/// Converts `expr` to the declared type, if any.
 fn conversion(expr: Expr, declared: Option<Type>) -> Expr {
     match declared {
         Some(ty) if ty != Type::Any => Expr::Convert(ty, Box::new(expr)),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! items ─► Declarations (tables of names) ─► Expressions (functions, globals, connectors, every expression)
-//!                                                ▲ calls back into a Scope, which says what a name means
+//!                                                ▲ calls back into a Scope, which resolves names
 //!                                            streams, operators, patterns, joins ─► plan
 //! ```
 //! The checker evaluates no records. It folds constants with the same evaluator that runs programs.

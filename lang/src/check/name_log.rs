@@ -1,4 +1,4 @@
-//! What the checker has resolved each name to, for editors.
+//! Records name resolutions for editor support.
 
 use super::scope::Resolution;
 use crate::span::Span;
@@ -6,7 +6,7 @@ use crate::value::Type;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// Stands at the cursor. The checker then lists the names that it would accept there.
+/// Inserted at the cursor, so that the checker lists the names that are valid there.
 pub const PLACEHOLDER: &str = "__cursor__";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct NameUse {
 #[derive(Debug, Default)]
 pub struct NameLog {
     pub uses: Vec<NameUse>,
-    /// What could stand in place of [`PLACEHOLDER`].
+    /// The names that could replace [`PLACEHOLDER`].
     pub expected: RefCell<BTreeSet<String>>,
 }
 

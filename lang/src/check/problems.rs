@@ -1,4 +1,4 @@
-//! The list of what is wrong with a program: one code once per place, in order of position.
+//! A program's diagnostics, deduplicated and sorted by position.
 
 use super::name_log::{NameLog, PLACEHOLDER};
 use super::suggestion::did_you_mean;
@@ -6,16 +6,16 @@ use crate::diagnostic::{Diagnostic, Severity};
 use crate::span::Span;
 use std::collections::HashSet;
 
-/// So many problems of a program may come with a did-you-mean.
+/// The maximum number of diagnostics that get a spelling suggestion.
 const SUGGESTIONS: usize = 100;
 
-/// Collects diagnostics. A second report of one code at one place is dropped, so text that a `for` has multiplied
-/// complains once.
+/// Collects diagnostics. Duplicates with the same code and span are dropped, so an error in a `for` template is
+/// reported once.
 #[derive(Debug, Default)]
 pub struct Problems {
     list: Vec<Diagnostic>,
     seen: HashSet<(&'static str, Span)>,
-    /// Set when an editor asks.
+    /// Set only for editor analysis.
     pub names: Option<NameLog>,
 }
 
@@ -24,15 +24,15 @@ impl Problems {
         Problems { names: Some(NameLog::default()), ..Problems::default() }
     }
 
-    /// Notes a problem.
+    /// Records a diagnostic.
     pub fn report(&mut self, problem: Diagnostic) {
         if self.seen.insert((problem.code, problem.span)) {
             self.list.push(problem);
         }
     }
 
-    /// The `help:` line for an unknown name: the nearest of `known`. A program with very many errors gets it for the first
-    /// ones only, since comparing names is dear.
+    /// Returns a `help:` line that suggests the closest name in `known`. Only the first errors get one, because
+    /// comparing names is expensive.
     pub fn did_you_mean<N: AsRef<str>>(&self, name: &str, known: impl FnOnce() -> Vec<N>) -> Option<String> {
         if let Some(names) = self.names.as_ref().filter(|_| name == PLACEHOLDER) {
             names.expected.borrow_mut().extend(known().iter().map(|name| name.as_ref().to_owned()));
@@ -44,13 +44,12 @@ impl Problems {
         did_you_mean(name, known().iter().map(AsRef::as_ref))
     }
 
-    /// Is there an error among them?
     pub fn has_errors(&self) -> bool {
         self.list.iter().any(|problem| problem.severity == Severity::Error)
     }
 
-    /// All of them in order of position. What a build does not run yet (E0900) is only worth saying about a program
-    /// that has no other error.
+    /// Returns the diagnostics in source order. E0900 (not supported by this build) is dropped if there are other
+    /// errors.
     pub fn finish(mut self) -> Vec<Diagnostic> {
         let otherwise_wrong = self.list.iter().any(|p| p.severity == Severity::Error && p.code != "E0900");
         if otherwise_wrong {

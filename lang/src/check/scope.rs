@@ -1,8 +1,9 @@
-//! The seam between expressions and what stands around them: what a name means is the scope's business, what an
-//! expression does with it is the expression checker's.
+//! The interface between expressions and their context. The scope resolves names, and the expression checker checks
+//! their use.
 //!
-//! A bare name is, first found: a local or parameter (the expression checker's frame); [`Scope::name`] (declared field,
-//! alias or source, `match_*`, `window_*`); a global; [`Scope::open_field`] (field of an undeclared event).
+//! A bare name resolves to the first of: a local or parameter (the expression checker's frame); [`Scope::name`] (a
+//! declared field, alias, source, `match_*` or `window_*`); a global; [`Scope::open_field`] (a field of an undeclared
+//! event).
 
 use super::expression::Expressions;
 use crate::ast::{Arg, AstExpr, Ident};
@@ -11,64 +12,63 @@ use crate::span::Span;
 use crate::value::Type;
 use std::sync::Arc;
 
-/// A checked expression: lowered, with its static type. What was refused is `null` of type `Any`, so that nothing follows
-/// from it.
+/// A lowered expression with its static type. An invalid expression becomes a `null` of type `Any`, which causes no
+/// follow-on errors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TypedExpr {
-    /// For the plan.
     pub expr: Expr,
-    /// What is known of its value.
     pub ty: Type,
 }
 
-/// An alias, source, event type, captured record…: something with members that is not simply a value. Numbers are the scope's.
+/// A scope-defined handle to an alias, source, event type or captured record. It has members but is not a plain value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Object(pub u32);
 
-/// What a name or member stands for.
+/// The result of resolving a name or member.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resolution {
     Value(TypedExpr),
-    /// Something with members.
     Object(Object),
-    /// Known, and not allowed here; the scope has reported why.
+    /// The name is known but not allowed here. The scope has reported an error.
     Refused,
-    /// Nothing in this scope.
+    /// Not found in this scope.
     Unknown,
 }
 
-/// What surrounds an expression.
+/// Resolves the names in an expression.
 pub trait Scope {
-    /// A bare name: declared field, alias or source, `match_*`, `window_*`. Columns that are read are noted here.
+    /// Resolves a declared field, alias, source, `match_*` or `window_*`, and records which columns are read.
     fn name(&mut self, name: &Ident, expressions: &mut Expressions) -> Resolution;
 
-    /// A bare name that nothing else knows: a field of a record whose fields are not all known.
+    /// Resolves an otherwise unknown name as a field of an open record.
     fn open_field(&mut self, name: &Ident, expressions: &mut Expressions) -> Resolution;
 
-    /// An object used as a value: the record as a map (Kleene: an array of them). If it was called by a bare name, a declared
-    /// field of that name comes first.
+    /// Converts an object to a value: a map for a record, or an array of maps for a Kleene step. If `called` is a bare
+    /// name, a declared field of that name takes precedence.
     fn object(&mut self, object: Object, called: &AstExpr, expressions: &mut Expressions) -> TypedExpr;
 
     /// `object.name`
     fn member(&mut self, object: Object, name: &Ident, expressions: &mut Expressions) -> Resolution;
 
-    /// `object[index]` (Kleene elements); [`Resolution::Unknown`]: the object is indexed as a value.
+    /// Resolves `object[index]` (Kleene elements). On [`Resolution::Unknown`], the object is indexed as a value.
     fn index(&mut self, object: Object, index: &AstExpr, expressions: &mut Expressions) -> Resolution;
 
-    /// `name(args)` before functions are looked at: aggregate functions, `prev(b)`, `count(b)`, `event_time(alias)`.
+    /// Resolves `name(args)` before the ordinary function lookup: aggregates, `prev(b)`, `count(b)`,
+    /// `event_time(alias)`.
     fn call(&mut self, name: &Ident, args: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution>;
 
-    /// A member of a column is read, of which nothing is declared.
+    /// Called when a member of an untyped column is read.
     fn reads_member(&mut self, _column: u32, _member: &Arc<str>) {}
 
-    /// Is there a record (`event_time()`, `event_type()`; an unknown name is E0206), or not (E0207)?
+    /// Returns whether a record is in scope. If so, `event_time()` and `event_type()` are allowed, and an unknown name
+    /// is E0206 instead of E0207.
     fn has_record(&self) -> bool;
 
-    /// Names that could have been meant, for did-you-mean.
+    /// Returns the names in scope, for suggestions.
     fn names(&self) -> Vec<Arc<str>>;
 }
 
-/// Functions, globals, connector parameters: no record.
+/// A scope without a record, for functions, globals and connector parameters.
 pub struct EmptyScope;
 
 impl Scope for EmptyScope {
@@ -79,7 +79,7 @@ impl Scope for EmptyScope {
         Resolution::Unknown
     }
     fn object(&mut self, _: Object, _: &AstExpr, _: &mut Expressions) -> TypedExpr {
-        unreachable!("this scope gives no objects")
+        unreachable!("this scope has no objects")
     }
     fn member(&mut self, _: Object, _: &Ident, _: &mut Expressions) -> Resolution {
         Resolution::Unknown

@@ -1,14 +1,14 @@
-//! Did-you-mean: what an unknown name is called here if other systems have it, else the known name that is nearest to it, if it
-//! is near enough to have been meant.
+//! "Did you mean" suggestions: the VPL equivalent of a name from another system, or else the closest known name by edit
+//! distance.
 
 use crate::edit_distance::edit_distance;
 
-/// Names longer than this are not compared: nobody mistypes them by a letter, and the work is the product of the lengths.
+/// Longer names are not compared: they are unlikely to be typos, and edit distance takes quadratic time.
 const NAME_CHARS: usize = 64;
-/// So many known names are compared with an unknown one.
+/// The maximum number of known names compared with an unknown one.
 const COMPARED_NAMES: usize = 2000;
 
-/// Names that Flink, Esper, eKuiper and SQL have for things, in small letters without underscores, and ours.
+/// Maps Flink, Esper, eKuiper and SQL names (lowercase, without underscores) to VPL names.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("keyby", "partition_by"),
     ("groupby", "partition_by"),
@@ -54,7 +54,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("time", "timestamp"),
 ];
 
-/// What a thing of other systems is called here, if that is one of `known`.
+/// Returns the VPL equivalent of a name from another system, if it is in `known`.
 fn from_elsewhere<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let plain: String =
         name.chars().filter(|letter| *letter != '_').map(|letter| letter.to_ascii_lowercase()).collect();
@@ -62,7 +62,8 @@ fn from_elsewhere<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known.iter().copied().find(|it| *it == own)
 }
 
-/// The nearest of `known`, at most a third of the letters (at least one) away. Of equally near ones the first.
+/// Returns the closest name in `known`, within an edit distance of a third of the length (at least 1). Ties go to the
+/// first.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wanted: Vec<char> = name.chars().collect();
     if wanted.len() > NAME_CHARS {
@@ -76,7 +77,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
             continue;
         }
         let distance = edit_distance(&wanted, &letters);
-        // One letter is no ground for proposing another one.
+        // Do not suggest one single-character name for another.
         let shares_a_letter = distance < wanted.len().max(letters.len());
         if distance <= limit && shares_a_letter && best.is_none_or(|(least, _)| distance < least) {
             best = Some((distance, candidate));

@@ -79,7 +79,7 @@ pub fn converts(from: &Type, to: &Type) -> bool {
         (Type::Str | Type::Int, Type::Time) | (Type::Str, Type::Duration) => true,
         (Type::Array(from), Type::Array(to)) => converts(from, to),
         (Type::Map(_, from), Type::Map(_, to)) => converts(from, to),
-        // The fields of a map are not known one by one, and those that a record lacks are null.
+        // A map's keys are not known statically, and missing record fields are null.
         (Type::Record(..), Type::Map(..)) | (Type::Map(..), Type::Record(..)) => true,
         (Type::Record(_, from), Type::Record(_, to)) => to.iter().all(|(field, to)| {
             let from = from.iter().find(|(name, _)| name == field);

@@ -9,19 +9,19 @@ use crate::render::SourceText;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Most files of one program.
+/// The maximum number of files in a program.
 const PROGRAM_FILES: usize = 1000;
 
 /// A program with everything that it imports.
 pub(crate) struct Loaded {
     programs: Vec<Program>,
-    /// For each file, the file that each of its imports brings in; `None`: it stands elsewhere already, or cannot be read.
+    /// For each file, the file number of each import. `None` if that file is already imported or unreadable.
     imports: Vec<Vec<Option<usize>>>,
     pub(crate) sources: Vec<SourceText>,
     pub(crate) diagnostics: Vec<Diagnostic>,
 }
 
-/// Reads the program and, file by file, what is imported.
+/// Parses the program and its transitive imports.
 pub(crate) fn load(text: &str, options: &CompileOptions) -> Loaded {
     let mut loaded = Loaded { programs: Vec::new(), imports: Vec::new(), sources: Vec::new(), diagnostics: Vec::new() };
     let mut numbers: HashMap<String, usize> = HashMap::from([(options.name.clone(), 0)]);
@@ -88,7 +88,7 @@ impl Loaded {
     /// All declarations, imported ones in place of the `import`.
     pub(crate) fn items(&self) -> Vec<&Item> {
         let mut items = Vec::new();
-        // A file, its next item, its next import.
+        // Each entry holds a file and the indices of its next item and next import.
         let mut open = vec![(0, 0, 0)];
         while let Some((file, item, import)) = open.pop() {
             let Some(next) = self.programs[file].items.get(item) else { continue };

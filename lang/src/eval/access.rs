@@ -6,7 +6,7 @@ use crate::value::{Map, Value};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Longest array that a range becomes.
+/// The maximum length of a range that is converted to an array.
 pub const RANGE_LEN: u64 = 100_000;
 
 /// An array, or null if it would be too large.
@@ -19,7 +19,7 @@ pub fn map(entries: Map) -> Value {
     if may_hold(entries.values()) { Value::Map(Arc::new(entries)) } else { Value::Null }
 }
 
-/// Position of element `index` among `len`, negative ones from the end.
+/// Resolves an index into `len` elements. Negative indices count from the end.
 pub fn position(index: i64, len: usize) -> Option<usize> {
     let len = len as i64;
     let position = if index < 0 { index.checked_add(len)? } else { index };
@@ -53,7 +53,7 @@ pub fn member(value: &Value, key: &str) -> Value {
     }
 }
 
-/// `a[from:to]`; what is left out reaches to the end on its side.
+/// Evaluates `a[from:to]`. Omitted bounds default to the start and the end.
 pub fn slice(value: &Value, from: Option<&Value>, to: Option<&Value>) -> Value {
     let len = match value {
         Value::Array(items) => items.len(),
@@ -74,7 +74,7 @@ pub fn slice(value: &Value, from: Option<&Value>, to: Option<&Value>) -> Value {
     }
 }
 
-/// Characters `from..to` of a text that has at least that many.
+/// Returns the characters `from..to` of `text`.
 pub fn characters(text: &str, from: usize, to: usize) -> &str {
     if from >= to {
         return "";
@@ -85,12 +85,12 @@ pub fn characters(text: &str, from: usize, to: usize) -> &str {
     &text[start..end]
 }
 
-/// The ints of `from..to`, with `to` if `included`; `None` if the bounds are no ints.
+/// Returns `from..to`, or `from..=to` if `included`. Returns `None` unless both bounds are ints.
 pub fn range(from: &Value, to: &Value, included: bool) -> Option<RangeInclusive<i64>> {
     let (Value::Int(from), Value::Int(to)) = (from, to) else { return None };
     Some(match to.checked_sub(i64::from(!included)) {
         Some(last) => *from..=last,
-        // Nothing is less than the least int.
+        // An exclusive bound of `i64::MIN` makes the range empty.
         None => RangeInclusive::new(1, 0),
     })
 }
@@ -107,7 +107,7 @@ pub fn range_array(range: Option<RangeInclusive<i64>>) -> Value {
     }
 }
 
-/// `value in from..to` without making the array, so the range may have any length.
+/// Evaluates `value in from..to` without materializing the range, which may therefore have any length.
 pub fn range_contains(value: &Value, range: Option<RangeInclusive<i64>>) -> Value {
     let Some(range) = range else { return Value::Null };
     match value {
@@ -122,8 +122,8 @@ pub fn range_contains(value: &Value, range: Option<RangeInclusive<i64>>) -> Valu
     }
 }
 
-/// `set(c, i or key, x)`: a copy with that element; null if an array has no such element. `value` is reused if nobody
-/// else holds it.
+/// Evaluates `set(c, index or key, x)`. Returns null if an array index is out of bounds. Updates `value` in place if it
+/// is not shared.
 pub fn set(value: Value, index: &Value, element: Value) -> Value {
     if !may_hold([&element].into_iter()) {
         return Value::Null;
@@ -144,7 +144,7 @@ pub fn set(value: Value, index: &Value, element: Value) -> Value {
     }
 }
 
-/// First occurrences, by value.
+/// Removes duplicates, keeping the first occurrence of each value.
 pub fn unique(items: &[Value]) -> Vec<Value> {
     let mut sorted: Vec<usize> = (0..items.len()).collect();
     sorted.sort_by(|a, b| compare(&items[*a], &items[*b]));

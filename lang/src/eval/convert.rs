@@ -5,7 +5,7 @@ use super::time::{parse_duration, readable_time};
 use crate::value::{Map, Type, Value};
 use std::sync::Arc;
 
-/// The value as a value of the type; `None`: a misfit. Null fits every type.
+/// Converts a value to `ty`, or returns `None` on a type mismatch. Null is valid for every type.
 pub fn convert(ty: &Type, value: Value) -> Option<Value> {
     match (ty, value) {
         (Type::Any, value) => Some(value),
@@ -28,14 +28,13 @@ pub fn convert(ty: &Type, value: Value) -> Option<Value> {
     }
 }
 
-/// The same for a value that came from outside, also if it is written in another way: a number in a text, `"ON"`, `"false"` or
-/// 0 for a bool.
+/// Like [`convert`], but lenient for input data: accepts numeric strings, and `"ON"`, `"false"` or 0 for a bool.
 pub fn convert_written(ty: &Type, value: Value) -> Option<Value> {
     match (ty, &value) {
         (Type::Int | Type::Float, Value::Str(text)) => convert(ty, number_in(text.trim())?),
         (Type::Bool, Value::Str(text)) => {
             let is = |words: [&str; 4]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
-            // One letter is what databases export.
+            // Databases export booleans as `t` and `f`.
             let on = is(["true", "on", "1", "t"]);
             let off = is(["false", "off", "0", "f"]);
             (on || off).then_some(Value::Bool(on))
@@ -46,13 +45,12 @@ pub fn convert_written(ty: &Type, value: Value) -> Option<Value> {
     }
 }
 
-/// The number that a text is.
 fn number_in(text: &str) -> Option<Value> {
     let int = || text.parse().ok().map(Value::Int);
     if is_number(text) { int().or_else(|| text.parse().ok().map(finite)) } else { None }
 }
 
-/// `[+-]? \d+ (.\d+)? ([eE][+-]?\d+)?`: less than the library reads.
+/// Matches `[+-]? \d+ (.\d+)? ([eE][+-]?\d+)?`, which is stricter than `str::parse`.
 pub fn is_number(text: &str) -> bool {
     let unsigned = |text: &str| text.strip_prefix(['+', '-']).unwrap_or(text).to_string();
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -87,7 +85,7 @@ fn convert_map<'t>(mut map: Arc<Map>, ty: impl Fn(&str) -> Option<&'t Type>) -> 
     Some(Value::Map(map))
 }
 
-/// Would conversion leave the value as it is? Then shared collections need no copy. Only scalars are looked into.
+/// Returns whether conversion is a no-op, so that a shared collection need not be copied. Only scalars are inspected.
 fn is_of(ty: &Type, value: &Value) -> bool {
     matches!(
         (ty, value),

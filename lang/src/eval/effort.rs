@@ -1,33 +1,33 @@
-//! What looking into nested collections costs.
+//! Cost accounting for traversals of nested collections.
 //!
-//! How large they are shows only when somebody goes through them: parts may be shared, and count as often as they are met. So
-//! whoever does counts what it looks at, and the evaluation pays for it afterwards.
+//! The cost is only known during a traversal, because a shared element counts each time it is visited. Traversals
+//! therefore count the values they visit, and the evaluation is charged afterwards.
 
 use std::cell::Cell;
 
 thread_local! {
-    /// Values that this thread has looked at.
+    /// The number of values that this thread has visited.
     static LOOKED_AT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Some values are looked at.
+/// Records visited values.
 #[inline]
 pub fn count(values: usize) {
     LOOKED_AT.set(LOOKED_AT.get().wrapping_add(values as u64));
 }
 
-/// Tells an evaluation what it has looked at.
+/// Measures the number of values that an evaluation visits.
 pub struct EffortMeter {
     seen: u64,
 }
 
 impl EffortMeter {
-    /// From now on.
+    /// Starts measuring from the current count.
     pub fn new() -> EffortMeter {
         EffortMeter { seen: LOOKED_AT.get() }
     }
 
-    /// How many values were looked at since the last call.
+    /// Returns the number of values visited since the last call.
     #[inline]
     pub fn spent(&mut self) -> usize {
         let now = LOOKED_AT.get();

@@ -1,5 +1,5 @@
-//! Values as compact JSON (docs/language.md): what encoders write and what arrays and maps show as text. Timestamps and
-//! durations are strings with their text forms. Nothing is allocated but the output.
+//! Compact JSON serialization (docs/language.md), used by encoders and for the text form of arrays and maps. Timestamps
+//! and durations become strings. Only the output buffer allocates.
 
 use super::text::{TextSink, write_duration, write_float, write_int, write_time};
 use crate::value::Value;
@@ -41,7 +41,7 @@ fn quoted<S: TextSink>(out: &mut S, write: impl FnOnce(&mut S)) {
     out.push_str("\"");
 }
 
-/// Is there nothing to escape? Looks at sixteen bytes at once.
+/// Returns whether `text` needs no escaping. Checks 16 bytes at a time.
 fn is_plain(text: &[u8]) -> bool {
     let plain = |byte: u8| (byte >= 0x20) & (byte != b'"') & (byte != b'\\');
     let (blocks, rest) = text.as_chunks::<16>();
@@ -59,7 +59,7 @@ pub fn write_json_string(out: &mut impl TextSink, text: &str) {
     }
     out.push_str("\"");
     let mut written = 0;
-    // What is escaped is ASCII, so every cut is between characters.
+    // Only ASCII bytes are escaped, so every slice ends on a character boundary.
     for (at, byte) in text.bytes().enumerate() {
         if byte >= 0x20 && byte != b'"' && byte != b'\\' {
             continue;

@@ -1,4 +1,4 @@
-//! Laws that hold for all values, tried on random ones against definitions in wider arithmetic.
+//! Property tests for value semantics, checked against wider arithmetic.
 
 use super::ops::{binary, comparable, contains, unary};
 use super::order::{KeyValue, compare, compare_int_float, hash_key, same_key};
@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
-/// Ints around everything where something happens: zero, the ends, powers of two, floats' gaps.
+/// Generates ints near the edge cases: zero, the limits, powers of two and gaps between floats.
 fn ints() -> impl Strategy<Value = i64> {
     prop_oneof![
         -4_i64..5,
@@ -55,7 +55,7 @@ fn values() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A value that is the same in the language, with numbers and order of entries as they happen to be.
+/// Returns an equal value with a different number representation and map entry order.
 fn respelled(value: &Value) -> Value {
     match value {
         Value::Int(int) if (*int as f64) as i128 == i128::from(*int) => Value::Float(*int as f64),
@@ -74,7 +74,7 @@ fn hash(value: &Value) -> u64 {
     hasher.finish()
 }
 
-/// An int against a float as fractions: a float is m·2^e with whole m.
+/// Compares an int with a float exactly, by decomposing the float into m·2^e with integer m.
 fn exact_order(int: i64, float: f64) -> Ordering {
     let bits = float.to_bits();
     let exponent = (bits >> 52) as i32 & 0x7ff;
@@ -83,11 +83,11 @@ fn exact_order(int: i64, float: f64) -> Ordering {
     let mantissa = if float.is_sign_negative() { -mantissa } else { mantissa };
     let exponent = exponent.max(1) - 1075;
     match exponent {
-        // Beyond every int, or zero.
+        // The magnitude exceeds every int, so only the sign matters.
         60.. => 0.cmp(&mantissa),
         0..=59 => i128::from(int).cmp(&(mantissa << exponent)),
         -63..=-1 => (i128::from(int) << -exponent).cmp(&mantissa),
-        // Below 1/2 of an ulp of every int but zero.
+        // The magnitude is smaller than that of every nonzero int.
         _ => i128::from(int).cmp(&mantissa.signum()).then(if int == 0 { 0.cmp(&mantissa) } else { int.cmp(&0) }),
     }
 }
@@ -235,7 +235,7 @@ proptest! {
         prop_assert!(has_point_or_exponent, "{}", text);
         let plain = float == 0.0 || (1e-5..1e16).contains(&float.abs());
         prop_assert_eq!(plain, !text.contains('e'));
-        // No shorter digits read back the same.
+        // No shorter representation round-trips.
         let digits = text.trim_start_matches('-').split('e').next().map(|m| m.replace('.', "")).unwrap_or_default();
         let digits = digits.trim_matches('0').len();
         prop_assert!(digits <= 17);

@@ -1,8 +1,8 @@
 //! The scalar semantics of the language, shared by constant folding, the kernels' fallback path and their test oracle.
 //!
 //! ```text
-//! effort ◄─ order ◄─ ops ◄─ access ◄─ builtin ◄─ interpreter      (what a value is compared, combined, indexed, called with)
-//! text ◄─ json   time ◄─ convert, written_time          (how it is shown and read)
+//! effort ◄─ order ◄─ ops ◄─ access ◄─ builtin ◄─ interpreter      (comparison, operators, indexing, calls)
+//! text ◄─ json   time ◄─ convert, written_time          (formatting and parsing)
 //! ```
 //! All functions here are total: an undefined operation returns null and never panics.
 

@@ -1,19 +1,19 @@
-//! Bounds on what a collection may become, so that programs cannot build values that no text, comparison or drop comes
-//! to the end of. A value beyond them is impossible, hence null.
+//! Depth and size limits for collections, which bound the cost of formatting, comparing and dropping a value. A value
+//! that exceeds them becomes null.
 
 use super::effort::count;
 use crate::value::Value;
 
-/// Deepest nesting of arrays and maps: literals (128 deep) around what messages bring (64 deep) fit.
+/// The maximum nesting of arrays and maps. It leaves room for a literal (128 levels) around a payload (64 levels).
 pub const VALUE_DEPTH: usize = 256;
-/// Most values in one value, counted as often as they are shown.
+/// The maximum number of nested values. A shared value counts once per occurrence.
 pub const VALUE_ITEMS: usize = 16_000_000;
-/// So many bytes of text count as a value.
+/// The number of string bytes that count as one value.
 const ITEM_BYTES: usize = 16;
-/// Longest text that is built, in bytes.
+/// The maximum length of a computed string.
 pub const TEXT_BYTES: usize = 256 << 20;
 
-/// May these become the elements of a collection?
+/// Returns whether a collection of these elements is within the limits.
 pub fn may_hold<'v>(mut elements: impl Iterator<Item = &'v Value>) -> bool {
     let mut left = VALUE_ITEMS;
     let may = elements.all(|element| take(element, VALUE_DEPTH - 1, &mut left));
@@ -21,7 +21,7 @@ pub fn may_hold<'v>(mut elements: impl Iterator<Item = &'v Value>) -> bool {
     may
 }
 
-/// Is a value as large as it may be? One that grew element by element may be larger.
+/// Returns whether a value is within the limits. One that was built incrementally may not be.
 pub fn is_bounded(value: &Value) -> bool {
     match value {
         Value::Array(items) => may_hold(items.iter()),
@@ -76,7 +76,7 @@ mod tests {
         let value = wrapped(Value::Null, 10, 2);
         assert!(take(&value, VALUE_DEPTH, &mut 2047));
         assert!(!take(&value, VALUE_DEPTH, &mut 2046));
-        // Shared parts count as often as they are shown, so this ends early.
+        // Shared elements count once per occurrence, so the budget runs out early.
         assert!(!take(&wrapped(Value::Null, 200, 2), VALUE_DEPTH, &mut 1_000));
     }
 }

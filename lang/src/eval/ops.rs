@@ -1,5 +1,5 @@
-//! Operators on values (docs/language.md): three-valued logic, exact comparison, arithmetic that gives null instead of a
-//! wrapped, infinite or impossible result.
+//! Operators on values (docs/language.md): three-valued logic, exact comparison, and arithmetic that returns null if
+//! the result overflows, is infinite or is undefined.
 
 use super::nesting::TEXT_BYTES;
 use super::order::compare;
@@ -7,7 +7,7 @@ use crate::ast::{BinOp, UnOp};
 use crate::value::Value;
 use std::cmp::Ordering;
 
-/// A float as a value: NaN and infinity are null.
+/// Converts a float to a value. NaN and infinity become null.
 pub fn finite(float: f64) -> Value {
     if float.is_finite() { Value::Float(float) } else { Value::Null }
 }
@@ -46,7 +46,7 @@ pub fn or(a: &Value, b: &Value) -> Value {
     }
 }
 
-/// Order of two values that `<` can compare: numbers, texts, timestamps, durations, each with its own kind.
+/// Compares two numbers, strings, timestamps or durations. Returns `None` if `<` is undefined for the pair.
 pub fn comparable(a: &Value, b: &Value) -> Option<Ordering> {
     let number = |value: &Value| matches!(value, Value::Int(_) | Value::Float(_));
     let same = match (a, b) {
@@ -58,7 +58,7 @@ pub fn comparable(a: &Value, b: &Value) -> Option<Ordering> {
     same.then(|| compare(a, b))
 }
 
-/// Every binary operator but `and or ?? in` and ranges.
+/// Applies any binary operator except `and or ?? in` and ranges.
 pub fn binary(op: BinOp, a: &Value, b: &Value) -> Value {
     if *a == Value::Null || *b == Value::Null {
         return Value::Null;
@@ -115,7 +115,7 @@ fn of_ints(op: BinOp, a: i64, b: i64) -> Value {
     })
 }
 
-/// Integer power by squaring; any exponent, as 0, 1 and -1 have all of them.
+/// Computes an integer power. Exponents beyond `u32` are valid for the bases 0, 1 and -1.
 fn power(base: i64, exponent: i64) -> Option<i64> {
     match (base, u32::try_from(exponent)) {
         (_, Ok(exponent)) => base.checked_pow(exponent),
@@ -164,13 +164,13 @@ fn of_times(op: BinOp, a: &Value, b: &Value) -> Value {
     }
 }
 
-/// A float without its fraction, if i64 holds it.
+/// Truncates a float, if the result fits in an i64.
 pub fn truncated(float: f64) -> Option<i64> {
     let range = -9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0;
     range.contains(&float).then_some(float as i64)
 }
 
-/// `a in b`: element, key, substring. Without a hit an array that holds null gives null.
+/// Evaluates `a in b` for an element, key or substring. Returns null if an array has no match but contains null.
 pub fn contains(a: &Value, b: &Value) -> Value {
     match (a, b) {
         (Value::Null, _) | (_, Value::Null) => Value::Null,

@@ -1,14 +1,14 @@
 //! Equality, order and keys of values (docs/language.md).
 //!
-//! Total order: null < bool < number < str < timestamp < duration < array < map. Numbers compare by exact value, so that
-//! 1 and 1.0 are one key and `i64::MAX` is not the float beside it.
+//! Total order: null < bool < number < str < timestamp < duration < array < map. Numbers compare by exact value, so 1
+//! and 1.0 are the same key, and `i64::MAX` differs from the nearest float.
 
 use super::effort::count;
 use crate::value::{Map, Value};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
-/// 2^63 as a float: the first float that no i64 reaches.
+/// 2^63, the smallest float above `i64::MAX`.
 const TWO_POW_63: f64 = 9_223_372_036_854_775_808.0;
 
 /// Compares an int with a finite float by exact value.
@@ -59,7 +59,7 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
     }
 }
 
-/// Maps compare as their entries sorted by key: the order of entries makes no difference.
+/// Compares maps by their sorted entries, ignoring insertion order.
 fn compare_maps(a: &Map, b: &Map) -> Ordering {
     count(a.len() + b.len());
     let a = sorted(a);
@@ -75,12 +75,12 @@ fn sorted(map: &Map) -> Vec<(&str, &Value)> {
     entries
 }
 
-/// Are they the same key?
+/// Returns whether two values are equal as keys.
 pub fn same_key(a: &Value, b: &Value) -> bool {
     compare(a, b).is_eq()
 }
 
-/// Hashes a key: equal keys hash alike.
+/// Hashes a value consistently with [`same_key`].
 pub fn hash_key(value: &Value, state: &mut impl Hasher) {
     state.write_u8(rank(value));
     match value {
@@ -108,7 +108,7 @@ pub fn hash_key(value: &Value, state: &mut impl Hasher) {
     }
 }
 
-/// A value as a key of a table.
+/// Wraps a value for use as a hash map key.
 #[derive(Clone, Debug)]
 pub struct KeyValue(pub Value);
 

@@ -1,5 +1,5 @@
-//! Sums of numbers as aggregates and the functions `sum` and `avg` define them (docs/language.md): ints exactly in 128
-//! bits, floats with compensation. Partial sums merge.
+//! Summation for aggregates and for the `sum` and `avg` functions (docs/language.md). Ints are summed exactly in 128
+//! bits, and floats with compensation. Partial sums can be merged.
 
 use super::ops::finite;
 use crate::value::Value;
@@ -22,33 +22,33 @@ impl Compensated {
         self.sum = total;
     }
 
-    /// Adds what another one has summed up.
+    /// Merges another partial sum.
     #[inline]
     pub fn merge(&mut self, other: &Compensated) {
         self.add(other.sum);
         self.add(other.rest);
     }
 
-    /// How far a number lies above the sum, with the digits that a float of the sum does not hold.
+    /// Returns `value - self`, including the compensation term.
     #[inline]
     pub fn distance(&self, value: f64) -> f64 {
         (value - self.sum) - self.rest
     }
 
-    /// How far this sum lies above another one.
+    /// Returns `self - other`.
     #[inline]
     pub fn above(&self, other: &Compensated) -> f64 {
         (self.sum - other.sum) + (self.rest - other.rest)
     }
 
-    /// The sum; infinite or NaN if it is beyond all floats.
+    /// Returns the sum, which is infinite or NaN after an overflow.
     #[inline]
     pub fn value(&self) -> f64 {
         self.sum + self.rest
     }
 }
 
-/// Sum and number of numbers.
+/// A running sum and count.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Sum {
     ints: i128,
@@ -58,14 +58,12 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// Adds an int.
     #[inline]
     pub fn add_int(&mut self, value: i64) {
         self.ints += i128::from(value);
         self.count += 1;
     }
 
-    /// Adds a float.
     #[inline]
     pub fn add_float(&mut self, value: f64) {
         self.floats.add(value);
@@ -73,7 +71,7 @@ impl Sum {
         self.count += 1;
     }
 
-    /// Adds a number; what is none is skipped.
+    /// Adds a value, ignoring non-numbers.
     #[inline]
     pub fn add(&mut self, value: &Value) {
         match value {
@@ -83,7 +81,7 @@ impl Sum {
         }
     }
 
-    /// Adds what another one has summed up.
+    /// Merges another partial sum.
     pub fn merge(&mut self, other: &Sum) {
         self.ints += other.ints;
         if other.any_float {
@@ -93,7 +91,7 @@ impl Sum {
         self.count += other.count;
     }
 
-    /// How many numbers.
+    /// Returns the number of values added.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -104,12 +102,12 @@ impl Sum {
         floats.value()
     }
 
-    /// The sum: int if all were ints, null beyond i64.
+    /// Returns the sum. If all inputs were ints, it is an int, or null if it overflows i64.
     pub fn value(&self) -> Value {
         if self.any_float { finite(self.total()) } else { i64::try_from(self.ints).map_or(Value::Null, Value::Int) }
     }
 
-    /// The mean as a float; null without numbers.
+    /// Returns the mean as a float, or null if empty.
     pub fn mean(&self) -> Value {
         if self.count == 0 { Value::Null } else { finite(self.total() / self.count as f64) }
     }

@@ -1,4 +1,4 @@
-//! The text form of values (docs/language.md): what `to_string`, outputs and JSON show.
+//! Value formatting for `to_string`, outputs and JSON (docs/language.md).
 
 pub use super::json::{write_json, write_json_string};
 use crate::value::Value;
@@ -66,7 +66,7 @@ pub fn write_int(out: &mut impl TextSink, int: i64) {
     write_digits(out, int < 0, int.unsigned_abs(), 1);
 }
 
-/// The digits of a number, at least so many, behind a sign.
+/// Writes an optional sign and a number, zero-padded to `min_digits`.
 fn write_digits(out: &mut impl TextSink, negative: bool, mut number: u64, least: usize) {
     let mut digits = [b'0'; 21];
     let mut at = digits.len();
@@ -103,8 +103,8 @@ pub fn write_float(out: &mut impl TextSink, float: f64) {
 /// Powers of ten that are tried as the denominator of a float.
 const PLACES: [(f64, usize); 6] = [(1e1, 1), (1e2, 2), (1e3, 3), (1e4, 4), (1e5, 5), (1e6, 6)];
 
-/// Writes a float that is a decimal of at most 15 digits, six of them behind the point. These are all different floats, so
-/// that the first that reads back is the shortest.
+/// Fast path for decimals with at most 15 digits, up to six of them fractional. Such decimals map to distinct floats,
+/// so the first one that round-trips is the shortest.
 fn write_decimal(out: &mut impl TextSink, float: f64) -> bool {
     const BEYOND: f64 = 1e15;
     let size = float.abs();
@@ -145,7 +145,7 @@ fn write_shortest(out: &mut impl TextSink, float: f64) {
     }
 }
 
-/// Sign, at most 17 digits, a point, and as many zeros as a plain 1e-5 or 1e15 has.
+/// Room for a sign, 17 digits, a point, and the zeros of 1e-5 or 1e15 written without an exponent.
 const FLOAT_BYTES: usize = 40;
 
 struct FloatText {
@@ -169,7 +169,7 @@ pub fn write_time(out: &mut impl TextSink, ns: i64) {
     let days = seconds.div_euclid(86_400);
     let second = seconds.rem_euclid(86_400) as u32;
     let (year, month, day) = civil(days);
-    // A day within i64 nanoseconds is in a year of four digits.
+    // Every i64 nanosecond timestamp has a four-digit year.
     let mut text = *b"0000-00-00T00:00:00.000000000Z";
     put_pairs(&mut text, 4, year as u32, 2);
     put_pairs(&mut text, 7, month as u32, 1);
@@ -194,7 +194,7 @@ pub fn write_time(out: &mut impl TextSink, ns: i64) {
     out.push_ascii(&text[..=end]);
 }
 
-/// Writes so many pairs of a number's digits, the last of which ends at `end`.
+/// Writes the lowest `pairs` digit pairs of `number`, ending at `end`.
 #[inline(always)]
 fn put_pairs(text: &mut [u8; 30], mut end: usize, mut number: u32, pairs: usize) {
     for _ in 0..pairs {

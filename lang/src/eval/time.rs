@@ -46,7 +46,7 @@ fn two_digits(text: &[u8], at: usize) -> Option<i64> {
     (tens < 10 && ones < 10).then(|| i64::from(tens) * 10 + i64::from(ones))
 }
 
-/// `YYYY-MM-DD` as days since the epoch; the text is ten bytes long.
+/// Parses `YYYY-MM-DD` into days since the epoch. `text` must be ten bytes long.
 fn parse_date(text: &[u8]) -> Option<i64> {
     if text[4] != b'-' || text[7] != b'-' {
         return None;
@@ -77,7 +77,7 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + day_of_era - 719_468
 }
 
-/// `hh:mm:ss[.f+]` and what follows it.
+/// Parses `hh:mm:ss[.f+]` and also returns the remaining input.
 fn parse_clock(text: &[u8]) -> Option<(TimeOfDay, &[u8])> {
     let (clock, mut rest) = text.split_at_checked(8)?;
     let hour = two_digits(clock, 0)?;
@@ -100,7 +100,7 @@ fn parse_clock(text: &[u8]) -> Option<(TimeOfDay, &[u8])> {
     Some((TimeOfDay { second: hour * 3600 + minute * 60 + second, ns, digits, leap: second == 60 }, rest))
 }
 
-/// `Z` or `±hh:mm`, as seconds that local time is ahead of UTC.
+/// Parses `Z` or `±hh:mm` into a UTC offset in seconds.
 fn parse_zone(text: &[u8]) -> Option<i64> {
     let (sign, offset) = text.split_first()?;
     if matches!(sign, b'Z' | b'z') {
@@ -163,7 +163,7 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         None => (false, text),
     };
     let unit_at = digits.find(|c: char| !c.is_ascii_digit()).filter(|at| *at > 0)?;
-    // More digits than i128 holds are out of range anyway.
+    // A count that overflows i128 is out of range anyway.
     let count: i128 = digits[..unit_at].parse().ok()?;
     let ns = count.checked_mul(unit_ns(&digits[unit_at..])?.into())?;
     i64::try_from(if negative { -ns } else { ns }).ok()

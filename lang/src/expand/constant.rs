@@ -1,6 +1,6 @@
-//! The integer `const`s that bounds of templates may name.
+//! Evaluates the integer `const`s that template bounds can refer to.
 //!
-//! A `const` whose value is no integer known here is left alone: the parser and the checker report what is wrong with it.
+//! A `const` that cannot be evaluated to an integer here is skipped. The parser and checker report any errors in it.
 
 use super::lines::{LineKind, TextLine};
 use super::{Expander, OriginMap, substitute};
@@ -11,7 +11,7 @@ use crate::value::Value;
 use std::collections::HashMap;
 
 impl Expander<'_> {
-    /// Notes the value of the `const` that begins in line `at`.
+    /// Records the value of the `const` that starts on line `at`.
     pub(super) fn constant(&mut self, at: usize, base: &str) {
         let continues = |line: &TextLine| {
             let begins_item =
@@ -31,7 +31,7 @@ impl Expander<'_> {
     }
 }
 
-/// Integer arithmetic over the constants above.
+/// Evaluates integer arithmetic over earlier constants.
 fn integer(expr: &AstExpr, consts: &HashMap<String, i64>) -> Option<Value> {
     match &expr.kind {
         ExprKind::Int(value) => Some(Value::Int(*value)),

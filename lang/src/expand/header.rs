@@ -1,4 +1,4 @@
-//! Reads `for v in a..b:`, after the variables of the templates around it are replaced.
+//! Parses `for v in a..b:`, after substituting the variables of enclosing templates.
 
 use super::lines::LineKind;
 use super::{Expander, OriginMap, substitute};
@@ -8,15 +8,14 @@ use crate::parser::message::{expected, is_reserved};
 use crate::span::Span;
 use std::collections::HashMap;
 
-/// A header that was understood.
+/// A parsed template header.
 #[derive(Debug)]
 pub struct Header {
-    /// The place of `for`.
+    /// The span of `for`.
     pub word: Span,
     pub variable: String,
-    /// Its first value.
+    /// The variable's first value.
     pub first: i64,
-    /// How many values it takes.
     pub turns: u64,
 }
 
@@ -35,7 +34,7 @@ impl Expander<'_> {
         header
     }
 
-    /// "Expected X, found Y", where Y may stand in a line below.
+    /// Builds "expected X, found Y". At the end of the header, it points to the next line of code.
     fn header_problem(&self, what: &str, token: Token, text: &str, at: usize) -> Diagnostic {
         let mut problem = expected(what, &token, text);
         if token.kind == TokenKind::End {

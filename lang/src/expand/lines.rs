@@ -1,26 +1,25 @@
-//! The lines of a text as far as `for` templates care: where they begin, how deep they stand, and whether they say anything.
+//! Splits text into lines for `for` templates, recording each line's offset and indentation and whether it contains
+//! code.
 //!
-//! It knows strings and comments like the lexer does, and nothing else.
+//! It recognizes only strings and comments, by the same rules as the lexer.
 
-/// What a line is to templates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineKind {
-    /// Nothing, or comments only.
+    /// Empty, or only comments.
     Blank,
-    /// It begins inside a block comment.
+    /// Starts inside a block comment.
     Inside,
-    /// It begins with a token.
+    /// Contains code.
     Code,
 }
 
-/// One line.
 #[derive(Clone, Copy, Debug)]
 pub struct TextLine {
     /// First byte.
     pub start: usize,
-    /// One past its line break.
+    /// The offset after the line break.
     pub end: usize,
-    /// Bytes of blanks and tabs that it begins with.
+    /// The number of leading spaces and tabs.
     pub indent: usize,
     pub content: LineKind,
 }
@@ -49,7 +48,7 @@ pub fn split(text: &str, from: usize) -> Vec<TextLine> {
     lines
 }
 
-/// Follows comments and strings through one line; says whether there is anything else.
+/// Tracks comments and strings through one line, and returns whether it contains code.
 fn scan(line: &[u8], in_comment: &mut bool) -> bool {
     let mut has_code = false;
     let mut at = 0;

@@ -1,9 +1,9 @@
-//! Expands `for v in a..b:` in column 0 as text, before anything else is read.
+//! Textually expands top-level `for v in a..b:` templates, before lexing.
 //!
 //! ```text
 //! text ─► lines ─► template (a tree of headers and bodies) ─► expanded text and its origin
 //! ```
-//! The bodies lose the indentation of their first line, so that a declaration inside stands in column 0 again. Work and
+//! Bodies are dedented by the indentation of their first line, so that their declarations start in column 0. Work and
 //! output are bounded by [`FOR_TURNS`] and [`EXPANDED_BYTES`].
 
 mod constant;
@@ -27,11 +27,11 @@ use template::{Template, TemplateNode, TemplateReader};
 /// The byte order mark.
 pub(crate) const BOM: &str = "\u{feff}";
 
-/// A text without templates.
+/// The text after template expansion.
 #[derive(Debug)]
 pub struct Expanded<'a> {
     pub text: Cow<'a, str>,
-    /// Where its bytes stood.
+    /// Maps the expanded text back to the source.
     pub origin: OriginMap,
 }
 
@@ -48,14 +48,14 @@ pub fn expand<'a>(text: &'a str, file: u16, diagnostics: &mut Vec<Diagnostic>) -
     let mut expander = Expander::new(text, file, &lines, diagnostics);
     expander.nodes(&nodes, "");
     if expander.full {
-        // Like a program that is too large as it is written, it is not read at all.
+        // Like an oversized source file, an oversized expansion is not parsed at all.
         return Expanded { text: Cow::Borrowed(""), origin: OriginMap::new(file, text.len() as u32) };
     }
     Expanded { text: Cow::Owned(expander.out), origin: expander.origin }
 }
 
-/// For the formatter: every template once, behind its header, with the size of its first value for its variable; and
-/// where the bodies are. So each token of the program is there once.
+/// Expands each template exactly once and keeps its header, so that the formatter sees every token once. The variable
+/// is the absolute value of the lower bound. Also returns the ranges of the bodies.
 pub(crate) fn expand_once<'a>(text: &'a str, problems: &mut Vec<Diagnostic>) -> (Expanded<'a>, Vec<Range<usize>>) {
     let begin = if text.starts_with(BOM) { BOM.len() } else { 0 };
     let lines = lines::split(text, begin);
@@ -80,20 +80,20 @@ struct Expander<'a> {
     diagnostics: &'a mut Vec<Diagnostic>,
     out: String,
     origin: OriginMap,
-    /// The variables of the templates around, the innermost last.
+    /// The variables of the enclosing templates, innermost last.
     variables: Variables,
-    /// The integer `const`s above.
+    /// The integer `const`s declared so far.
     consts: HashMap<String, i64>,
     turns: u64,
-    /// Bytes of headers that were read; they count like output, so that empty loops cannot work for ever.
+    /// The header bytes parsed so far. They count toward the output limit, which bounds the work of empty loops.
     charged: usize,
-    /// Was [`EXPANDED_BYTES`] reached?
+    /// Whether [`EXPANDED_BYTES`] was exceeded.
     full: bool,
-    /// Was [`FOR_TURNS`] reached?
+    /// Whether [`FOR_TURNS`] was exceeded.
     turned_out: bool,
-    /// Is every template read once, behind its header, instead of repeated?
+    /// Whether to expand each template once and keep its header.
     once: bool,
-    /// The bodies that were read once, in bytes of the program.
+    /// The source byte ranges of the bodies that were expanded once.
     bodies: Vec<Range<usize>>,
 }
 
@@ -161,7 +161,7 @@ impl<'a> Expander<'a> {
         }
     }
 
-    /// The header as it stands, and one turn with a value that can be part of a name.
+    /// Copies the header, and expands the body once with a value that is valid in an identifier.
     fn single(&mut self, template: &Template, header: header::Header) {
         let line = self.lines[template.header];
         let begin = line.start + line.indent;
@@ -192,7 +192,7 @@ impl<'a> Expander<'a> {
         self.full
     }
 
-    /// Copies a line without its base; a line that begins inside a comment stays as it is.
+    /// Copies a line without its base indentation. A line that starts inside a comment is not dedented.
     fn line(&mut self, at: usize, base: &str) {
         let line = self.lines[at];
         let whole = &self.text[line.start..line.end];
@@ -206,7 +206,7 @@ impl<'a> Expander<'a> {
         let range = line.start + stripped..line.end;
         substitute(self.text, range, &self.variables, &mut self.out, &mut self.origin);
         if !self.variables.is_empty() && !whole.ends_with('\n') {
-            // The last line of the program; another turn may follow.
+            // The program's last line has no line break, but another iteration may follow.
             self.out.push('\n');
             self.origin.push_value(line.end as u32, line.end as u32, 1);
         }

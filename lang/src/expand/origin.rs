@@ -1,12 +1,12 @@
-//! Where the bytes of an expanded text stood in the program.
+//! A source map from the expanded text to the original program.
 //!
 //! ```text
 //! program   for i in 0..2:⏎    stream S{i} = E⏎
 //! expanded  stream S0 = E⏎stream S1 = E⏎
 //!           └literal┘└{i}┘└literal┘…
 //! ```
-//! A piece is *literal* (byte for byte as written) or the value of a variable, which stands for the whole `{i}`. Pieces lie
-//! in the order of the expanded text, so that a reader who goes forward finds them in constant time.
+//! A segment is either literal text or a variable's value, which maps to the whole `{i}`. Segments are sorted by
+//! expanded offset, so sequential lookups take constant time.
 
 use crate::span::Span;
 
@@ -24,27 +24,27 @@ struct OriginSegment {
 #[derive(Clone, Debug)]
 pub struct OriginMap {
     file: u16,
-    /// Bytes of the program.
+    /// The program's length in bytes.
     program_len: u32,
-    /// Bytes of the expanded text.
+    /// The expanded text's length in bytes.
     expanded_len: u32,
     pieces: Vec<OriginSegment>,
 }
 
 impl OriginMap {
-    /// The map of a text that is empty so far.
+    /// Creates an empty map.
     pub(super) fn new(file: u16, program_len: u32) -> OriginMap {
         OriginMap { file, program_len, expanded_len: 0, pieces: Vec::new() }
     }
 
-    /// The map of a text that is as it was written.
+    /// Creates the map for unexpanded text.
     pub fn identity(file: u16, program_len: u32) -> OriginMap {
         let mut origin = OriginMap::new(file, program_len);
         origin.push_literal(0, program_len);
         origin
     }
 
-    /// `length` bytes were copied from `start` of the program.
+    /// Records that `length` bytes were copied from offset `start` of the program.
     pub(super) fn push_literal(&mut self, start: u32, length: u32) {
         let continues = self.pieces.last().is_some_and(|piece| {
             piece.placeholder_end.is_none() && piece.start + (self.expanded_len - piece.at) == start
@@ -55,19 +55,19 @@ impl OriginMap {
         self.expanded_len += length;
     }
 
-    /// `length` bytes took the place of `start..end` of the program.
+    /// Records that `length` bytes replaced `start..end` of the program.
     pub(super) fn push_value(&mut self, start: u32, end: u32, length: u32) {
         self.pieces.push(OriginSegment { at: self.expanded_len, start, placeholder_end: Some(end) });
         self.expanded_len += length;
     }
 
-    /// A reader that goes forward.
+    /// Returns a cursor for sequential lookups.
     pub fn cursor(&self) -> Cursor<'_> {
         Cursor { origin: self, last: 0 }
     }
 }
 
-/// Looks up places; cheap as long as they do not go back.
+/// Maps offsets to spans. Fast as long as the offsets do not decrease.
 #[derive(Debug)]
 pub struct Cursor<'a> {
     origin: &'a OriginMap,
@@ -75,7 +75,8 @@ pub struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    /// The place in the program of a range of the expanded text; an empty range at its end is the program's end.
+    /// Returns the source span of a range of the expanded text. An empty range at the end maps to the end of the
+    /// program.
     pub fn span(&mut self, start: usize, end: usize) -> Span {
         let file = self.origin.file;
         if start as u32 >= self.origin.expanded_len {
@@ -91,7 +92,7 @@ impl Cursor<'_> {
         }
         let last = self.piece(end as u32 - 1);
         let to = last.placeholder_end.unwrap_or(last.start + (end as u32 - last.at));
-        // A comment may reach from one turn of a template into the next, whose text stands before it.
+        // A comment can span two iterations of a template, so its end can map to before its start.
         Span { file, start: from, end: to.max(from) }
     }
 

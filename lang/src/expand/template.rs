@@ -1,4 +1,4 @@
-//! The tree of `for` templates in a text: which lines are bodies of which header. Nothing is replaced here.
+//! Parses the nesting of `for` templates into a tree of headers and bodies, without substituting variables.
 
 use super::lines::{LineKind, TextLine};
 use crate::diagnostic::Diagnostic;
@@ -6,7 +6,7 @@ use crate::limits::NESTING_LEVELS;
 use crate::span::Span;
 use std::ops::Range;
 
-/// A stretch of a text.
+/// A run of plain lines, or a template.
 #[derive(Debug)]
 pub enum TemplateNode {
     /// Lines that are copied.
@@ -14,46 +14,45 @@ pub enum TemplateNode {
     For(Template),
 }
 
-/// A `for` in the column of its surroundings, with the indented lines below.
+/// A `for` at the indentation of its enclosing block, with its indented body.
 #[derive(Debug)]
 pub struct Template {
-    /// Number of the header's line.
+    /// The header's line index.
     pub header: usize,
-    /// Bytes of indentation that the body's lines lose.
+    /// The indentation to strip from the body's lines.
     pub base: Range<usize>,
     pub body: Vec<TemplateNode>,
-    /// Number of the body's last line.
+    /// The index of the body's last line.
     pub last: usize,
-    /// Where the body should begin, if there is none.
+    /// Where the body was expected, if it is missing.
     pub missing_body: Option<Span>,
 }
 
-/// Words that begin a declaration.
+/// Keywords that start a declaration.
 pub const DECLARATIONS: &[&str] =
     &["event", "type", "stream", "pattern", "connector", "context", "fn", "let", "var", "const", "import", "config"];
 
-/// Words that begin one only in front of a name and `=`: programs may have them as names anywhere.
+/// Soft keywords, which start a declaration only before a name and `=`, and are ordinary identifiers elsewhere.
 pub const SOFT_DECLARATIONS: &[&str] = &["table", "view"];
 
-/// Reads the tree.
+/// Parses the template tree.
 pub struct TemplateReader<'a> {
     /// The program.
     pub text: &'a str,
-    /// Its number.
+    /// The file number.
     pub file: u16,
     pub lines: &'a [TextLine],
-    /// Problems.
     pub diagnostics: &'a mut Vec<Diagnostic>,
 }
 
 impl<'a> TemplateReader<'a> {
-    /// The whole text.
+    /// Parses the whole text.
     pub fn read(&mut self) -> Vec<TemplateNode> {
         let mut at = 0;
         self.block(&mut at, 0..0, None, 0)
     }
 
-    /// The lines from `at` on that stand deeper than `outer` (all, if there is no outer one).
+    /// Parses the lines from `at` that are indented more than `outer`, or all lines if it is `None`.
     fn block(&mut self, at: &mut usize, base: Range<usize>, outer: Option<usize>, depth: u32) -> Vec<TemplateNode> {
         let mut nodes = Vec::new();
         let mut copied = *at;
@@ -111,7 +110,7 @@ impl<'a> TemplateReader<'a> {
         Some(Template { header, base, body, last: *at - 1, missing_body: None })
     }
 
-    /// A declaration in a body must stand in the body's column, or it would change sides unseen.
+    /// A declaration in a body must have the body's indentation, or it would silently end up in a different block.
     fn check_indent(&mut self, line: TextLine, base: &Range<usize>) {
         let indent = &self.text[line.start..line.start + line.indent];
         if !indent.starts_with(&self.text[base.clone()]) && DECLARATIONS.contains(&self.first_word(line)) {
@@ -120,7 +119,7 @@ impl<'a> TemplateReader<'a> {
         }
     }
 
-    /// Does the line begin with `for` and a name? What else begins with `for` is left to the parser.
+    /// Returns whether the line starts with `for` and a name. Other uses of `for` are left to the parser.
     fn is_header(&self, line: TextLine) -> bool {
         let Some(rest) = self.text[line.start + line.indent..line.end].strip_prefix("for") else { return false };
         let name = rest.trim_start_matches([' ', '\t']);
@@ -133,7 +132,7 @@ impl<'a> TemplateReader<'a> {
         &rest[..length]
     }
 
-    /// The place of a line's first word, or of its first character.
+    /// Returns the span of a line's first word or character.
     fn first_token(&self, line: TextLine) -> Span {
         let start = line.start + line.indent;
         let char = self.text[start..].chars().next().map_or(0, char::len_utf8);

@@ -1,11 +1,11 @@
-//! Where the formatter breaks lines that the author did not break: before declarations, and in long chains of operators.
+//! Inserts line breaks before declarations and in long operator chains.
 
 use super::pieces::Piece;
 use super::spacing::blanks;
 use super::{LINE_COLUMNS, OPERATORS_IN_LINE};
 use crate::parser::notes::Begins;
 
-/// For every piece, whether a line must begin with it.
+/// Returns whether each lexeme must start a new line.
 pub(super) fn breaks(pieces: &[Piece]) -> Vec<bool> {
     let mut breaks = vec![false; pieces.len()];
     let is_declaration = |piece: &Piece| piece.begins == Begins::Declaration;
@@ -19,7 +19,7 @@ pub(super) fn breaks(pieces: &[Piece]) -> Vec<bool> {
     breaks
 }
 
-/// The chain of one declaration.
+/// Breaks the operator chain of one declaration.
 fn chain(pieces: &[Piece], breaks: &mut [bool]) {
     let of = |begins: Begins| pieces.iter().enumerate().filter(move |(_, piece)| piece.begins == begins);
     let operators: Vec<usize> = of(Begins::Operator).map(|(at, _)| at).collect();
@@ -38,14 +38,14 @@ fn chain(pieces: &[Piece], breaks: &mut [bool]) {
     }
 }
 
-/// Is the first line too wide, indentation aside?
+/// Returns whether the first line is too wide, ignoring indentation.
 fn is_wide(pieces: &[Piece], breaks: &[bool]) -> bool {
     let mut columns = pieces[0].text.chars().count();
     for (at, pair) in pieces.windows(2).enumerate() {
         if pair[1].begins_line(&pair[0]) || breaks[at + 1] || columns > LINE_COLUMNS {
             break;
         }
-        // A comment behind the line does not make it longer.
+        // A trailing comment does not count toward the width.
         if pair[1].is_token() {
             columns += blanks(&pair[0], &pair[1]) + pair[1].text.chars().count();
         }

@@ -1,13 +1,13 @@
-//! Pieces to text: the indentation of every line, and blanks within.
+//! Renders lexemes as text, with indentation and spacing.
 //!
 //! ```text
-//! stream S = E                 a declaration: as deep as its templates
-//!     .emit(                   a line that goes on: one level below the line that it belongs to
-//!         a: f(x => {          in brackets: one level below the line that opens them
+//! stream S = E                 a declaration: one level per enclosing template
+//!     .emit(                   a continuation line: one level deeper than its statement
+//!         a: f(x => {          in brackets: one level deeper than the opening line
 //!             if x:            a statement in braces
-//!                 return 1     a line of a block: one level below its header's line
+//!                 return 1     in a block: one level deeper than the header
 //!         }),
-//!     )                        a closing bracket: as deep as the line of the opening one
+//!     )                        a closing bracket: aligned with the opening line
 //! ```
 
 use super::INDENT_COLUMNS;
@@ -17,7 +17,7 @@ use crate::lexer::TokenKind;
 use crate::parser::notes::Begins;
 use std::ops::Range;
 
-/// Writes the pieces down. A line begins where the source or `breaks` says so.
+/// Renders the lexemes, keeping the source's line breaks and adding those in `breaks`.
 pub(super) fn lay_out(pieces: &[Piece], breaks: &[bool], templates: &[Range<usize>], tokens: usize) -> String {
     let mut layout = Formatter {
         pieces,
@@ -48,13 +48,13 @@ pub(super) fn lay_out(pieces: &[Piece], breaks: &[bool], templates: &[Range<usiz
     layout.out
 }
 
-/// Brackets that are open, or the text outside of all.
+/// An open bracket, or the top level.
 struct BracketContext {
-    /// Indentation of its lines.
+    /// The indentation of the enclosed lines.
     content: usize,
     /// Indentation of the closing bracket.
     closing: usize,
-    /// Indentation of the statement that is being written, once there was one.
+    /// The indentation of the current statement, if any.
     base: Option<usize>,
 }
 
@@ -64,19 +64,19 @@ struct Formatter<'a> {
     out: String,
     /// Indentation of the current line.
     line_indent: usize,
-    /// Indentation of the line of every token.
+    /// The output indentation of each token's line.
     indents: Vec<usize>,
-    /// Indentation of the line of every token in the source.
+    /// The source indentation of each token's line.
     columns: Vec<usize>,
-    /// The last one is the innermost.
+    /// Innermost last.
     contexts: Vec<BracketContext>,
-    /// For every piece, the first token at it or behind it.
+    /// For each lexeme, the first token at or after it.
     next_token: Vec<Option<usize>>,
-    /// The next template that was not entered.
+    /// The next template to enter.
     next_template: usize,
-    /// Ends of the templates around.
+    /// The end offsets of the enclosing templates.
     open_templates: Vec<usize>,
-    /// How many templates were around the current declaration when it began.
+    /// The template depth at the start of the current declaration.
     declaration_depth: usize,
 }
 
@@ -96,7 +96,7 @@ impl Formatter<'_> {
         self.pad(self.line_indent);
     }
 
-    /// A comment stands like what follows, unless it stood further to the right than that: then like what came before.
+    /// Indents a comment like the following code or, if it was indented further than that, like the preceding code.
     fn comment_indent(&mut self, at: usize) -> usize {
         let (column, next) = match self.next_token[at].map(|next| &self.pieces[next]) {
             Some(next) => (next.column, self.indent(next)),
@@ -112,7 +112,8 @@ impl Formatter<'_> {
         let context = self.contexts.last().expect("the outermost context stays");
         match piece.begins {
             Begins::Declaration => depth * INDENT_COLUMNS,
-            // It goes on with the last turn of a template that has ended before it, and must not get into that.
+            // This line continues the last iteration of a template that has ended. Indenting it would move it into the
+            // template.
             _ if depth < self.declaration_depth => depth * INDENT_COLUMNS,
             Begins::Item { header } => self.indents[header] + INDENT_COLUMNS,
             Begins::Arm { header } => self.indents[header],
@@ -126,7 +127,7 @@ impl Formatter<'_> {
         }
     }
 
-    /// How many templates are around a place; places come in order.
+    /// Returns the number of templates that enclose an offset. Offsets must not decrease.
     fn template_depth(&mut self, start: usize) -> usize {
         while let Some(template) = self.templates.get(self.next_template).filter(|template| template.start <= start) {
             self.next_template += 1;

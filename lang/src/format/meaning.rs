@@ -1,23 +1,23 @@
-//! Do two trees say the same, wherever their parts stand?
+//! Compares syntax trees, ignoring spans.
 
 use crate::ast::Program;
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hasher};
 
-/// A number that is the same for trees that differ in places only.
+/// Hashes a syntax tree, ignoring spans.
 pub(super) fn fingerprint(program: &Program) -> u64 {
     let mut filter = SpanFilter { hasher: DefaultHasher::new(), state: 0 };
     write!(filter, "{program:?}").expect("hashing cannot fail");
     filter.hasher.finish()
 }
 
-/// How a place begins in the debugging form.
+/// The start of a span in `Debug` output.
 const PLACE: &[u8] = b"Span {";
 
-/// Hashes what is written to it, without `Span { … }`.
+/// A writer that hashes its input, skipping `Span { … }`.
 struct SpanFilter {
     hasher: DefaultHasher,
-    /// How much of [`PLACE`] was read; all of it while inside of one.
+    /// The number of bytes of [`SPAN_PREFIX`] matched. It stays at the full length while inside a span.
     state: usize,
 }
 

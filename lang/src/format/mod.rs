@@ -1,7 +1,7 @@
-//! The formatter behind `rarog fmt`.
+//! The source formatter for `rarog fmt`.
 //!
 //! ```text
-//! text ─► tokens and comments (pieces) ─► where lines break (chains) ─► indentation and blanks (layout) ─► text
+//! text ─► tokens and comments (lexemes) ─► line breaks (chains) ─► indentation and spacing (layout) ─► text
 //! ```
 //! It changes only whitespace: all tokens and comments are preserved, `for` templates are not expanded, and the result
 //! parses to the same tree. The author's line breaks are kept, except that a long operator chain gets one operator per
@@ -17,13 +17,13 @@ use crate::diagnostic::{Diagnostic, Severity};
 use crate::limits::PROGRAM_BYTES;
 use crate::parser::{annotate, parse};
 
-/// Columns of indentation of a block.
+/// The width of one indentation level.
 const INDENT_COLUMNS: usize = 4;
 
-/// Columns of a line before its operators are put into lines of their own.
+/// The line width above which each operator gets its own line.
 const LINE_COLUMNS: usize = 100;
 
-/// Operators that may stand in one line.
+/// The maximum number of operators on one line.
 const OPERATORS_IN_LINE: usize = 3;
 
 /// Formats a program, or returns all its errors.
@@ -42,11 +42,11 @@ pub fn format(text: &str) -> Result<String, Vec<Diagnostic>> {
     let breaks = chains::breaks(&pieces);
     let formatted = layout::lay_out(&pieces, &breaks, &annotated.templates, annotated.tokens.len());
     let (again, problems) = parse(&formatted, 0);
-    // Whatever this file does wrong, it does not do it to a program.
+    // A formatter bug must never change the meaning of a program.
     let same = problems.is_empty() && meaning::fingerprint(&again) == meaning::fingerprint(&program);
     debug_assert!(
         same || formatted.len() > PROGRAM_BYTES,
-        "formatting changed what this says: {text:?} is not {formatted:?}"
+        "formatting changed the meaning: {text:?} is not {formatted:?}"
     );
     Ok(if same { formatted } else { text.into() })
 }

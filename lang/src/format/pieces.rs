@@ -1,11 +1,10 @@
-//! A program as a row of tokens and comments, each with what the source says about the white space before it.
+//! Splits a program into tokens and comments, each with the whitespace that precedes it.
 
 use crate::expand::BOM;
 use crate::lexer::{Token, TokenKind};
 use crate::parser::Annotated;
 use crate::parser::notes::{Begins, Glue};
 
-/// What a piece is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PieceKind {
     Token(TokenKind),
@@ -20,15 +19,15 @@ pub(super) enum PieceKind {
 pub(super) struct Piece<'a> {
     pub text: &'a str,
     pub form: PieceKind,
-    /// Number of the token.
+    /// The token index.
     pub token: usize,
     pub glue: Glue,
     pub begins: Begins,
-    /// Line breaks between it and the piece before.
+    /// The number of line breaks since the previous lexeme.
     pub breaks: usize,
-    /// White space or a line break before it.
+    /// Whether whitespace or a line break precedes it.
     pub spaced: bool,
-    /// Blanks and tabs that its line in the source begins with.
+    /// The source indentation of its line.
     pub column: usize,
     /// First byte in the source.
     pub start: usize,
@@ -39,11 +38,12 @@ impl Piece<'_> {
         matches!(self.form, PieceKind::Token(_))
     }
 
-    /// Does a line begin with it, behind `before`, for all that chains say?
+    /// Returns whether this lexeme starts a line after `before`, regardless of chain breaks.
     pub fn begins_line(&self, before: &Piece) -> bool {
         let is_behind_comment = match before.form {
             PieceKind::LineComment => true,
-            // What stands behind a comment of several lines has that comment's blanks before it, which mean nothing.
+            // The indentation of a multi-line comment's last line is meaningless, so a token after it starts a new
+            // line.
             PieceKind::BlockComment => before.text.contains('\n') && self.is_token(),
             PieceKind::Token(_) => false,
         };
@@ -51,7 +51,7 @@ impl Piece<'_> {
     }
 }
 
-/// Splits a program.
+/// Splits a program into lexemes.
 pub(super) fn split<'a>(text: &'a str, annotated: &Annotated) -> Vec<Piece<'a>> {
     let pos = if text.starts_with(BOM) { BOM.len() } else { 0 };
     let mut splitter = Splitter { text, pos, breaks: 0, spaced: true, column: 0, pieces: Vec::new() };
@@ -82,13 +82,13 @@ struct Splitter<'a> {
 }
 
 impl Splitter<'_> {
-    /// Notes the indentation of the line that begins here.
+    /// Records the indentation of the line that starts at the current position.
     fn measure(&mut self) {
         let rest = &self.text.as_bytes()[self.pos..];
         self.column = rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
     }
 
-    /// Takes the comments before `until`.
+    /// Consumes the comments and whitespace before `until`.
     fn comments(&mut self, until: usize) {
         while self.pos < until {
             let rest = &self.text[self.pos..until];

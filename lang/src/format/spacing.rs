@@ -1,10 +1,10 @@
-//! Blanks between two pieces of one line.
+//! Spacing between adjacent lexemes on a line.
 
 use super::pieces::{Piece, PieceKind};
 use crate::lexer::TokenKind;
 use crate::parser::notes::{Begins, Glue};
 
-/// How many blanks stand between `left` and `right`.
+/// Returns the number of spaces between `left` and `right`.
 pub(super) fn blanks(left: &Piece, right: &Piece) -> usize {
     if right.form == PieceKind::LineComment {
         return 2;
@@ -15,7 +15,7 @@ pub(super) fn blanks(left: &Piece, right: &Piece) -> usize {
     usize::from(!(sticks_right(left, right) || sticks_left(left, right)) || would_merge(left, right))
 }
 
-/// Does `left` want nothing behind it?
+/// Returns whether `left` takes no space after it.
 fn sticks_right(left: &Piece, right: &Piece) -> bool {
     let PieceKind::Token(kind) = left.form else { return false };
     match kind {
@@ -25,7 +25,7 @@ fn sticks_right(left: &Piece, right: &Piece) -> bool {
     }
 }
 
-/// Does `right` want nothing before it?
+/// Returns whether `right` takes no space before it.
 fn sticks_left(left: &Piece, right: &Piece) -> bool {
     let PieceKind::Token(kind) = right.form else { return false };
     match kind {
@@ -41,7 +41,7 @@ fn sticks_left(left: &Piece, right: &Piece) -> bool {
     }
 }
 
-/// Would the two be read as something else without a blank?
+/// Returns whether the two would lex differently without a space.
 fn would_merge(left: &Piece, right: &Piece) -> bool {
     let word = |char: char| char.is_ascii_alphanumeric() || matches!(char, '_' | '{' | '}');
     let (Some(last), Some(first)) = (left.text.chars().next_back(), right.text.chars().next()) else { return false };

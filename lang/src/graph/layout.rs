@@ -2,7 +2,7 @@
 
 /// Margin around the diagram, and padding between a box and its text.
 pub const EDGE: f64 = 10.0;
-/// Between two boxes of one column.
+/// The gap between boxes in a column.
 const APART: f64 = 16.0;
 
 /// The bounds of a box.
@@ -52,17 +52,17 @@ pub fn downwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> 
     rightwards(&turned, arrows, room).into_iter().map(back).collect()
 }
 
-/// The middle of all that a box reads.
+/// Returns the mean vertical center of a box's inputs.
 fn height_of_inputs(places: &[Rectangle], arrows: &[(usize, usize)], index: usize) -> f64 {
     let inputs = arrows.iter().filter(|(_, to)| *to == index);
     let middles: Vec<f64> = inputs.map(|(from, _)| places[*from].middle()).collect();
     middles.iter().sum::<f64>() / middles.len().max(1) as f64
 }
 
-/// For each box the number of arrows on the longest way to it; what reads nothing stands beside its first reader.
+/// Assigns each box a column by its longest incoming path. A source goes just before its nearest reader.
 fn columns(count: usize, arrows: &[(usize, usize)]) -> Vec<usize> {
     let mut columns = vec![0; count];
-    // Without circles no way is longer.
+    // No path in an acyclic graph is longer than `count`.
     for _ in 0..count {
         let before = columns.clone();
         for (from, to) in arrows {

@@ -4,14 +4,14 @@ use super::Drawing;
 use super::layout::{self, EDGE, Rectangle, folded};
 use std::fmt::Write;
 
-/// A character of the font, and a line of it.
+/// The font's character width and line height.
 const LETTER: f64 = 8.4;
 const LINE: f64 = 18.0;
-/// From the top of a line to the feet of its letters.
+/// The distance from the top of a line to its baseline.
 const FOOT: f64 = 13.5;
-/// Between two columns, beside what stands at the arrows.
+/// The gap between columns, excluding arrow labels.
 const BESIDE: f64 = 48.0;
-/// Characters of a line in a box.
+/// The maximum number of characters per line in a box.
 const WIDTH: usize = 44;
 
 const STYLE: &str = "\
@@ -67,7 +67,7 @@ fn arrow(svg: &mut String, from: &Rectangle, to: &Rectangle, note: &str) {
     }
 }
 
-/// Where the boxes stand.
+/// Computes the bounds of the boxes.
 fn places(texts: &[Vec<String>], drawing: &Drawing) -> Vec<Rectangle> {
     let letters = |text: &str| text.chars().count() as f64 * LETTER;
     let notes = drawing.arrows.iter().map(|(_, _, note)| letters(note)).fold(0.0, f64::max);

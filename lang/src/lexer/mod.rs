@@ -1,6 +1,6 @@
-//! Text to tokens. Linear in the text; never fails: what is no token becomes [`TokenKind::Error`] and a diagnostic.
+//! The lexer. It runs in linear time and never fails: invalid input becomes a [`TokenKind::Error`] and a diagnostic.
 //!
-//! It works on the text in which `for` templates are expanded, and gives every token its place in the text as written.
+//! It reads the text after `for` template expansion, and maps each token's span back to the original source.
 
 pub mod number;
 pub mod quoted;
@@ -14,7 +14,7 @@ use crate::diagnostic::Diagnostic;
 use crate::eval::time::parse_timestamp_literal;
 use crate::span::Span;
 
-/// Reads a text.
+/// Tokenizes `text`.
 pub fn lex(text: &str, origin: &OriginMap, diagnostics: &mut Vec<Diagnostic>) -> TokenStream {
     let mut lexer = Lexer {
         text,
@@ -200,7 +200,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// A run of characters that begin no token: one diagnostic.
+    /// Reports a run of invalid characters as one diagnostic.
     fn unexpected(&mut self) {
         let begins_token = |char: char| {
             char.is_ascii_alphanumeric()

@@ -1,16 +1,16 @@
-//! Numbers and durations: where one ends, what it is, what it is worth. A number is never rounded silently to another kind:
-//! what does not fit is E0103 or E0104.
+//! Scans and parses number and duration literals. An out-of-range literal is an error (E0103 or E0104), and is never
+//! silently converted to another type.
 
 use super::token::TokenKind;
 use crate::eval::time::{parse_duration, unit_ns};
 
-/// Why a text that begins with a digit is no number.
+/// An invalid numeric literal.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NumberError {
     /// E0103 or E0104.
     pub code: &'static str,
     pub message: String,
-    /// The way out.
+    /// How to fix it.
     pub help: String,
 }
 
@@ -22,7 +22,7 @@ fn word(bytes: &[u8], from: usize) -> usize {
     from + bytes[from..].iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count()
 }
 
-/// The end of `e5`, `E+5`, if it stands at `from`.
+/// Returns the end of an exponent such as `e5` or `E+5`, if one starts at `from`.
 fn exponent(bytes: &[u8], from: usize) -> Option<usize> {
     if !matches!(bytes.get(from), Some(b'e' | b'E')) {
         return None;
@@ -32,7 +32,7 @@ fn exponent(bytes: &[u8], from: usize) -> Option<usize> {
     (end > from + 1 + sign).then_some(end)
 }
 
-/// Reads the number at the beginning of `text`: the end of the token, and what it is or why it is nothing.
+/// Scans the number at the start of `text`. Returns the token's length, and its kind or an error.
 pub fn scan(text: &str) -> (usize, Result<TokenKind, NumberError>) {
     let bytes = text.as_bytes();
     let whole = digits(bytes, 0);
@@ -104,13 +104,13 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
     }
 }
 
-/// The value of an INT token, up to 2^63; the lexer sees to it that 2^63 stands behind `-`.
+/// Parses an INT token, up to 2^63. The lexer accepts 2^63 only after `-`.
 pub fn int(text: &str) -> Result<u64, NumberError> {
     let value = hex_digits(text).map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16));
     value.ok().filter(|value| *value <= 1 << 63).ok_or_else(|| int_out_of_range(text))
 }
 
-/// E0103 for an integer that has no i64.
+/// Builds E0103 for an integer that overflows i64.
 pub fn int_out_of_range(text: &str) -> NumberError {
     NumberError {
         code: "E0103",
@@ -138,7 +138,7 @@ pub fn duration(text: &str) -> Result<i64, NumberError> {
     })
 }
 
-/// The text, cut in the middle when it is long.
+/// Elides the middle of a long literal.
 fn shortened(text: &str) -> String {
     match text.len() {
         0..=40 => text.into(),

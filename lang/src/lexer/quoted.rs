@@ -1,17 +1,17 @@
-//! Strings: where one ends, its escapes, its value.
+//! Scans and unescapes string literals.
 
 use std::ops::Range;
 
 pub(super) const ESCAPES: &str = "the escapes are \\n \\t \\r \\0 \\\\ \\\" \\' \\u{hex}";
 
-/// What [`scan`] finds.
+/// The result of [`scan`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct QuotedText {
     /// One past the closing quote, or the end of the line.
     pub end: usize,
-    /// Is there a closing quote?
+    /// Whether the closing quote was found.
     pub closed: bool,
-    /// Escapes that mean nothing.
+    /// The byte ranges of invalid escapes.
     pub bad_escapes: Vec<Range<usize>>,
 }
 
@@ -20,7 +20,7 @@ pub fn starts_raw(text: &[u8]) -> bool {
     matches!(text, [b'r', b'"' | b'\'', ..])
 }
 
-/// Reads the string at the beginning of `text`, which begins with a quote or a raw string.
+/// Scans the quoted or raw string at the start of `text`.
 pub fn scan(text: &str) -> QuotedText {
     let bytes = text.as_bytes();
     let is_raw = starts_raw(bytes);
@@ -48,7 +48,7 @@ pub fn scan(text: &str) -> QuotedText {
     found
 }
 
-/// The value of a STR token, quotes included; an escape that means nothing stands for itself.
+/// Returns the value of a STR token, whose `text` includes the quotes. Invalid escapes are kept verbatim.
 pub fn value(text: &str) -> String {
     if starts_raw(text.as_bytes()) {
         return text[2..(text.len() - 1).max(2)].into();
@@ -86,7 +86,7 @@ pub(super) fn unescape(text: &str) -> Option<(char, usize)> {
 enum Escape {
     /// A character and the escape's length.
     Char(char, usize),
-    /// The length of what is no escape.
+    /// The length of an invalid escape.
     Bad(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Text templates, `f"{room} is {t} °C"`: where one ends, and its literal parts and expressions.
+//! Splits text templates such as `f"{room} is {t} °C"` into literal parts and expressions.
 
 use super::quoted;
 use crate::limits::NESTING_LEVELS;
@@ -97,7 +97,7 @@ fn expression_length(text: &str, depth: u32) -> Option<usize> {
             }
             b'f' if starts(&text[at..]) && depth == NESTING_LEVELS => return None,
             b'f' if starts(&text[at..]) => scan_nested(&text[at..], depth + 1).ok()?.1,
-            // The whole word, so that a final `f` does not start a template.
+            // Skip the whole word, so that a final `f` does not start a template.
             _ => bytes[at..].iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count().max(1),
         };
     }

@@ -1,15 +1,14 @@
-//! Tokens and the table of lines.
+//! Tokens and the line table.
 //!
-//! A token holds no value: [`super::number`], [`super::quoted`] and [`crate::eval::time`] read it from the text when the
-//! parser asks, so that a token stays small.
+//! To stay small, a token holds no value. [`super::number`], [`super::quoted`] and [`crate::eval::time`] parse it from
+//! the text on demand.
 
 use crate::span::Span;
 
-/// What a token is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum TokenKind {
-    /// A name or a word of the language.
+    /// An identifier or keyword.
     Word,
     /// `12`
     Int,
@@ -23,7 +22,7 @@ pub enum TokenKind {
     Str,
     /// `f"{room} is warm"`
     Template,
-    /// Text that is no token; a diagnostic was given.
+    /// Invalid input, which has been reported.
     Error,
     /// The end of the text.
     End,
@@ -68,7 +67,7 @@ pub enum TokenKind {
     Tilde,
 }
 
-/// The symbol at the beginning of a text, the longest one, and its length in bytes.
+/// Returns the longest symbol at the start of `bytes`, and its length.
 pub(super) fn symbol(bytes: &[u8]) -> Option<(TokenKind, usize)> {
     let at = |index: usize| bytes.get(index).copied().unwrap_or(0);
     let long = match (at(0), at(1)) {
@@ -122,7 +121,7 @@ fn short(byte: u8) -> Option<TokenKind> {
     })
 }
 
-/// One token: where it stands in the expanded text, and in the program as it was written.
+/// A token, with its position in both the expanded text and the original source.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
     pub kind: TokenKind,
@@ -130,9 +129,9 @@ pub struct Token {
     pub start: u32,
     /// One past its last byte in the expanded text.
     pub end: u32,
-    /// Number of its line in the expanded text, from 0.
+    /// The zero-based line number in the expanded text.
     pub line: u32,
-    /// Its place in the program.
+    /// The span in the original source.
     pub span: Span,
 }
 
@@ -141,15 +140,14 @@ pub struct Token {
 pub struct SourceLine {
     /// First byte.
     pub start: u32,
-    /// Bytes of blanks and tabs that it begins with.
+    /// The number of leading spaces and tabs.
     pub indent: u32,
 }
 
-/// What the lexer makes of a text.
+/// The lexer's output.
 #[derive(Debug)]
 pub struct TokenStream {
     /// All tokens; the last one is [`TokenKind::End`].
     pub tokens: Vec<Token>,
-    /// All lines.
     pub lines: Vec<SourceLine>,
 }

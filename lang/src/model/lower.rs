@@ -75,7 +75,7 @@ fn translation<'g>(node: &OnnxNode) -> Option<Translation<'g>> {
     }
     Some(match node.operator {
         "Identity" | "ZipMap" | "Dropout" => |_, _, x| Some(x),
-        // Rows that lack a number are not scored.
+        // Rows with a missing value are not scored.
         "Imputer" => |_, node, x| node.float("replaced_value_float", 0.0).is_nan().then_some(x),
         "Flatten" => |_, node, x| along_rows(node, 1).then_some(x),
         "Reshape" => ModelLowering::reshape,
@@ -182,7 +182,7 @@ impl ModelLowering<'_> {
         fits.then_some(Matrix { is_float: a.is_float, ..result })
     }
 
-    /// Combines with constants, if there are any.
+    /// Applies `operator` to `x` and the constants, unless there are none.
     fn with(&mut self, x: Matrix, operator: &str, values: Vec<f32>) -> Option<Matrix> {
         if values.is_empty() {
             return Some(x);

@@ -3,7 +3,7 @@
 //! ```text
 //! bytes ──► onnx: nodes and constants ──► lower: the steps that the output needs ──► step: evaluation on columns
 //! ```
-//! Invariants: a model that was read cannot fail, and the result for a row does not depend on other rows.
+//! Invariants: evaluating a loaded model cannot fail, and the result for a row does not depend on other rows.
 
 mod lower;
 mod onnx;
@@ -20,7 +20,7 @@ use step::ModelStep;
 pub const MODEL_BYTES: usize = 32 << 20;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// The intermediate values of one block of rows.
+/// The maximum number of intermediate values in a block of rows.
 const BLOCK_VALUES: usize = 1 << 20;
 const BLOCK_ROWS: usize = 256;
 
@@ -30,12 +30,12 @@ pub struct Model {
     pub outputs: usize,
     /// Whether its outputs are the probabilities or scores of classes.
     pub is_classifier: bool,
-    /// Each with the width of its result. Step i writes register i + 1; register 0 has the inputs.
+    /// The steps, each with its output width. Step i writes register i + 1, and register 0 holds the inputs.
     steps: Vec<(ModelStep, usize)>,
     result: usize,
 }
 
-/// Returns the `data:` URL that stands for a model file in a program.
+/// Encodes a model file as a `data:` URL for embedding in a program.
 pub fn inline(file: impl Read, compress: bool) -> io::Result<String> {
     let mut bytes = read_limited(file)?;
     if compress && !bytes.starts_with(&GZIP_MAGIC) {
@@ -67,12 +67,12 @@ impl Model {
         lower::lower(&graph.ok_or("it is damaged, or is not an ONNX file")?)
     }
 
-    /// Returns the number of rows that [`Model::evaluate`] should get at a time.
+    /// Returns the preferred number of rows per call to [`Model::evaluate`].
     pub fn block_rows(&self) -> usize {
         (BLOCK_VALUES / (self.inputs + self.steps.iter().map(|(_, width)| width).sum::<usize>())).clamp(1, BLOCK_ROWS)
     }
 
-    /// Evaluates at least one row. `inputs` and the result are stored column after column.
+    /// Evaluates one or more rows. `inputs` and the result are column-major.
     pub fn evaluate<'r>(&self, inputs: impl FnOnce(&mut Vec<f32>), registers: &'r mut Vec<Vec<f32>>) -> &'r [f32] {
         registers.resize_with(self.steps.len() + 1, Vec::new);
         registers[0].clear();

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-/// Numbers of `TensorProto.DataType`.
+/// Values of `TensorProto.DataType`.
 pub const FLOAT: i64 = 1;
 pub const INT32: i64 = 6;
 pub const INT64: i64 = 7;
@@ -15,7 +15,7 @@ const ITEMS: usize = 100_000;
 #[derive(Clone, Copy)]
 enum WireValue<'b> {
     Varint(u64),
-    /// Also a number of fixed size.
+    /// A length-delimited or fixed-width value.
     Bytes(&'b [u8]),
 }
 

@@ -1,4 +1,4 @@
-//! The steps of a model. Each reads and writes matrices that are stored column after column.
+//! The steps of a model. Each reads and writes column-major matrices.
 
 use super::trees::TreeEnsemble;
 use std::collections::HashMap;
@@ -6,7 +6,7 @@ use std::collections::HashMap;
 /// An index into the results of earlier steps.
 pub type Register = usize;
 
-/// Gets a column and a parameter, and writes the result.
+/// Takes an input column, a parameter and the output buffer.
 pub type UnaryKernel = fn(&[f32], f32, &mut [f32]);
 pub type BinaryKernel = fn(&[f32], &[f32], &mut [f32]);
 
@@ -17,7 +17,7 @@ pub enum ModelStep {
     /// Copies columns of registers.
     Columns(Vec<(Register, usize)>),
     Unary(Register, UnaryKernel, f32),
-    /// An operand with one column is repeated.
+    /// A single-column operand is broadcast.
     Binary(Register, Register, BinaryKernel),
     /// Combines the columns into one.
     Reduce(Register, fn(f32, f32) -> f32),

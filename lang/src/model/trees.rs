@@ -8,12 +8,12 @@ const LANES: usize = 16;
 /// The maximum of nodes times outputs.
 const WEIGHTS: usize = 1 << 24;
 
-/// A leaf leads to itself.
+/// A leaf is its own child.
 #[derive(Clone, Copy, Debug)]
 struct TreeNode {
     feature: u32,
     threshold: f32,
-    /// For values up to the threshold, and for those above it.
+    /// The children for values up to the threshold and above it.
     next: [u32; 2],
 }
 
@@ -21,14 +21,15 @@ struct TreeNode {
 pub struct TreeEnsemble {
     nodes: Vec<TreeNode>,
     pub roots: Vec<u32>,
-    /// By output, then by node.
+    /// Indexed by output, then by node.
     weights: Vec<f32>,
 }
 
 type NodeIndex = HashMap<(i64, i64), u32>;
 
 impl TreeEnsemble {
-    /// `prefix` is that of the attributes of the leaves, `class` or `target`. Returns `None` if they are inconsistent.
+    /// `prefix` is the prefix of the leaf attributes, `class` or `target`. Returns `None` if the attributes are
+    /// inconsistent.
     pub fn read(of: &OnnxNode, prefix: &str, features: usize, outputs: usize) -> Option<TreeEnsemble> {
         let trees = of.ints("nodes_treeids");
         let index: NodeIndex = trees.iter().copied().zip(of.ints("nodes_nodeids")).zip(0..).collect();

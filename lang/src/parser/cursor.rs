@@ -1,4 +1,5 @@
-//! The parser's view of the tokens: looking ahead, taking, failing, and the two things that change how an expression ends.
+//! The parser's token cursor: lookahead, consuming tokens, error reporting, and the modes that control where
+//! expressions end.
 
 use super::message::{expected, is_reserved};
 use super::notes::Notes;
@@ -10,14 +11,14 @@ use crate::limits::NESTING_LEVELS;
 use crate::span::Span;
 use std::cmp::Ordering;
 
-/// A declaration was given up; what is wrong with it was reported.
+/// Aborts the current declaration. The error has already been reported.
 #[derive(Debug)]
 pub(super) struct Abort;
 
-/// What a rule gives.
+/// The result of a grammar rule.
 pub(super) type ParseResult<T> = Result<T, Abort>;
 
-/// How expressions end where the parser stands.
+/// Controls what terminates an expression in the current context.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mode {
     /// Line breaks matter: in a block or a top-level `let`, outside of brackets.
@@ -26,7 +27,7 @@ pub(super) struct Mode {
     pub operators: bool,
 }
 
-/// Reads one text.
+/// The parser state for one file.
 pub(super) struct Parser<'a> {
     /// Whether the current declaration has had an `as _`.
     pub has_blank_alias: bool,
@@ -36,10 +37,10 @@ pub(super) struct Parser<'a> {
     pub at: usize,
     pub depth: u32,
     pub mode: Mode,
-    /// Height of the tallest expression in the statements of the block that is being read.
+    /// The maximum expression height in the current block.
     pub tallest: u32,
     pub diagnostics: Vec<Diagnostic>,
-    /// For the formatter.
+    /// Token annotations, collected only for the formatter.
     pub notes: Option<Notes>,
 }
 
@@ -53,12 +54,12 @@ impl<'a> Parser<'a> {
         self.tokens[self.at].kind
     }
 
-    /// The kind of the token that is `ahead` tokens away; the end repeats for ever.
+    /// Peeks at the kind of the token `ahead` positions away. Returns `End` past the last token.
     pub fn kind_at(&self, ahead: usize) -> TokenKind {
         self.tokens.get(self.at + ahead).map_or(TokenKind::End, |token| token.kind)
     }
 
-    /// The word that is `ahead` tokens away, or nothing if no word is.
+    /// Peeks at the word `ahead` positions away. Returns an empty string for other tokens.
     pub fn word_at(&self, ahead: usize) -> &'a str {
         match self.tokens.get(self.at + ahead) {
             Some(token) if token.kind == TokenKind::Word => self.written(token),
@@ -75,12 +76,12 @@ impl<'a> Parser<'a> {
         &self.text[token.start as usize..token.end as usize]
     }
 
-    /// The place of the token before the current one.
+    /// Returns the span of the previous token.
     pub fn last_span(&self) -> Span {
         self.tokens[self.at.saturating_sub(1)].span
     }
 
-    /// Takes the current token; the end is never passed.
+    /// Consumes the current token, unless it is `End`.
     pub fn bump(&mut self) -> Token {
         let token = self.token();
         if token.kind != TokenKind::End {
@@ -89,7 +90,7 @@ impl<'a> Parser<'a> {
         token
     }
 
-    /// Takes a token of this kind if it is there.
+    /// Consumes the current token if it has this kind.
     pub fn eat(&mut self, kind: TokenKind) -> bool {
         let there = self.kind() == kind;
         if there {
@@ -98,7 +99,7 @@ impl<'a> Parser<'a> {
         there
     }
 
-    /// Takes this word if it is there.
+    /// Consumes the current token if it is this word.
     pub fn eat_word(&mut self, word: &str) -> bool {
         let there = self.word() == word;
         if there {
@@ -107,7 +108,7 @@ impl<'a> Parser<'a> {
         there
     }
 
-    /// Takes the first half of a symbol of two characters, where only that can be meant; `second` is left.
+    /// Splits a two-character symbol: consumes its first character and leaves a `second` token.
     pub fn eat_half(&mut self, kind: TokenKind, second: TokenKind) -> Option<Span> {
         let token = self.token();
         if token.kind != kind {
@@ -127,7 +128,7 @@ impl<'a> Parser<'a> {
         if self.word() == word { Ok(self.bump()) } else { Err(self.fail(&format!("`{word}`"))) }
     }
 
-    /// A name that expressions can use.
+    /// Parses an identifier that is not a reserved word.
     pub fn name(&mut self, what: &str) -> ParseResult<Ident> {
         if is_reserved(self.word()) {
             let diagnostic = expected(what, &self.token(), self.text);
@@ -136,7 +137,8 @@ impl<'a> Parser<'a> {
         self.any_name(what)
     }
 
-    /// Does the current line begin a declaration? There no word is taken for a name that a broken line before is short of.
+    /// Returns whether the current line starts a declaration. Its keyword must not be consumed as a name by an
+    /// incomplete previous line.
     pub fn begins_declaration(&self) -> bool {
         let is_soft = SOFT_DECLARATIONS.contains(&self.word()) && self.kind_at(2) == TokenKind::Eq;
         let begins = (is_soft || DECLARATIONS.contains(&self.word())) && self.is_in_column_0();
@@ -149,7 +151,7 @@ impl<'a> Parser<'a> {
             })
     }
 
-    /// A name that stands where no expression could, so that every word will do.
+    /// Parses a name in a position where reserved words are allowed.
     pub fn any_name(&mut self, what: &str) -> ParseResult<Ident> {
         if self.begins_declaration() {
             return Err(self.fail(what));
@@ -162,7 +164,7 @@ impl<'a> Parser<'a> {
         Ident { name: self.written(token).into(), span: token.span }
     }
 
-    /// E0110 at the current token; silent at one that is no token, since the lexer has spoken.
+    /// Reports E0110 at the current token, unless the lexer has already reported it as invalid.
     pub fn fail(&mut self, what: &str) -> Abort {
         let token = self.token();
         if token.kind != TokenKind::Error {
@@ -171,7 +173,7 @@ impl<'a> Parser<'a> {
         Abort
     }
 
-    /// The same with a way out.
+    /// Like `fail`, with a help message.
     pub fn fail_with(&mut self, what: &str, help: &str) -> Abort {
         let token = self.token();
         if token.kind != TokenKind::Error {
@@ -185,7 +187,7 @@ impl<'a> Parser<'a> {
         Abort
     }
 
-    /// One level deeper, because of the token at `place`.
+    /// Increases the nesting depth, and reports E0108 at `span` if it exceeds the limit.
     pub fn enter(&mut self, place: Span) -> ParseResult<()> {
         if self.depth == NESTING_LEVELS {
             let message = format!("nested deeper than {NESTING_LEVELS}");
@@ -200,7 +202,7 @@ impl<'a> Parser<'a> {
         self.depth -= 1;
     }
 
-    /// Between brackets: one level deeper, and lines and operators end nothing.
+    /// Parses inside brackets, one nesting level deeper. Line breaks and stream operators do not end expressions there.
     pub fn bracketed<T>(
         &mut self,
         open: TokenKind,
@@ -217,7 +219,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// What runs into the next declaration, or the end, lacks a bracket: says which.
+    /// If parsing ran into the next declaration or the end of the file, names the unclosed bracket in the error's help.
     fn blame_open(&mut self, open: usize) {
         if self.kind() != TokenKind::End && !self.begins_declaration() {
             return;
@@ -236,7 +238,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// With another mode.
+    /// Runs `inner` in another mode.
     pub fn with_mode<T>(&mut self, mode: Mode, inner: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         let before = std::mem::replace(&mut self.mode, mode);
         let value = inner(self)?;
@@ -244,23 +246,22 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// Is the current token the first one of its line?
+    /// Returns whether the current token is the first on its line.
     pub fn is_first_of_line(&self) -> bool {
         self.at == 0 || self.tokens[self.at - 1].line < self.token().line
     }
 
-    /// Does the current token stand in column 0?
     pub fn is_in_column_0(&self) -> bool {
         self.token().start == self.lines[self.token().line as usize].start
     }
 
-    /// The blanks and tabs at the beginning of a line.
+    /// Returns a line's leading spaces and tabs.
     pub fn indent(&self, line: u32) -> &'a str {
         let line = self.lines[line as usize];
         &self.text[line.start as usize..(line.start + line.indent) as usize]
     }
 
-    /// How the current token's line stands to a line with the indentation `other`; nothing if blanks and tabs disagree.
+    /// Compares the current line's indentation with `other`. Returns `None` if they mix spaces and tabs inconsistently.
     pub fn compare_indent(&self, other: &str) -> Option<Ordering> {
         let own = self.indent(self.token().line);
         match own.len().cmp(&other.len()) {

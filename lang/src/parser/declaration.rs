@@ -12,7 +12,7 @@ use crate::limits::NESTING_LEVELS;
 use std::sync::Arc;
 
 impl Parser<'_> {
-    /// One declaration.
+    /// Parses one declaration.
     pub(super) fn item(&mut self) -> ParseResult<Item> {
         self.has_blank_alias = false;
         if self.kind() == TokenKind::Word && self.kind_at(1) == TokenKind::Assign {
@@ -92,7 +92,8 @@ impl Parser<'_> {
         )
     }
 
-    /// Does an operator stand behind the `)` of what was read as a stream's operator, as in `where name.len() > 1`?
+    /// Returns whether a binary operator follows the `)` of a call that was parsed as a stream operator, as in
+    /// `where name.len() > 1`.
     fn goes_on_with_condition(&self) -> bool {
         use TokenKind::{EqEq, Ge, Gt, Le, Lt, Minus, NotEq, Percent, Plus, QuestionQuestion, Slash, Star};
         let operator = matches!(
@@ -123,7 +124,7 @@ impl Parser<'_> {
         Ok(TypeDecl { name, body })
     }
 
-    /// `{ … }`, fields behind a colon, or a block of them.
+    /// Parses fields in braces, after a colon, or in an indented block.
     fn fields(&mut self, header: usize, what: &str) -> ParseResult<Vec<FieldDecl>> {
         let mut fields = Vec::new();
         if self.kind() == TokenKind::OpenBrace {
@@ -158,7 +159,7 @@ impl Parser<'_> {
         Ok(fields)
     }
 
-    /// A name in quotes may have any characters, as keys of JSON have.
+    /// Parses a field. Like a JSON key, a quoted name may contain any characters.
     fn field(&mut self, what: &str) -> ParseResult<FieldDecl> {
         let token = self.token();
         let name = if token.kind == TokenKind::Str {
@@ -240,7 +241,7 @@ impl Parser<'_> {
         self.report(diagnostic.help(help))
     }
 
-    /// `config … { … }` or `config …:` with a block; what it says is skipped.
+    /// Parses `config … { … }` or `config …:` with a block, and discards the contents.
     fn config(&mut self) -> ParseResult<Item> {
         let header = self.at;
         let word = self.bump();
@@ -262,7 +263,7 @@ impl Parser<'_> {
         Ok(Item::Config(word.span))
     }
 
-    /// From an opening bracket to the closing one.
+    /// Skips from an opening bracket to the matching closing one.
     pub(super) fn skip_balanced(&mut self) -> ParseResult<()> {
         let mut open = Vec::new();
         loop {
@@ -300,7 +301,7 @@ impl Parser<'_> {
         matches!(self.kind(), TokenKind::CloseParen | TokenKind::CloseBracket | TokenKind::CloseBrace)
     }
 
-    /// What stands behind a colon in its line, or the deeper lines below.
+    /// Skips the rest of the line after a colon, or the indented block below it.
     fn skip_block(&mut self, header: usize) -> ParseResult<()> {
         let first = self.at;
         if self.kind() != TokenKind::End && !self.is_first_of_line() {

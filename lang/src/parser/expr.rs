@@ -1,6 +1,6 @@
 //! Expressions, by precedence climbing: one loop for all binary operators, so that a bracket costs few stack frames.
 //!
-//! Besides an expression, every rule gives the height of its tree, which bounds the recursion of all later readers.
+//! Every rule also returns the height of its tree, which bounds the recursion depth of later passes.
 
 use super::cursor::{Mode, ParseResult, Parser};
 use super::message::is_reserved;
@@ -50,7 +50,7 @@ impl Parser<'_> {
         self.range_after(left, level::OR)
     }
 
-    /// `.. b`, `..= b`, if it stands there; both ends have operators of `min` and tighter.
+    /// Parses an optional `.. b` or `..= b`. Both bounds have precedence `min` or higher.
     fn range_after(&mut self, left: Tree, min: u8) -> ParseResult<Tree> {
         let inclusive = self.kind() == TokenKind::DotDotEq;
         if self.is_cut() || !(inclusive || self.kind() == TokenKind::DotDot) {
@@ -62,7 +62,7 @@ impl Parser<'_> {
         self.join(symbol, left, right, |a, b| ExprKind::Range(inclusive, symbol, a, b))
     }
 
-    /// A node above two others.
+    /// Builds a binary node.
     fn join(
         &mut self,
         place: Span,
@@ -75,7 +75,7 @@ impl Parser<'_> {
         self.raise(place, height, AstExpr { kind: kind(left.expr.into(), right.expr.into()), span })
     }
 
-    /// A node above trees of this height.
+    /// Wraps a node whose children have this height, and enforces the height limit.
     pub(super) fn raise(&mut self, place: Span, height: u32, expr: AstExpr) -> ParseResult<Tree> {
         if height >= TREE_LEVELS {
             return Err(self.too_long(place));
@@ -93,7 +93,7 @@ impl Parser<'_> {
         if chain.links > CHAIN_LINKS { Err(self.too_long(place)) } else { Ok(()) }
     }
 
-    /// Operators of `min` and tighter.
+    /// Parses operators of precedence `min` or higher.
     fn binary(&mut self, min: u8) -> ParseResult<Tree> {
         let mut left = self.prefix(min)?;
         let mut chain = ChainLength { links: 0 };
@@ -127,7 +127,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `left op right`, from `op` on.
+    /// Parses the operator and right operand of `left op right`.
     fn apply(&mut self, left: Tree, operator: BinaryOperator) -> ParseResult<Tree> {
         let symbol = self.bump().span;
         let level = operator.level;
@@ -164,7 +164,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `is [not] null`, from behind `is` on.
+    /// Parses the rest of `is [not] null`, after `is`.
     fn is_test(&mut self, left: Tree, symbol: Span) -> ParseResult<Tree> {
         let negated = self.eat_word("not");
         let place = symbol.to(self.last_span());
@@ -197,7 +197,7 @@ impl Parser<'_> {
         )
     }
 
-    /// `not`, where operators of `min` may stand, or something tighter.
+    /// Parses `not` if precedence `min` allows it, or else a unary expression.
     fn prefix(&mut self, min: u8) -> ParseResult<Tree> {
         if min > level::NOT || self.word() != "not" {
             return self.unary();
@@ -230,14 +230,14 @@ impl Parser<'_> {
         self.raise(symbol, operand.height, AstExpr { kind: ExprKind::Unary(op, symbol, operand.expr.into()), span })
     }
 
-    /// Is the current token 2^63, with nothing that binds tighter than `-` behind it?
+    /// Returns whether the current token is 2^63 and is not followed by a postfix operator.
     fn is_smallest_int(&self) -> bool {
         let token = self.token();
         let tighter = matches!(self.kind_at(1), TokenKind::Dot | TokenKind::QuestionDot | TokenKind::OpenBracket);
         token.kind == TokenKind::Int && !tighter && number::int(self.written(&token)) == Ok(1 << 63)
     }
 
-    /// Does a line break end the expression before the current token?
+    /// Returns whether a line break ends the expression before the current token.
     pub(super) fn is_cut(&self) -> bool {
         if !self.mode.lines || !self.is_first_of_line() {
             return false;

@@ -1,19 +1,18 @@
-//! The words of syntax errors: what was expected, what was found, and guesses at what was meant.
+//! Syntax error messages and suggestions.
 
 use crate::diagnostic::Diagnostic;
 use crate::edit_distance::edit_distance;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{Token, TokenKind};
 
-/// Words that are no names in expressions.
+/// Reserved words, which cannot be identifiers in expressions.
 const RESERVED: &[&str] = &["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];
 
-/// Is this word no name in expressions?
 pub(crate) fn is_reserved(word: &str) -> bool {
     RESERVED.contains(&word)
 }
 
-/// E0110 at a token.
+/// Builds the "expected …, found …" error (E0110).
 pub(crate) fn expected(what: &str, token: &Token, text: &str) -> Diagnostic {
     let written = &text[token.start as usize..token.end as usize];
     let diagnostic =
@@ -34,7 +33,7 @@ fn found(kind: TokenKind, written: &str) -> String {
     }
 }
 
-/// What somebody who comes from another language meant.
+/// Returns a hint for syntax borrowed from another language.
 fn meant(kind: TokenKind, written: &str) -> Option<&'static str> {
     match kind {
         TokenKind::Eq => Some("== compares; bind a name with let, or an item with a colon"),
@@ -66,7 +65,7 @@ fn meant(kind: TokenKind, written: &str) -> Option<&'static str> {
     }
 }
 
-/// What declarations are called elsewhere, and here.
+/// Maps declaration keywords from other languages to VPL.
 const FOREIGN: &[(&str, &str)] = &[
     ("def", "fn"),
     ("func", "fn"),
@@ -82,13 +81,13 @@ const FOREIGN: &[(&str, &str)] = &[
     ("select", "stream"),
 ];
 
-/// The declaration that somebody meant by a word.
+/// Suggests a declaration keyword for a foreign or misspelled word.
 pub(crate) fn meant_declaration(word: &str) -> Option<&'static str> {
     let foreign = FOREIGN.iter().find(|(foreign, _)| foreign.eq_ignore_ascii_case(word)).map(|(_, own)| *own);
     foreign.or_else(|| nearest(word, DECLARATIONS)).or_else(|| nearest(word, SOFT_DECLARATIONS))
 }
 
-/// The candidate that `word` most likely stands for: few letters changed, added, left out or exchanged.
+/// Returns the closest candidate within a small edit distance.
 fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
     let allowed = match word.len() {
         0..=2 => return None,

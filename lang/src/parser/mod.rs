@@ -1,11 +1,11 @@
-//! Text to syntax tree: recursive descent over the tokens of the expanded text.
+//! A recursive descent parser over the tokens of the expanded text.
 //!
 //! ```text
 //! text ─► expand ─► lex ─► declarations ┬► streams ─► patterns ┬► expressions ─► operators, primaries
 //!                                       └► statements ─────────┘
 //! ```
-//! It reports every problem of a text at once: after one, it goes on at the next declaration. No input makes it recurse
-//! deeper than [`NESTING_LEVELS`](crate::limits::NESTING_LEVELS) brackets, and its time is linear in the text.
+//! It reports all errors in one pass, recovering at the next declaration. Recursion is limited to
+//! [`NESTING_LEVELS`](crate::limits::NESTING_LEVELS) brackets, and the running time is linear.
 
 mod cursor;
 mod declaration;
@@ -30,7 +30,8 @@ use cursor::{Mode, Parser};
 use notes::{Begins, Glue, Notes};
 use std::ops::Range;
 
-/// Reads a program. `file` is its number in the spans; what could be read is in the tree also when there are errors.
+/// Parses a program. `file` is its file number in spans. If there are errors, the tree still holds the valid
+/// declarations.
 pub fn parse(text: &str, file: u16) -> (Program, Vec<Diagnostic>) {
     if text.len() > PROGRAM_BYTES {
         let start = Span { file, start: 0, end: 0 };
@@ -58,17 +59,17 @@ pub(crate) fn first_global(text: &str) -> Option<Let> {
     parser.binding().ok()
 }
 
-/// The tokens of a program as it was written, its templates read once and not repeated, with notes for the formatter.
+/// A program's tokens with annotations for the formatter. Templates are expanded exactly once.
 pub(crate) struct Annotated {
     /// All tokens; the last one is the end.
     pub tokens: Vec<Token>,
     /// One per token.
     pub notes: Notes,
-    /// The bodies of the templates, in bytes of the program.
+    /// The source byte ranges of the template bodies.
     pub templates: Vec<Range<usize>>,
 }
 
-/// Reads a program for the formatter; nothing if there is an error, in a template that takes no turn perhaps.
+/// Parses a program for the formatter. Returns `None` on any error, even in a template with zero iterations.
 pub(crate) fn annotate(text: &str) -> Option<Annotated> {
     let mut problems = Vec::new();
     let (expanded, templates) = expand_once(text, &mut problems);
@@ -97,7 +98,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// All declarations. Of one that has an error of the lexer, that is all that is said.
+    /// Parses all declarations. Syntax errors are suppressed in a declaration that has a lexical error.
     fn program(&mut self) -> Program {
         let mut items = Vec::new();
         while self.kind() != TokenKind::End {
@@ -121,7 +122,7 @@ impl<'a> Parser<'a> {
         Program { items }
     }
 
-    /// `for v in a..b:`, which only a program with notes still has; it was read before.
+    /// Skips an already validated `for v in a..b:`, which only the formatter's input still contains.
     fn skip_template_header(&mut self) {
         while !matches!(self.kind(), TokenKind::Colon | TokenKind::End) {
             match self.kind() {
@@ -134,7 +135,7 @@ impl<'a> Parser<'a> {
         self.bump();
     }
 
-    /// Goes to the next line with a declaration in column 0, at `from` or behind it; it may be the line of the problem.
+    /// Recovers at the next declaration in column 0, at or after token `from`. This may be on the line of the error.
     fn resume(&mut self, from: usize) {
         self.depth = 0;
         self.mode = Mode::default();
@@ -155,7 +156,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// In the order of the text, each code once per place; no syntax error in a line that has a lexical one.
+/// Sorts and deduplicates the diagnostics, and drops syntax errors on lines with a lexical error.
 fn arrange(text: &str, mut lexical: Vec<Diagnostic>, mut syntax: Vec<Diagnostic>) -> Vec<Diagnostic> {
     let place = |diagnostic: &Diagnostic| (diagnostic.span.start, diagnostic.span.end, diagnostic.code);
     lexical.sort_by_key(place);

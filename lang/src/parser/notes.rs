@@ -1,33 +1,34 @@
-//! What the parser tells the formatter about tokens: how they stick to their neighbours, and what begins with them.
+//! Token annotations for the formatter: spacing, and the construct that each token starts.
 //!
-//! Notes are taken only for the formatter, which alone cares whether a `-` has a left side and which `.` begins an operator.
+//! They are only collected when formatting, for example to tell unary from binary `-`, or an operator's `.` from a
+//! member access.
 
 use super::cursor::Parser;
 use std::ops::Range;
 
-/// How a token stands to its neighbours, where its kind does not say it.
+/// A token's spacing, where its kind does not determine it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Glue {
-    /// As is usual for its kind.
+    /// The default for the token's kind.
     #[default]
     Usual,
-    /// An opening bracket that belongs to what stands before it.
+    /// An opening bracket that attaches to the previous token.
     Call,
-    /// An operator before its only operand.
+    /// A prefix operator.
     Prefix,
-    /// A sign behind what it belongs to: a quantifier, `T?`, the `>` of a type.
+    /// A suffix: a quantifier, the `?` of `T?`, or the `>` of a type.
     Postfix,
-    /// Nothing around it: `..`, the `:` of a slice, the `<` of a type.
+    /// No space on either side: `..`, the `:` of a slice, the `<` of a type.
     Tight,
-    /// A brace with blanks inside.
+    /// A brace with a space on the inside.
     Roomy,
-    /// A `.` with a blank before it.
+    /// A `.` with a space before it.
     Apart,
-    /// Blanks as they were written: nobody knows what it means.
+    /// Keeps the original spacing, because the text is not parsed.
     AsIs,
 }
 
-/// What begins with a token. `header` is the number of the token that a block hangs on.
+/// The construct that a token starts. `header` is the index of the first token of the block's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Begins {
     #[default]
@@ -48,7 +49,7 @@ pub(crate) enum Begins {
     Skipped { header: usize, first: usize },
 }
 
-/// Notes for every token.
+/// The annotations, indexed by token.
 #[derive(Clone, Debug)]
 pub(crate) struct Notes {
     pub glue: Vec<Glue>,
@@ -62,26 +63,26 @@ impl Notes {
 }
 
 impl Parser<'_> {
-    /// Notes how token `at` sticks.
+    /// Records the spacing of token `at`.
     pub(super) fn glue_at(&mut self, at: usize, glue: Glue) {
         if let Some(notes) = &mut self.notes {
             notes.glue[at] = glue;
         }
     }
 
-    /// Notes how the current token sticks.
+    /// Records the spacing of the current token.
     pub(super) fn glue(&mut self, glue: Glue) {
         self.glue_at(self.at, glue);
     }
 
-    /// Notes that the blanks between some tokens are to stay.
+    /// Preserves the original spacing of these tokens.
     pub(super) fn glue_as_is(&mut self, tokens: Range<usize>) {
         for at in tokens {
             self.glue_at(at, Glue::AsIs);
         }
     }
 
-    /// Notes what begins with the current token.
+    /// Records the construct that the current token starts.
     pub(super) fn begins(&mut self, begins: Begins) {
         if let Some(notes) = &mut self.notes {
             notes.begins[self.at] = begins;

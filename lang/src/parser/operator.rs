@@ -1,4 +1,4 @@
-//! The table of binary operators: how tight they bind and what they make.
+//! The binary operator table: precedence and syntax node kinds.
 
 use crate::ast::BinOp;
 use crate::lexer::TokenKind;
@@ -19,7 +19,7 @@ pub(super) mod level {
     pub const POWER: u8 = 12;
 }
 
-/// What an operator makes of its operands.
+/// The kind of syntax node that an operator builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperatorForm {
     Binary(BinOp),
@@ -37,7 +37,7 @@ pub(super) struct BinaryOperator {
 }
 
 impl BinaryOperator {
-    /// The operator that a symbol is.
+    /// Returns the operator for a symbol token.
     pub fn of_symbol(kind: TokenKind) -> Option<BinaryOperator> {
         let (op, level) = match kind {
             TokenKind::QuestionQuestion => {
@@ -65,7 +65,7 @@ impl BinaryOperator {
         Some(BinaryOperator { form: OperatorForm::Binary(op), level })
     }
 
-    /// The operator that a word is, or two words.
+    /// Returns the operator for one or two keywords.
     pub fn of_words(word: &str, next: &str) -> Option<BinaryOperator> {
         let (form, level) = match (word, next) {
             ("and", _) => (OperatorForm::And, level::AND),

@@ -1,7 +1,7 @@
 //! Patterns: `->`, `OR`, `AND`, `SEQ(…)`, groups.
 //!
-//! A group in brackets is what stands in them: `(A OR B) as x` is the `Or` with that alias. It becomes a step whose target
-//! is a group only where it carries what no other form has room for: a quantifier, a sign, an alias on a sequence or a step.
+//! Parentheses are normally dropped: `(A OR B) as x` is an `Or` with that alias. A group becomes a step only if no
+//! other node can represent it: if it has a quantifier or negation, or is an aliased sequence or step.
 
 use super::cursor::{ParseResult, Parser};
 use super::expr::ChainLength;
@@ -70,7 +70,7 @@ impl Parser<'_> {
         self.parts(first, |p| p.word() == "AND", Self::pprim, |parts| PatternExprKind::And(parts, None))
     }
 
-    /// `first`, or what it makes together with the parts behind the operators that come.
+    /// Parses further operands while `is_operator` matches, and combines them with `first`.
     fn parts(
         &mut self,
         first: Box<PatternExpr>,
@@ -112,7 +112,7 @@ impl Parser<'_> {
         Ok(Box::new(PatternExpr { kind: PatternExprKind::Step(step), span }))
     }
 
-    /// `( pexpr {, pexpr} [,] )` behind a word, and the alias of an `AND` or `OR`.
+    /// Parses `( pexpr {, pexpr} [,] )` after a keyword, and the alias of an `AND` or `OR`.
     fn members(
         &mut self,
         start: Span,
@@ -143,14 +143,14 @@ impl Parser<'_> {
         Ok(group)
     }
 
-    /// A group of a pattern with what stands behind it.
+    /// Parses the suffixes of a group in a pattern.
     fn after_group(&mut self, start: Span, group: Box<PatternExpr>) -> ParseResult<Box<PatternExpr>> {
         let step = self.group_step(start, group, StepContext::Pattern)?;
         Ok(unwrapped(step))
     }
 }
 
-/// What a group without anything of its own contains, or the group as a step.
+/// Unwraps a group that has no modifiers, or else keeps it as a step.
 fn unwrapped(step: Box<SequenceStep>) -> Box<PatternExpr> {
     let span = step.span;
     let plain = step.quantifier.is_none() && !step.negated && step.clauses.is_empty();

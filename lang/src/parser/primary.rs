@@ -1,4 +1,4 @@
-//! The tight end of expressions: literals, names, calls, members, indices, brackets, `if`, lambdas.
+//! Primary and postfix expressions: literals, names, calls, members, indices, parentheses, `if` and lambdas.
 
 use super::cursor::{Mode, ParseResult, Parser};
 use super::expr::{ChainLength, Tree};
@@ -37,7 +37,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Is the `.` that comes the next operator of a stream?
+    /// Returns whether the current `.` starts the next stream operator.
     fn is_operator(&self) -> bool {
         let emit_as = || {
             self.word_at(1) == "emit"
@@ -115,7 +115,7 @@ impl Parser<'_> {
         self.bracketed(TokenKind::OpenParen, "`(`", Self::arg_list)
     }
 
-    /// Arguments up to `)`, and the height of the highest.
+    /// Parses arguments up to `)`, and also returns their maximum height.
     pub(super) fn arg_list(&mut self) -> ParseResult<(Vec<Arg>, u32)> {
         let mut highest = 0;
         let args = self.list(TokenKind::CloseParen, "`,` or `)`", |p| {
@@ -131,7 +131,7 @@ impl Parser<'_> {
         Ok((args, highest))
     }
 
-    /// Elements with commas between and perhaps behind them, up to `close`.
+    /// Parses a comma-separated list up to `close`, allowing a trailing comma.
     pub(super) fn list<T>(
         &mut self,
         close: TokenKind,
@@ -146,7 +146,7 @@ impl Parser<'_> {
                 break;
             }
         }
-        // A list starts with room for four, which is a lot for the usual one.
+        // `Vec` reserves at least four elements, which is wasteful for typical lists.
         elements.shrink_to_fit();
         Ok(elements)
     }
@@ -252,7 +252,7 @@ impl Parser<'_> {
         self.if_expr_after(word, condition)
     }
 
-    /// The same from `then` on; the level of the `if` was entered.
+    /// Parses an `if` expression from `then`. The caller has already increased the nesting depth.
     pub(super) fn if_expr_after(&mut self, word: Span, condition: Tree) -> ParseResult<Tree> {
         self.expect_word("then")?;
         let yes = self.tree()?;
@@ -265,12 +265,12 @@ impl Parser<'_> {
         self.raise(word, height, AstExpr { kind, span })
     }
 
-    /// Does `x =>` or `(a, b) =>` come?
+    /// Returns whether `x =>` or `(a, b) =>` is next.
     pub(super) fn is_lambda(&self) -> bool {
         self.is_lambda_at(0)
     }
 
-    /// The same, so many tokens ahead.
+    /// Like `is_lambda`, but `first` tokens ahead.
     pub(super) fn is_lambda_at(&self, first: usize) -> bool {
         match self.kind_at(first) {
             TokenKind::Word => self.kind_at(first + 1) == TokenKind::FatArrow,
@@ -306,14 +306,14 @@ impl Parser<'_> {
         Ok((LambdaBody::Expr(tree.expr), tree.height))
     }
 
-    /// Is the `{` behind `=>` a block? `{}` and `{key: …` are maps.
+    /// Returns whether the `{` after `=>` starts a block. `{}` and `{key: …` are maps.
     fn is_block(&self) -> bool {
         let is_entry =
             matches!(self.kind_at(1), TokenKind::Word | TokenKind::Str) && self.kind_at(2) == TokenKind::Colon;
         self.kind() == TokenKind::OpenBrace && self.kind_at(1) != TokenKind::CloseBrace && !is_entry
     }
 
-    /// `{ stmt; stmt }`: its lines matter, as in any block.
+    /// Parses `{ stmt; stmt }`. Line breaks are significant, as in any block.
     fn lambda_block(&mut self) -> ParseResult<(LambdaBody, u32)> {
         let around = std::mem::take(&mut self.tallest);
         self.glue(Glue::Roomy);

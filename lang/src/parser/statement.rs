@@ -1,4 +1,4 @@
-//! Statements, bodies and indented blocks. A block is a matter of columns: there are no tokens for indentation.
+//! Statements, bodies and indented blocks. Blocks are found by comparing indentation, as there are no indent tokens.
 
 use super::cursor::{Abort, Mode, ParseResult, Parser};
 use super::expr::Tree;
@@ -10,7 +10,7 @@ use crate::lexer::TokenKind;
 use std::cmp::Ordering;
 
 impl Parser<'_> {
-    /// `body`, below a header that begins with token `header`: a statement behind the colon, or a block.
+    /// Parses a colon and then an inline statement or a block. `header` is the header's first token.
     pub(super) fn body(&mut self, header: usize) -> ParseResult<Vec<AstStmt>> {
         let colon = self.expect(TokenKind::Colon, "`:`")?.span;
         self.enter(colon)?;
@@ -26,7 +26,7 @@ impl Parser<'_> {
         Ok(statements)
     }
 
-    /// Items in lines of one indentation, deeper than that of token `header`.
+    /// Parses equally indented items that are indented more than the line of token `header`.
     pub(super) fn block<T>(
         &mut self,
         header: usize,
@@ -128,7 +128,7 @@ impl Parser<'_> {
         }
     }
 
-    /// An expression of a statement; its height counts for the lambda around.
+    /// Parses a statement's expression, and counts its height toward the enclosing lambda.
     fn whole_tree(&mut self) -> ParseResult<Tree> {
         let tree = self.tree()?;
         self.tallest = self.tallest.max(tree.height);
@@ -139,7 +139,7 @@ impl Parser<'_> {
         Ok(self.whole_tree()?.expr)
     }
 
-    /// Is the current word a name, because an operator follows that needs something on its left?
+    /// Returns whether the current word is an identifier, because an infix or postfix operator follows.
     fn is_operand(&self) -> bool {
         let next = self.tokens.get(self.at + 1).filter(|next| next.line == self.token().line);
         next.is_some_and(|next| match next.kind {
@@ -150,7 +150,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Is the current word the whole statement?
+    /// Returns whether the current word is the whole statement.
     fn is_alone(&self) -> bool {
         let next = &self.tokens[(self.at + 1).min(self.tokens.len() - 1)];
         next.line > self.token().line
@@ -221,7 +221,7 @@ impl Parser<'_> {
         Ok(StmtKind::If(arms, otherwise))
     }
 
-    /// Does an arm of the `if` that is token `header` come: in the same line, or first in a line of the same indentation?
+    /// Returns whether `word` continues the `if` at token `header`, on the same line or at the same indentation.
     fn is_arm(&self, word: &str, header: usize) -> bool {
         self.word() == word
             && (!self.is_first_of_line()

@@ -11,10 +11,10 @@ use crate::diagnostic::Diagnostic;
 use crate::lexer::TokenKind;
 use crate::span::Span;
 
-/// Where a step stands, which decides how it may be limited.
+/// The context of a step, which determines the syntax of its time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StepContext {
-    /// In a stream's chain: not at all.
+    /// In a stream's chain: no time limit suffix.
     Chain,
     /// In `sequence(…)`: `.within(d)`.
     Sequence,
@@ -160,7 +160,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `( expr )`, with a comma behind it or not.
+    /// Parses `( expr [,] )`.
     fn bracketed_expr(&mut self) -> ParseResult<AstExpr> {
         self.glue(Glue::Call);
         self.bracketed(TokenKind::OpenParen, "`(`", |p| {
@@ -171,7 +171,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `as ID`; there is one place for it.
+    /// Parses `as ID`, and rejects a second alias.
     fn alias(&mut self, alias: &mut Option<Ident>) -> ParseResult<()> {
         if alias.is_some() {
             return Err(self.fail_with("one alias", "it already has an alias: remove one of the two as"));
@@ -183,7 +183,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// The operator that comes.
+    /// Parses one stream operator.
     fn op(&mut self) -> ParseResult<AstOp> {
         if self.kind() == TokenKind::Arrow {
             self.begins(Begins::Arrow);
@@ -209,7 +209,7 @@ impl Parser<'_> {
                 Ok(AstOp::Not(name.span, *step))
             }
             "lookup" => Ok(AstOp::Call(name, self.lookup_args()?)),
-            // What stands in them is no expression; they are refused by name.
+            // Skip the arguments, which are not expressions. The checker rejects these operators by name.
             "fork" | "pattern" if self.kind() == TokenKind::OpenParen && !self.has_lambda() => {
                 let open = self.at;
                 self.skip_balanced()?;
@@ -237,7 +237,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Does a lambda come as the first argument: `(x => …)`, `(name: x => …)`?
+    /// Returns whether the first argument is a lambda: `(x => …)` or `(name: x => …)`.
     fn has_lambda(&self) -> bool {
         let first = if self.kind_at(2) == TokenKind::Colon { 3 } else { 1 };
         self.is_lambda_at(first)
@@ -271,7 +271,7 @@ impl Parser<'_> {
         self.behind_target(SequenceStep { negated, all, ..bare(target, start) }, place)
     }
 
-    /// Quantifier and suffixes.
+    /// Parses a step's quantifier and suffixes.
     fn behind_target(&mut self, step: SequenceStep, place: StepContext) -> ParseResult<Box<SequenceStep>> {
         let mut step = Box::new(step);
         self.quantifier(&mut step)?;
@@ -290,7 +290,7 @@ impl Parser<'_> {
         self.behind_target(bare(StepTarget::Group(group), start), place)
     }
 
-    /// `not (step)`: the step itself with its sign turned, unless it has one already.
+    /// Parses `not (step)` and negates the step. An already negated step is first wrapped in a group.
     fn negated_brackets(&mut self, start: Span, place: StepContext) -> ParseResult<Box<SequenceStep>> {
         let mut step = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
             let inner = p.step(place)?;
@@ -307,7 +307,7 @@ impl Parser<'_> {
         Ok(step)
     }
 
-    /// Is `all` here the word before a name, and not a name itself?
+    /// Returns whether `all` is a prefix here, rather than an identifier.
     fn is_prefix(&self) -> bool {
         let next = self.tokens.get(self.at + 1);
         let begins_line = next.is_some_and(|next| next.start == self.lines[next.line as usize].start);
@@ -316,7 +316,7 @@ impl Parser<'_> {
         !self.word_at(1).is_empty() && !suffix && !begins_line
     }
 
-    /// `+`, `*`, `?`, if it stands there.
+    /// Parses an optional `+`, `*` or `?`.
     fn quantifier(&mut self, step: &mut SequenceStep) -> ParseResult<()> {
         let quantifier = match self.kind() {
             TokenKind::Plus => Quantifier::Plus,
@@ -388,7 +388,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Does `within DUR ->` come, in a pattern, or `within DUR` and another suffix? At its end it limits the pattern.
+    /// Returns whether `within DUR` limits a pattern's step, because `->` or another suffix follows. Otherwise it
+    /// limits the whole pattern.
     fn is_step_limit(&self, place: StepContext) -> bool {
         place == StepContext::Pattern
             && matches!(self.word(), "within" | "WITHIN")

@@ -1,4 +1,4 @@
-//! The parts of a plan that conclude something from the absence of events, and so wait for backlogs in a live run.
+//! Finds the operators that detect the absence of events, which must wait for backlogs in a live run.
 
 use super::{Element, Node, NodeId, Op, Plan};
 

@@ -37,7 +37,7 @@ pub enum AggregateFn {
     ApproxCountDistinct,
     /// `time_avg(x)`, with the argument `[event_time(), x]`.
     TimeAvg,
-    /// `first(x, where: …)`, with the argument `[x]`, because a null `x` counts.
+    /// `first(x, where: …)`. The argument is `[x]`, to distinguish a null `x` from a filtered record.
     FirstWhere,
     LastWhere,
 }
@@ -55,7 +55,7 @@ pub enum AccumulatorKind {
     Moments,
     /// `first` (false), `last` (true)
     Edge(bool),
-    /// The same with `where:`.
+    /// `first` (false) or `last` (true) with `where:`.
     EdgeWhere(bool),
     /// `count_distinct`
     Distinct,
@@ -118,11 +118,11 @@ pub enum AggregateMemory {
 enum ResultType {
     Int,
     Float,
-    /// That of the argument.
+    /// The argument's type.
     Argument,
     /// An array of arguments.
     Arguments,
-    /// Exact for ints.
+    /// Int for an int argument, and otherwise `Any`.
     Sum,
 }
 
@@ -135,7 +135,7 @@ pub struct AggregateName {
     pub is_shorthand: bool,
 }
 
-/// One of each that programs can name, in the order in which people are told of them.
+/// All callable functions, in the order in which diagnostics list them.
 const FUNCTIONS: [AggregateFn; 19] = [
     AggregateFn::Count,
     AggregateFn::Sum,

@@ -34,14 +34,14 @@ impl Plan {
         let op = &self.nodes[node as usize].op;
         match op {
             Op::Table(_) => return StateDivision::Copy,
-            // Once tables are loaded it holds nothing.
+            // This lookup has no state once the tables are loaded.
             Op::Lookup(lookup) if lookup.wait != LookupWait::Watermark => return StateDivision::Keys,
             _ => {}
         }
         let has_keys = matches!(op, Op::Distinct { .. } | Op::Lookup(_))
             || matches!(op.properties().distribution, Distribution::ByKey(_));
         let is_divided = |by: ReplicaDivision<'_>| by.field.is_some_and(|field| self.is_divided_by(node, field));
-        // Several replicas may each have a part of what belongs to a key, and nobody can add these up.
+        // If a key's state is spread over several replicas, it cannot be merged.
         let was_divided = before.replicas == 1 || is_divided(before);
         if was_divided && now.replicas == 1 && has_keys {
             StateDivision::All
@@ -127,7 +127,7 @@ impl Plan {
         types.all(|ty| ty == first).then_some(first)
     }
 
-    /// Is each of these values over the records of a node that field, as it came in?
+    /// Returns whether every expression, evaluated at its node, is an unchanged copy of the input field.
     fn are_field(&self, mut values: Vec<(NodeId, Expr)>, field: &str) -> bool {
         let mut known = HashSet::new();
         while let Some((id, value)) = values.pop() {

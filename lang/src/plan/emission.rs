@@ -5,7 +5,7 @@ use crate::eval::access::range;
 use crate::value::Value;
 use std::cell::Cell;
 
-/// How often functions are gone through, so that those that stand before what they call get a bound, too.
+/// The maximum number of passes. Extra passes bound the functions that are declared before their callees.
 const ROUNDS: usize = 4;
 
 impl Plan {
@@ -26,7 +26,7 @@ impl Plan {
     }
 }
 
-/// What is known of each function so far.
+/// The bound found so far for each function.
 struct EmissionBounds(Vec<Option<u64>>);
 
 impl EmissionBounds {
@@ -39,7 +39,7 @@ impl EmissionBounds {
             Stmt::For(_, over, body) => {
                 let own = self.of_expr(over)?;
                 let each = self.of_block(body)?;
-                // A body that emits nothing may run as often as it likes.
+                // The iteration count does not matter if the body emits nothing.
                 let all = if each == 0 { 0 } else { each.checked_mul(most_turns(over)?)? };
                 own.checked_add(all)
             }
@@ -56,7 +56,7 @@ impl EmissionBounds {
         }
     }
 
-    /// By the functions that an expression calls. A block in it may be evaluated any number of times.
+    /// Sums the bounds of the functions that an expression calls. A lambda with a block body makes it unbounded.
     fn of_expr(&self, expr: &Expr) -> Option<u64> {
         let called = Cell::new(Vec::new());
         let has_block = Cell::new(false);
@@ -77,7 +77,7 @@ impl EmissionBounds {
         });
         let mut bounds = called.into_inner().into_iter().map(|function: usize| *self.0.get(function)?);
         let sum = bounds.try_fold(0_u64, |sum, bound| sum.checked_add(bound?))?;
-        // Nothing says how often a lambda calls what stands in it.
+        // A lambda can run any number of times.
         let is_known = !has_block.get() && (sum == 0 || !has_lambda(expr));
         is_known.then_some(sum)
     }
@@ -92,7 +92,7 @@ fn has_lambda(expr: &Expr) -> bool {
     found.get()
 }
 
-/// The most turns of a loop over a value, if its text says it.
+/// Returns a static upper bound on the iterations of a loop over `over`.
 fn most_turns(over: &Expr) -> Option<u64> {
     let int = |value: i64| Expr::Const(Value::Int(value));
     let between = |from: &Expr, to: &Expr, included: bool| {
@@ -114,7 +114,7 @@ fn most_turns(over: &Expr) -> Option<u64> {
     }
 }
 
-/// The largest int that an expression can be.
+/// Returns a static upper bound on an int expression.
 fn most(expr: &Expr) -> Option<i64> {
     match expr {
         Expr::Const(Value::Int(int)) => Some(*int),
@@ -166,6 +166,6 @@ mod tests {
         text += "fn g(n: int):\n    if n > 0: g(n - 1)\n    emit P(n: n)\nstream S = A .process(f69(n))\n";
         let found = most_emitted(&text);
         assert_eq!(found[59], Some(1 << 59));
-        assert_eq!((found[69], found[70]), (None, None), "beyond all numbers, and a function that calls itself");
+        assert_eq!((found[69], found[70]), (None, None), "overflow and recursion are unbounded");
     }
 }

@@ -26,7 +26,7 @@ pub fn equivalence_classes(join: &Join) -> (Vec<EquivalenceClass>, Vec<(u32, Exp
     (classes, within)
 }
 
-/// Adds a class, as a part of those that share a value with it if they do not contradict it.
+/// Adds a class, merging it with every compatible class that shares an expression with it.
 fn unite(classes: &mut Vec<EquivalenceClass>, mut class: EquivalenceClass) {
     let pairs = |a: &EquivalenceClass, b: &EquivalenceClass| -> Vec<(Option<Expr>, Option<Expr>)> {
         a.iter().cloned().zip(b.iter().cloned()).collect()

@@ -160,7 +160,7 @@ pub enum Op {
     Remember(Remember),
     /// Holds each record until the watermark reaches its time, so that the next operator gets them in order of time.
     Reorder {
-        /// The key of that operator.
+        /// The key of the next operator.
         key: Vec<Key>,
     },
     Score(Score),
@@ -328,7 +328,7 @@ impl Op {
                 let event = if releases { OfInput } else { OfRecord };
                 (Kind::Window, Records, PartitionKey::Fields(key).distribution(), time, order, event)
             }
-            // The records of a released window come together.
+            // A window releases all its records together.
             Op::AggregateReleased { .. } => (Kind::Aggregate, Stateless, Anywhere, Timeless, Direct, OfRecord),
             Op::ReleasedFilter(_) => (Kind::Filter, Stateless, Anywhere, Timeless, Direct, OfInput),
             Op::AggregateRunning { key, .. } => {
@@ -336,7 +336,7 @@ impl Op {
             }
             Op::Distinct { within, per_window, corrected, .. } => {
                 let time = if within.or(*corrected).is_some() { Forgets } else { Timeless };
-                // What a window has released comes together, and only that is compared.
+                // Per-window deduplication only compares records that are released together, so it needs no state.
                 let (state, distribution) = if *per_window { (Stateless, Anywhere) } else { (Records, Single) };
                 (Kind::Distinct, state, distribution, time, Direct, OfInput)
             }
@@ -347,7 +347,7 @@ impl Op {
                 (Kind::Sink, Stateless, Anywhere, Timeless, Direct, OfInput)
             }
             Op::Join(join) => (Kind::Join, Records, PartitionKey::Join(join).distribution(), Fires, Fired, OfRecord),
-            // All keys teach one model.
+            // All keys train the same model.
             Op::Sequence(sequence) if sequence.forecast().is_some() => {
                 (Kind::Pattern, Records, Single, Fires, Fired, OfRecord)
             }
@@ -357,7 +357,7 @@ impl Op {
             }
             Op::Late { .. } => (Kind::Late, Stateless, Anywhere, Timeless, Direct, OfRecord),
             Op::Table(_) => (Kind::Table, Records, Single, Versions, Direct, OfRecord),
-            // What it holds is computed anew from its tables.
+            // A view's state is recomputed from its tables.
             Op::View(_) => (Kind::View, Stateless, Single, Timeless, Direct, OfRecord),
             Op::Lookup(lookup) => {
                 let order =
@@ -467,7 +467,7 @@ impl OperatorKind {
 }
 
 impl<'p> PartitionKey<'p> {
-    /// What an operator with state asks for that keeps records apart by this key.
+    /// Returns the distribution that a stateful operator with this key requires.
     fn distribution(self) -> Distribution<'p> {
         let is_empty = match self {
             PartitionKey::Fields(key) => key.is_empty(),
@@ -497,7 +497,7 @@ mod tests {
         compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics))
     }
 
-    /// Whether it is in checkpoints, and whether a kill without one loses what records have left.
+    /// Returns whether the stream has checkpointed state, and whether that state holds record data.
     fn state(stream: &str) -> (bool, bool) {
         let plan = plan(&format!("event A:\n    v: int\nstream S = {stream}\n"));
         (plan.nodes.iter().any(|node| node.op.has_state()), plan.remembers_records())

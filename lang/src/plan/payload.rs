@@ -23,10 +23,10 @@ pub struct Payload {
     pub row: Option<RowShape>,
 }
 
-/// What is known about the rows that a `.to` writes to a database table.
+/// The schema of the rows that a `.to` writes to a database table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RowShape {
-    /// Records can have further fields.
+    /// The known fields. Records can have others.
     pub fields: Vec<(Arc<str>, Type)>,
     /// The `key:` of the `.to`, or that of the table whose changes these are.
     pub key: Vec<Arc<str>>,

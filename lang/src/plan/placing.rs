@@ -1,5 +1,5 @@
-//! Which records are results of time or session windows. A time window places those by their last instant instead of
-//! their timestamp (docs/language.md, "Windows over windows").
+//! Tracks which records are results of time or session windows. A downstream time window assigns them by their last
+//! instant instead of their timestamp (docs/language.md, "Windows over windows").
 
 use super::{Lookup, LookupWait, Node, NodeId, Op, Window};
 use std::collections::BTreeSet;
@@ -48,8 +48,8 @@ impl Node {
     }
 }
 
-/// Returns the operators that the window results in the output of `node` have waited in: the windows that produced
-/// them, directly or through other time windows, and the lookups that buffer them. Empty if there are no such results.
+/// Returns the operators that buffer the window results in the output of `node`: the windows that produced them,
+/// directly or through other time windows, and any waiting lookups. Empty if there are no such results.
 pub fn result_producers(nodes: &[Node], node: NodeId) -> Vec<NodeId> {
     let mut open = vec![node];
     let mut upstream = BTreeSet::from([node]);

@@ -12,7 +12,7 @@ pub struct Remember {
     pub items: Vec<(Arc<str>, Expr)>,
     /// The arguments of `prev`. They are evaluated after the items and stored for the key's next record.
     pub previous: Vec<Expr>,
-    /// After how long a silence a key is forgotten, in ns.
+    /// The idle time after which a key expires, in ns.
     pub ttl: Option<i64>,
     pub columns: ColumnSources,
 }

@@ -4,7 +4,7 @@ use super::{Element, SelectionStrategy, Sequence};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The clauses of a step or group. A missing strategy is that of the sequence.
+/// The clauses of a step or group. Unset strategies default to the sequence's.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StepRules {
     /// The upper bound of `.times`.
@@ -36,7 +36,7 @@ pub struct StepGroup {
     pub rules: StepRules,
 }
 
-/// What completes the last step of an alternative.
+/// How the last step of an alternative completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// An event.

@@ -185,7 +185,7 @@ impl Plan {
         }
     }
 
-    /// The subscriptions that a condition asks for, if it asks for nothing else.
+    /// Returns the subscriptions that a condition tests for, or `None` if it tests anything else.
     fn asked_for(&self, input: NodeId, condition: &Expr) -> Option<Vec<&Subscription>> {
         match condition {
             Expr::Or(a, b) => Some([self.asked_for(input, a)?, self.asked_for(input, b)?].concat()),

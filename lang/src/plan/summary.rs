@@ -1,4 +1,4 @@
-//! What a sequence can produce in place of its matches. Its items read the results through [`Expr::Aggregate`].
+//! Summaries that a sequence can produce instead of matches. Its items read the results through [`Expr::Aggregate`].
 
 use super::Expr;
 use crate::value::Type;
@@ -13,12 +13,12 @@ pub enum SequenceSummary {
 /// `.trend_aggregate`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trends {
-    /// Of the windows, in ns.
+    /// The window size in ns.
     pub size: i64,
     pub slide: i64,
-    /// The different arguments of the calls.
+    /// The distinct arguments of the calls.
     pub measures: Vec<Vec<TrendArgument>>,
-    /// Each with the index of its measure, if it has one.
+    /// The functions, each with the index of its measure, if it has one.
     pub calls: Vec<(TrendFn, u32)>,
 }
 
@@ -92,7 +92,7 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// The results. One more follows, which has no name: the slot that has captured the event.
+    /// The result fields. They are followed by an unnamed result: the slot that captured the event.
     pub const FIELDS: [(&str, Type); 10] = [
         ("stream", Type::Str),
         ("forecast_probability", Type::Float),

@@ -240,7 +240,7 @@ pub struct Score {
     pub model: Arc<str>,
     /// Evaluated on the input layout.
     pub inputs: Vec<Expr>,
-    /// The names of the model's last outputs. [`ColumnSource::Answer`] numbers all of them.
+    /// The names of the model's last outputs. [`ColumnSource::Answer`] indexes all its outputs, named or not.
     pub outputs: Vec<Arc<str>>,
     pub columns: ColumnSources,
 }
@@ -301,7 +301,7 @@ impl Plan {
     }
 
     /// Returns whether tables are the only operators that use the event time of `input`. That time may then be a
-    /// business date, and lie in the future.
+    /// business date in the future.
     pub fn is_time_only_a_version(&self, input: InputId) -> bool {
         let mut timed = self.ops_up_to_tables(input).filter(|op| op.goes_by_watermark());
         self.feeds_table(input) && timed.all(|op| matches!(op, Op::Table(_)))

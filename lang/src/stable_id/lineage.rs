@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 
-/// What identifies the state of a window, an aggregate or a `.remember` across such edits.
+/// Identifies the state of a window, aggregate or `.remember` across such edits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lineage {
     /// Like the stable id, but without conditions and aggregate calls, and with the names of the streams.
@@ -46,7 +46,7 @@ pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
 }
 
 impl IdTable<'_> {
-    /// Returns a hash of the condition if the node is a filter of the program's own.
+    /// Returns a hash of the condition if the node is a user-written filter.
     fn condition(&self, node: &Node) -> Option<StableId> {
         let Op::Filter(condition) = &node.op else { return None };
         if self.plan.leaves_out_table_records(node) || self.plan.kept_subscriptions(node).is_some() {
@@ -104,14 +104,14 @@ impl IdText<'_> {
     }
 }
 
-/// How an operator takes over the state of an earlier one.
+/// How an operator inherits the state of an earlier one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Inheritance {
     /// The index of the earlier operator.
     pub from: usize,
     /// For each accumulator its index in the stored state. `None` if the accumulators are unchanged.
     pub accumulators: Option<Vec<Option<u32>>>,
-    /// Where the kept state differs from what the new operator would have collected, for the user.
+    /// User-facing notes on how the inherited state differs from what the new operator would have collected.
     pub notes: Vec<String>,
     /// The calls whose state is lost.
     pub dropped: Vec<String>,

@@ -64,7 +64,7 @@ fn of_text(text: &str) -> StableId {
     StableId(high, low)
 }
 
-/// What is known of the nodes before one.
+/// The ids of the nodes and columns processed so far.
 struct IdTable<'p> {
     plan: &'p Plan,
     /// Whether these are the ids of [lineages](Lineage), which ignore the calls of aggregates.
@@ -74,18 +74,18 @@ struct IdTable<'p> {
     columns: Vec<Vec<StableId>>,
 }
 
-/// Text that is being put together; the functions that it calls follow at its end.
+/// The hash input under construction. The definitions of called functions are appended at the end.
 struct IdText<'k> {
     known: &'k IdTable<'k>,
     inputs: &'k [NodeId],
     text: String,
-    /// Functions that were met: index and, once it was written, nothing left to do.
+    /// The called functions by index, and whether each has been appended yet.
     called: RefCell<BTreeMap<u32, bool>>,
 }
 
 impl IdTable<'_> {
-    /// The input of a filter that leaves out what a stream does not subscribe to, if the program subscribes to no other messages
-    /// of this event type. The stream is the same as without the filter, which plans have not always had.
+    /// If `node` is a redundant subscription filter, because all subscriptions to its event type are the same, returns
+    /// its input. Older plans lack such filters, so they must not affect ids.
     fn takes_all_subscribed(&self, node: NodeId) -> Option<NodeId> {
         let of = &self.plan.nodes[node as usize];
         if self.plan.leaves_out_table_records(of) {
@@ -102,7 +102,7 @@ impl IdTable<'_> {
     fn content(&self, node: NodeId) -> StableId {
         let of = &self.plan.nodes[node as usize];
         if let Op::Table(table) = &of.op {
-            // As in a database, its rows stay whatever else is said of it.
+            // As in a database, a table keeps its rows as long as its name and key are unchanged.
             let key: Vec<_> = table.key.iter().map(|part| (&part.name, &part.ty)).collect();
             return of_text(&format!("table {} {key:?} {}", self.plan.streams[of.stream as usize].name, table.is_view));
         }
@@ -140,7 +140,7 @@ impl IdTable<'_> {
         let layout = &self.plan.layouts[of.layout as usize];
         let own = |index: usize| {
             let column = &layout.columns[index];
-            // The number of a subscription depends on what else the program reads.
+            // A subscription's index depends on the rest of the program, so hash its contents.
             let name = match self.plan.subscription_of(node, index as u32) {
                 Some(of) => {
                     let connector = self.plan.connectors.get(of.connector as usize).map(|connector| &connector.name);
@@ -199,7 +199,7 @@ impl IdTable<'_> {
         }
     }
 
-    /// Names and ids of all columns of a node: its records.
+    /// Returns the names and ids of a node's visible columns.
     fn record(&self, node: NodeId) -> Vec<String> {
         let layout = &self.plan.layouts[self.plan.nodes[node as usize].layout as usize];
         let columns = layout.columns.iter().zip(&self.columns[node as usize]);
@@ -213,7 +213,7 @@ impl IdText<'_> {
         _ = writeln!(self.text, "{part:?}");
     }
 
-    /// An expression over the layout of an input.
+    /// Adds an expression over the layout of an input.
     fn expr(&mut self, expr: &Expr, port: usize) {
         let named = self.named(expr, Some(port));
         self.add(&named);
@@ -225,7 +225,7 @@ impl IdText<'_> {
         }
     }
 
-    /// The expression with columns by their ids and functions by their names.
+    /// Replaces column indices with ids, and function indices with names.
     fn named(&self, expr: &Expr, port: Option<usize>) -> Expr {
         let column = |port: usize, column: u32| {
             let node = self.inputs.get(port)?;
@@ -234,7 +234,7 @@ impl IdText<'_> {
         };
         expr.map(&|part| match part {
             Expr::Column(index) => column(port?, *index),
-            // Of a sequence these are slots, which are its own.
+            // In a sequence, `Of` refers to the operator's own slots and is left unchanged.
             Expr::Of(input, index) if port.is_none() => column(*input as usize, *index),
             Expr::CallFn(function, args) => {
                 self.called.borrow_mut().entry(*function).or_insert(false);
@@ -264,7 +264,7 @@ impl IdText<'_> {
             self.called.borrow_mut().insert(index, true);
             self.add(&(&function.name, &function.params, &function.ret));
             for stmt in &function.body {
-                // A statement is an expression for this: a lambda without parameters.
+                // Wrap the statement in a lambda to treat it as an expression.
                 let body = crate::plan::Body::Block(vec![stmt.clone()]);
                 let named = self.named(&Expr::Lambda(vec![], Box::new(body)), None);
                 self.add(&named);
@@ -281,7 +281,7 @@ impl IdText<'_> {
     fn aggregate(&mut self, key: &[Key], aggregate: &Aggregate) {
         self.key(key);
         if self.known.is_loose {
-            // The state has another layout with `time_avg`.
+            // `time_avg` changes the state layout.
             return self.add(&("aggregate", aggregate.holds_values()));
         }
         for call in &aggregate.calls {
@@ -361,7 +361,7 @@ impl IdText<'_> {
             }
             Op::Limit(n) => self.add(&("limit", n)),
             Op::Join(join) => self.join(join),
-            // A table goes by its name, and a view holds nothing of its own.
+            // A table is identified by its name, and a view has no state of its own.
             Op::Table(_) | Op::View(_) => self.add(&"table"),
             Op::Lookup(lookup) => {
                 self.add(&("lookup", lookup.outer));
@@ -371,14 +371,14 @@ impl IdText<'_> {
                 self.exprs(&lookup.key, 0);
             }
             Op::Changes(changes) => self.add(&("changes", changes.every, changes.snapshots)),
-            // The state after it survives a new model, and new inputs for it.
+            // Downstream state survives changes to the model and its inputs.
             Op::Score(_) => self.add(&"score"),
             Op::Enrich(enrich) => {
                 self.add(&("enrich", &self.known.plan.connectors[enrich.connector as usize].name));
                 self.expr(&enrich.key, 0);
             }
             Op::Sequence(sequence) => self.sequence(sequence),
-            // Its input is the operator whose late records it has.
+            // The input id already identifies the operator that produces the late records.
             Op::Late { .. } => self.add(&"late"),
             Op::Process { function, args, carried } => {
                 self.add(&"process");

@@ -1,9 +1,9 @@
-//! What an id depends on, and what it does not.
+//! Tests which edits change a stable id.
 
 use super::*;
 use crate::compile::compile;
 
-/// Ids of the nodes that have this operator's name, with the stream in whose text they stand.
+/// Returns each node's id, labeled with its stream and operator kind.
 fn ids(text: &str) -> Vec<(String, StableId)> {
     let compiled = compile(text, &Default::default());
     let plan = compiled.plan.or(compiled.draft).unwrap_or_else(|| panic!("{:?}", compiled.diagnostics));
@@ -65,7 +65,7 @@ fn columns_go_by_what_makes_them() {
     let text =
         |select: &str| format!("stream P = A.select({select})\nstream S = P.window(5).aggregate(n: sum(x)).emit(n: n)");
     let wanted = id(&text("x: a + 1"), "S Window");
-    assert_eq!(id(&text("y: b, x: a + 1"), "S Window"), wanted, "a column beside it");
+    assert_eq!(id(&text("y: b, x: a + 1"), "S Window"), wanted, "an unrelated column");
     assert_ne!(id(&text("x: a + 2"), "S Window"), wanted);
     assert_ne!(id(&text("y: a + 1, x: b"), "S Window"), wanted);
 }
@@ -78,7 +78,7 @@ fn functions_count_by_what_they_do() {
         )
     };
     let wanted = id(&text("x + 1", "x"), "S Limit");
-    assert_eq!(id(&text("x + 1", "x * 2"), "S Limit"), wanted, "a function that is called behind it");
+    assert_eq!(id(&text("x + 1", "x * 2"), "S Limit"), wanted, "a function called downstream");
     assert_ne!(id(&text("x + 2", "x"), "S Limit"), wanted);
     let nested = |other: &str| id(&text("g(x)", other), "S Limit");
     assert_ne!(nested("x"), nested("x * 2"), "a function that a function calls");
@@ -93,7 +93,7 @@ fn equal_operators_are_told_apart() {
     assert_eq!(all.len(), twice.len());
 }
 
-/// Every kind of operator that has state, and of what it hashes: functions, captures, aggregates with constants.
+/// Covers every stateful operator and every kind of hash input: functions, captures and parameterized aggregates.
 const ALL_STATES: &str = r#"
 event A:
     k: str
@@ -147,7 +147,7 @@ fn what_others_subscribe_to_matters_where_it_differs() {
     let program = |streams: &str| format!("connector b = mqtt(host: \"h\")\n{streams}");
     let alone = id(&program(&from("x")), "S Window");
     let read_elsewhere = format!("{}\nstream R = A.emit(a: a)", from("x"));
-    assert_eq!(id(&program(&read_elsewhere), "S Window"), alone, "everything comes by one topic");
+    assert_eq!(id(&program(&read_elsewhere), "S Window"), alone, "there is only one topic");
     let two = |first: &str, second: &str| {
         let other = from(second).replace("stream S", "stream T");
         program(&format!("{}\n{other}", from(first)))

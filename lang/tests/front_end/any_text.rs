@@ -1,4 +1,4 @@
-//! Whatever the text: the parser comes back, soon, without a panic, says the same twice, and points into the text.
+//! Parser robustness: for any input, parsing is fast and deterministic, does not panic, and produces valid spans.
 
 use crate::common;
 use crate::common::{grammar, mutate};
@@ -7,13 +7,13 @@ use rarog_lang::parser::parse;
 use rarog_lang::render::{SourceText, render_human, render_json};
 use std::time::{Duration, Instant};
 
-/// The stack of a thread that nobody gave another one, in bytes.
+/// The default thread stack size.
 const STACK_BYTES: usize = 2 << 20;
 
-/// The longest program, or a sixteenth of it where the code is not optimised; quadratic time would show in that, too.
+/// The maximum program size, or a sixteenth of it in debug builds, which still exposes quadratic time.
 const LONG_BYTES: usize = if cfg!(debug_assertions) { 1 << 16 } else { 1 << 20 };
 
-/// Checks what holds for every text.
+/// Checks the invariants that hold for any input.
 fn check(text: &str) {
     let (program, diagnostics) = parse(text, 0);
     assert_eq!(parse(text, 0), (program.clone(), diagnostics.clone()));
@@ -56,7 +56,7 @@ proptest! {
     }
 }
 
-/// The same over and over, behind a beginning that makes sense of it.
+/// Returns pairs of a prefix and a fragment to repeat after it.
 fn shapes() -> Vec<(&'static str, &'static str)> {
     let filter = "stream S = E .where(";
     let mut shapes: Vec<(&str, &str)> = [

@@ -1,11 +1,11 @@
-//! The golden cases through the compiler: expected errors by code and line, and no errors in programs that run.
+//! Compiles the golden cases and compares their errors by code and line. Valid programs must have none.
 
 use crate::common::kinds::kinds;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::diagnostic::Severity;
 use std::path::Path;
 
-/// The file that is imported, relative to the one that imports it.
+/// Reads an import, relative to the importing file.
 fn read(from: &str, path: &str) -> Result<(String, String), String> {
     let found = Path::new(from).with_file_name(path).canonicalize().map_err(|error| error.to_string())?;
     let text = std::fs::read_to_string(&found).map_err(|error| error.to_string())?;

@@ -1,9 +1,9 @@
-//! What makes the plan of a join or sequence well formed: what it reads of its inputs and slots is there.
+//! Well-formedness checks for join and sequence plans: every input, slot and column that they read must exist.
 
 use rarog_lang::plan::{Capture, Element, Expr, Forecast, Join, Note, Sequence, SequenceEvent, SequenceSummary};
 use std::cell::RefCell;
 
-/// Every part of an expression, those inside of captures included.
+/// Returns all subexpressions, including those inside captures.
 pub fn parts(expr: &Expr) -> Vec<Expr> {
     let found = RefCell::new(Vec::new());
     expr.map(&|part| {
@@ -19,11 +19,11 @@ pub fn parts(expr: &Expr) -> Vec<Expr> {
     found.into_inner()
 }
 
-/// What an expression may read.
+/// The columns and keys that an expression may read.
 struct Readable {
-    /// Columns of the record that is tried, if there is one.
+    /// The column count of the candidate record, if there is one.
     record: Option<usize>,
-    /// Columns of each input or slot.
+    /// The column count of each input or slot.
     of: Vec<usize>,
     keys: usize,
 }
@@ -49,11 +49,11 @@ fn misread(expr: &Expr, readable: &Readable) -> Option<String> {
     })
 }
 
-/// What is wrong with a join of inputs with so many columns, whose layout has `own` columns.
+/// Validates a join. `inputs` holds the column count of each input, and `own` that of the output.
 pub fn flaws_of_join(join: &Join, inputs: &[usize], own: usize) -> Vec<String> {
     let mut flaws = Vec::new();
     if join.names.len() != inputs.len() || join.conditions.len() != inputs.len() || join.items.len() != own {
-        flaws.push("a join with too much or too little".to_string());
+        flaws.push("join arity mismatch".to_string());
     }
     if join.window <= 0 {
         flaws.push("a join without a window".to_string());
@@ -75,16 +75,16 @@ pub fn flaws_of_join(join: &Join, inputs: &[usize], own: usize) -> Vec<String> {
     flaws
 }
 
-/// What is wrong with a sequence over inputs with so many columns, whose layout has `own` columns.
+/// Validates a sequence. `inputs` holds the column count of each input, and `own` that of the output.
 pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> Vec<String> {
     let mut flaws = Vec::new();
     if sequence.items.len() != own {
-        flaws.push("an item is no column".to_string());
+        flaws.push("item and column counts differ".to_string());
     }
     let slots: Vec<usize> = sequence.slots.iter().map(|slot| slot.columns.len()).collect();
     for key in &sequence.key {
         if key.values.len() != inputs.len() {
-            flaws.push(format!("key {} has not one value for each input", key.name));
+            flaws.push(format!("key {} needs one value per input", key.name));
         }
         for (value, width) in key.values.iter().zip(inputs) {
             flaws.extend(misread(value, &Readable { record: Some(*width), of: Vec::new(), keys: 0 }));
@@ -99,7 +99,7 @@ pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> V
             flaws.push("an event that does not fill its slot".to_string());
         }
         if event.columns.iter().flatten().any(|column| *column as usize >= width) {
-            flaws.push("an event fills its slot with what it has not".to_string());
+            flaws.push("a captured column is out of range".to_string());
         }
         let alone = Readable { record: Some(width), of: Vec::new(), keys: 0 };
         let captured = Readable { record: None, of: slots.clone(), keys: 0 };

@@ -1,4 +1,4 @@
-//! The formatter: what it makes of given texts, and what it never does to any.
+//! Formatter tests: expected outputs, and invariants for arbitrary programs.
 
 use crate::common;
 use crate::common::shape;
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use rarog_lang::format::format;
 use rarog_lang::parser::parse;
 
-/// Formats a program without errors and checks what holds for all: same tree, same comments, nothing to do a second time.
+/// Formats a valid program, and checks that the tree and comments are preserved and that formatting is idempotent.
 fn checked(text: &str) -> String {
     let formatted = format(text).unwrap_or_else(|problems| panic!("{problems:?} in {text}"));
     assert_eq!(shape(&formatted), shape(text), "the meaning of\n{text}\nas\n{formatted}");
@@ -16,7 +16,6 @@ fn checked(text: &str) -> String {
     formatted
 }
 
-/// Everything but white space.
 fn letters(text: &str) -> String {
     text.chars().filter(|char| !char.is_whitespace() && *char != '\u{feff}').collect()
 }

@@ -1,14 +1,13 @@
-//! The longest sequences, patterns and joins are checked in a time that follows their length, and none of their plans is
-//! much longer than they are.
+//! Checking time and plan size must stay linear for maximum-size sequences, patterns and joins.
 
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::explain::explain;
 use std::time::{Duration, Instant};
 
-/// The longest program, or an eighth of it where the code is not optimised; quadratic time would show in that, too.
+/// The maximum program size, or an eighth of it in debug builds, which still exposes quadratic time.
 const LONG_BYTES: usize = if cfg!(debug_assertions) { 1 << 17 } else { 1 << 20 };
 
-/// What stands in front, what is repeated with its number for `#`, what stands behind.
+/// Each shape has a prefix, a repeated fragment in which `#` is the repetition number, and a suffix.
 const SHAPES: [(&str, &str, &str); 26] = [
     ("stream S = SEQ(A", ", A#", ") .within(1m) .emit(x: A1.x)"),
     ("stream S = SEQ(A", ", A", ") .within(1m) .emit()"),
@@ -57,7 +56,7 @@ fn check(head: &str, unit: &str, tail: &str) {
     let start = Instant::now();
     let compiled = compile(&text, &CompileOptions::default());
     let took = start.elapsed();
-    assert!(compiled.diagnostics.iter().all(|problem| problem.code != "E0110"), "{head}{unit}{tail} is no program");
+    assert!(compiled.diagnostics.iter().all(|problem| problem.code != "E0110"), "{head}{unit}{tail} does not parse");
     assert!(took < Duration::from_secs(60), "{head}{unit}… took {took:?}");
     let plan = compiled.plan.or(compiled.draft);
     let columns: usize = plan.iter().flat_map(|plan| &plan.layouts).map(|layout| layout.columns.len()).sum();
@@ -76,7 +75,7 @@ fn long_programs_of_sequences_and_joins_are_checked_soon() {
 
 #[test]
 fn a_long_program_is_explained_soon() {
-    // Long enough that a time that grows with the square would be minutes.
+    // Long enough that quadratic time would take minutes.
     const LONG_BYTES: usize = if cfg!(debug_assertions) { 1 << 19 } else { 1 << 20 };
     let mut text = String::new();
     for number in 0.. {
@@ -87,7 +86,7 @@ fn a_long_program_is_explained_soon() {
         text += &next;
     }
     let compiled = compile(&text, &CompileOptions::default());
-    let plan = compiled.plan.expect("the program is right");
+    let plan = compiled.plan.expect("the program is valid");
     let start = Instant::now();
     let explained = explain(&plan, &[]);
     let took = start.elapsed();

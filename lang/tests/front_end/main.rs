@@ -1,4 +1,4 @@
-//! Tests of the front end from the outside, in one binary: linking is most of what a test binary costs.
+//! Integration tests for the front end. They share one binary, because linking dominates the build time.
 
 use rarog_lang::{connector_kind, topic};
 

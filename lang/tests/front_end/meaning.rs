@@ -1,14 +1,14 @@
-//! What expressions mean: every line of `tests/meaning/*.txt` is an expression and its value.
+//! Expression semantics: every line of `tests/meaning/*.txt` holds an expression and its expected value.
 //!
 //! ```text
 //! # comment
 //! 7 % -3 ==> 1
-//! with {a: 1, b: null}: a + b ==> null        a and b are parameters, of which no type is known
+//! with {a: 1, b: null}: a + b ==> null        a and b are untyped parameters
 //! "a" + 1 ==> E0301                            the checker's errors
 //! ```
-//! `programs.vpl` has functions, and such lines behind `#:`.
+//! `programs.vpl` defines functions, with test lines prefixed by `#:`.
 //!
-//! Values are compact JSON; where a timestamp or duration must be told from a text, `type_of` does it.
+//! Values are compact JSON. Tests use `type_of` to distinguish timestamps and durations from strings.
 
 use rarog_lang::check::KnownConnectors;
 use rarog_lang::check::declared::Declarations;
@@ -51,13 +51,13 @@ fn value(line: &str) -> Result<String, String> {
     Ok(json)
 }
 
-/// The text of a file of this folder.
+/// Reads a file from `tests/meaning`.
 fn text(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/meaning").join(name);
     std::fs::read_to_string(path).expect("the file is there")
 }
 
-/// Lines that do not mean what they say.
+/// Returns the lines whose value differs from the expected one.
 fn differences(name: &str) -> Vec<String> {
     let text = text(name);
     let mut differences = Vec::new();

@@ -1,14 +1,14 @@
-//! Whatever is done to a program, the front end answers with a plan or with errors, in order, each at a place in the text.
+//! Mutation fuzzing: the front end must return either a plan or sorted errors with valid spans.
 //!
-//! The programs are those of the golden cases with tokens taken out, doubled, exchanged and put in from other programs. The
-//! mutations are a function of a seed, so a failure comes again.
+//! The inputs are golden programs with tokens deleted, duplicated, swapped or inserted from other programs. Mutations
+//! are seeded, so failures are reproducible.
 
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::diagnostic::Severity;
 use std::collections::HashSet;
 use std::path::Path;
 
-/// Mutants of each program.
+/// The number of mutants per program.
 const MUTANTS: u64 = 40;
 
 /// SplitMix64.
@@ -37,7 +37,7 @@ fn programs() -> Vec<(String, String)> {
     found
 }
 
-/// Words, numbers, runs of white space, single other characters.
+/// Splits text into words, numbers, runs of spaces and single characters.
 fn tokens(text: &str) -> Vec<&str> {
     let class = |c: char| match c {
         c if c.is_alphanumeric() || c == '_' => 1,

@@ -1,5 +1,5 @@
-//! The golden cases as far as the parser decides them: what runs parses without a word, and what is refused for its form is
-//! refused in exactly those lines.
+//! Runs the parser on the golden cases. Valid programs must parse without diagnostics, and syntax errors must be on
+//! exactly the expected lines.
 
 use crate::common;
 use rarog_lang::parser::parse;
@@ -8,7 +8,7 @@ use std::path::Path;
 
 type Counts = BTreeMap<(String, usize), usize>;
 
-/// How often each (code, line) occurs in an expectation.
+/// Counts the expected errors by code and line.
 fn expected(case: &Path) -> Option<Counts> {
     let text = std::fs::read_to_string(case.join("expected_errors.jsonl")).ok()?;
     let mut counts = Counts::new();
@@ -43,5 +43,5 @@ fn cases_parse_or_are_refused_as_they_say() {
         let due = if is_syntax { expected } else { Counts::new() };
         assert_eq!(found(&text), due, "{}: {:#?}", case.display(), parse(&text, 0).1);
     }
-    assert!(refused >= 4, "only {refused} cases are refused for their form");
+    assert!(refused >= 4, "only {refused} cases have syntax errors");
 }

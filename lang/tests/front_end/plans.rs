@@ -1,6 +1,6 @@
-//! What the front end makes of programs: every plan is well formed, and small programs have the plan that the text asks for.
+//! Checks that all plans are well formed, and compares the plans of small programs with expected output.
 //!
-//! A file of `plans/` holds programs, each with its plan behind `=>`, one fact a line (see [`facts`]).
+//! Each file in `plans/` holds programs, each followed by `=>` and its plan, one fact per line (see [`facts`]).
 
 use crate::composites::{flaws_of_join, flaws_of_sequence, parts};
 use rarog_lang::compile::{CompileOptions, compile};
@@ -12,7 +12,7 @@ fn tests() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")
 }
 
-/// The expressions of a node over the records of an input, with the number of the input.
+/// Returns a node's expressions, each with the index of the input that it reads.
 fn expressions(node: &Node) -> Vec<(usize, &Expr)> {
     fn of_keys(key: &[Key]) -> impl Iterator<Item = &Expr> {
         key.iter().map(|key| &key.value)
@@ -59,7 +59,7 @@ fn expressions(node: &Node) -> Vec<(usize, &Expr)> {
     }
 }
 
-/// What is wrong with a plan.
+/// Returns the plan's well-formedness violations.
 fn flaws(plan: &Plan) -> Vec<String> {
     let mut flaws = Vec::new();
     let layout = |node: u32| &plan.layouts[plan.nodes[node as usize].layout as usize];
@@ -69,9 +69,9 @@ fn flaws(plan: &Plan) -> Vec<String> {
                 flaws.push(format!("node {id} {}: {what}", describe::operator(plan, node)));
             }
         };
-        check(node.inputs.iter().all(|input| (*input as usize) < id), "an input stands behind it");
+        check(node.inputs.iter().all(|input| (*input as usize) < id), "inputs are not in topological order");
         check((node.layout as usize) < plan.layouts.len(), "it has no layout");
-        check((node.stream as usize) < plan.streams.len(), "it stands in no stream");
+        check((node.stream as usize) < plan.streams.len(), "stream index out of range");
         let own = &plan.layouts[node.layout as usize];
         for (input, expr) in expressions(node) {
             let width = layout(node.inputs[input]).columns.len();
@@ -93,20 +93,20 @@ fn flaws(plan: &Plan) -> Vec<String> {
             | Op::Emit
             | Op::Retype(_) => {
                 let same = node.inputs.len() == 1 && node.layout == plan.nodes[node.inputs[0] as usize].layout;
-                check(same, "it passes records on and has another layout");
+                check(same, "a pass-through node changes the layout");
                 if let Op::Send { connector, .. } = &node.op {
-                    check((*connector as usize) < plan.connectors.len(), "a connector that is none");
+                    check((*connector as usize) < plan.connectors.len(), "connector index out of range");
                 }
             }
-            Op::Project { items, .. } => check(items.len() == own.columns.len(), "an item is no column"),
+            Op::Project { items, .. } => check(items.len() == own.columns.len(), "wrong item count"),
             Op::Window { key, aggregate: Some(aggregate), .. }
             | Op::AggregateReleased { key, aggregate }
             | Op::AggregateRunning { key, aggregate } => {
-                check(aggregate.items.len() == own.columns.len(), "an item is no column");
+                check(aggregate.items.len() == own.columns.len(), "wrong item count");
                 for part in aggregate.items.iter().flat_map(parts) {
                     match part {
-                        Expr::Key(at) => check((at as usize) < key.len(), "a key that is none"),
-                        Expr::Aggregate(at) => check((at as usize) < aggregate.calls.len(), "a call that is none"),
+                        Expr::Key(at) => check((at as usize) < key.len(), "key index out of range"),
+                        Expr::Aggregate(at) => check((at as usize) < aggregate.calls.len(), "call index out of range"),
                         Expr::Column(_) => check(false, "an item reads a record"),
                         _ => {}
                     }
@@ -123,12 +123,12 @@ fn flaws(plan: &Plan) -> Vec<String> {
                         let fits = column.is_none_or(|at| {
                             layout(*input).columns.get(at as usize).is_some_and(|of| of.name == def.name)
                         });
-                        check(fits, "a column of a branch is another one");
+                        check(fits, "branch column mismatch");
                     }
                 }
             }
             Op::Process { function, .. } => {
-                check((*function as usize) < plan.functions.len(), "a function that is none")
+                check((*function as usize) < plan.functions.len(), "function index out of range")
             }
             Op::Join(join) => {
                 let widths: Vec<usize> = node.inputs.iter().map(|input| layout(*input).columns.len()).collect();
@@ -157,7 +157,7 @@ fn flaws(plan: &Plan) -> Vec<String> {
             .iter()
             .any(|term| term.delay < 0 || term.input.is_some_and(|at| at as usize >= plan.inputs.len()))
         {
-            flaws.push(format!("stream {} goes by no clock", stream.name));
+            flaws.push(format!("stream {} has an invalid clock", stream.name));
         }
     }
     for input in &plan.inputs {
@@ -192,7 +192,7 @@ fn plans_of_all_cases_are_well_formed() {
     assert!(wrong.is_empty(), "{wrong}");
 }
 
-/// Operators that fit behind each other often enough.
+/// Operators that often form a valid chain in random order.
 const OPERATORS: [&str; 27] = [
     ".where(a > 1)",
     ".filter(b != k)",
@@ -223,7 +223,7 @@ const OPERATORS: [&str; 27] = [
     ".emit(w: window_start, a)",
 ];
 
-/// What the first stream of a random program reads, and what the others may read besides.
+/// Sources for random programs. Later streams may also read earlier ones.
 const SOURCES: [&str; 9] = [
     "E",
     "F",
@@ -236,7 +236,7 @@ const SOURCES: [&str; 9] = [
     "E as k -> all F where a > prev(b).a ?? 0 as b -> not E where a > count(b) .within(1m) .partition_by(k)",
 ];
 
-/// A program of a few streams, as a function of a seed.
+/// Generates a program with a few streams from a seed.
 fn random_program(mut seed: u64) -> String {
     let mut below = |limit: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -292,7 +292,7 @@ fn columns(layout: &Layout) -> String {
     names.join(" ")
 }
 
-/// A plan in lines.
+/// Formats a plan with one fact per line.
 fn facts(plan: &Plan) -> Vec<String> {
     let mut facts = Vec::new();
     for input in &plan.inputs {

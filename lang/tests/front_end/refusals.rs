@@ -1,4 +1,4 @@
-//! What is refused, and at which place: programs whose comments say what the front end answers.
+//! Diagnostic tests: programs whose comments list the expected codes and spans.
 //!
 //! ```text
 //! stream S = E
@@ -6,14 +6,14 @@
 //! ---
 //! stream T = …                      another program
 //! ```
-//! A comment at the end of a line lists the codes reported on this line, in order, each with the text at its place. Lines
-//! without such a comment have none. Errors are listed completely, warnings only where a program lists some.
+//! A trailing comment lists the codes reported on its line, in order, each with the text at its span. Other lines must
+//! have none. All errors must be listed. Warnings are only compared if the program lists any.
 
 use crate::common::kinds::kinds;
 use rarog_lang::compile::{CompileOptions, compile};
 use std::path::Path;
 
-/// Code, line and text of each diagnostic that is to come.
+/// Returns the code, line and spanned text of each expected diagnostic.
 fn expected(program: &str) -> Vec<(String, usize, String)> {
     let mut expected = Vec::new();
     for (number, line) in program.lines().enumerate() {
@@ -28,7 +28,7 @@ fn expected(program: &str) -> Vec<(String, usize, String)> {
     expected
 }
 
-/// What comes.
+/// Returns the actual diagnostics in the same form.
 fn found(program: &str, warnings: bool) -> Vec<(String, usize, String)> {
     let kinds = kinds();
     let options = CompileOptions { connector_kinds: &kinds, ..CompileOptions::default() };

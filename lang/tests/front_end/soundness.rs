@@ -1,5 +1,5 @@
-//! Random expressions as text: what is known of a value statically is true of it, and an expression is worth the same
-//! whether its operands are literals (and folded), fields of known types, or fields of which nothing is known.
+//! Tests random expressions for type soundness, and for equal results whether the operands are folded literals, typed
+//! fields or untyped fields.
 
 use rarog_lang::ast::{Arg, AstExpr, Ident, Item, StmtKind};
 use rarog_lang::check::KnownConnectors;
@@ -15,7 +15,7 @@ use rarog_lang::span::Span;
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// What an expression is generated for. The generator keeps to it most of the time.
+/// The target type of a generated expression. The generator occasionally ignores it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Int,
@@ -35,7 +35,7 @@ const KINDS: [Kind; 8] =
 struct Texts {
     state: u64,
     operands: Vec<Value>,
-    /// Parameters of lambdas around.
+    /// The parameters of the enclosing lambdas.
     params: Vec<String>,
 }
 
@@ -262,10 +262,10 @@ impl Texts {
     }
 }
 
-/// A literal that gives the value, not bare where that would mean something else.
+/// Formats a value as a literal, wrapped where a bare one would parse differently.
 fn literal(value: &Value) -> String {
     match value {
-        // Beside a bare `null` an equality is a test for null.
+        // Equality with a bare `null` would become a null test.
         Value::Null => "[null][0]".into(),
         Value::Str(text) => format!("\"{text}\""),
         Value::Time(_) => format!("(@{})", text(value)),
@@ -284,7 +284,7 @@ fn text(value: &Value) -> String {
     text
 }
 
-/// The fields `v0`, `v1`, … with what is known of them.
+/// The static types of the fields `v0`, `v1`, …
 struct Fields(Vec<Type>);
 
 impl Scope for Fields {
@@ -328,7 +328,7 @@ impl RecordAccess for Operands<'_> {
     }
 }
 
-/// The value of an expression whose fields have these types; `None` if the checker refuses it.
+/// Evaluates an expression whose fields have these types. Returns `None` if the checker rejects it.
 fn value(text: &str, types: Vec<Type>, operands: &[Value]) -> Option<Value> {
     let (program, syntax) = rarog_lang::parser::parse(&format!("fn row(): {text}\n"), 0);
     assert_eq!(syntax, [], "{text}");

@@ -1,8 +1,8 @@
-//! The grammar as data: pairs of texts that mean the same, and texts with the places of their problems.
+//! Table-driven grammar tests: pairs of equivalent inputs, and invalid inputs with their error positions.
 
 use crate::common::{problems, shape};
 
-/// Both are the same expression, in a filter.
+/// Each pair must parse to the same expression inside a filter.
 #[test]
 fn precedence_is_as_written_out() {
     let pairs = [
@@ -64,7 +64,7 @@ fn precedence_is_as_written_out() {
     }
 }
 
-/// Both are the same program.
+/// Each pair must parse to the same program.
 #[test]
 fn programs_with_one_meaning_have_one_tree() {
     let pairs = [
@@ -134,7 +134,7 @@ fn programs_with_one_meaning_have_one_tree() {
     }
 }
 
-/// Trees that must differ.
+/// Each pair must parse to different trees.
 #[test]
 fn line_breaks_end_what_they_should() {
     let differing = [
@@ -219,7 +219,7 @@ fn problems_stand_where_they_are() {
         ("for i in 0..3:\n  let a{i} = $", &["E0101 2:14"]),
         ("import \"a\" as b", &["E0902 1:12"]),
         ("import fn a", &["E0902 1:8"]),
-        // Errors of one line, of several, and what is read after them.
+        // Multiple errors on one or several lines, and recovery after them.
         ("stream A = E .where(a > , $)\nstream B E", &["E0101 1:27", "E0110 2:10"]),
         ("stream A = E\n  .where(a > )\n  .where($)\nstream B E", &["E0101 3:10", "E0110 4:10"]),
         ("stream A = E\n  .where($)\n  .where(a > )\nstream B E", &["E0101 2:10", "E0110 4:10"]),

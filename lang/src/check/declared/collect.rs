@@ -1,4 +1,4 @@
-//! Walks the items once: which name is declared where, and twice (E0201), and what functions and globals rest on.
+//! Collects declarations in one pass, reports duplicates (E0201), and finds the dependencies of functions and globals.
 
 use super::{Declarations, DeclaredFunction, FnType, NameKind, inherit};
 use crate::ast::{self, AstOp, ExprKind, Ident, Item, LetKind, TypeBody};
@@ -10,10 +10,10 @@ use crate::value::Type;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// First declarations of one name space: the word for what it is, and where.
+/// Maps each name to the kind and span of its first declaration.
 type NameSpace = HashMap<Arc<str>, (&'static str, Span)>;
 
-/// The tables while they grow.
+/// The symbol tables under construction.
 struct Collection<'a, 'c> {
     declared: Declarations<'a>,
     named: NameSpace,
@@ -23,7 +23,7 @@ struct Collection<'a, 'c> {
     contexts: NameSpace,
     events: Vec<&'a ast::EventDecl>,
     type_declarations: Vec<&'a ast::TypeDecl>,
-    /// Types in declarations whose name is taken: checked, but nobody reads them.
+    /// Types in duplicate declarations, which are checked but never used.
     unread_types: Vec<&'a ast::TypeExpr>,
     functions: Vec<(DependencyNode<'a>, bool)>,
     lambdas: Vec<(DependencyNode<'a>, bool)>,
@@ -135,7 +135,7 @@ impl<'a> Collection<'a, '_> {
     }
 }
 
-/// Notes a declaration; false: the name is taken, which is reported.
+/// Records a declaration. Reports an error and returns `false` if the name is taken.
 fn is_new(
     names: &mut NameSpace,
     name: &Ident,
@@ -197,7 +197,7 @@ impl<'a> Declarations<'a> {
         self.nodes = nodes;
     }
 
-    /// Functions that `.process` calls.
+    /// Returns the functions that `.process` calls.
     fn processing(&self, places: &HashMap<Arc<str>, DeclarationId>) -> Vec<DeclarationId> {
         let ops = self.items.iter().filter_map(|item| match item {
             Item::Stream(stream) => Some(&stream.ops),
@@ -228,7 +228,7 @@ impl<'a> Declarations<'a> {
         }
     }
 
-    /// E0215 for globals that rest on themselves, once per circle.
+    /// Reports E0215 once per dependency cycle that contains a global.
     fn refuse_circles(&mut self, nodes: &[DependencyNode], problems: &mut Problems) {
         for circle in &self.dependencies.cycles {
             let globals = || circle.iter().filter(|id| matches!(nodes[**id], DependencyNode::Global(_)));

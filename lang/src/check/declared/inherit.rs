@@ -1,7 +1,7 @@
-//! Events and types that name each other: parents before children, parts before wholes.
+//! Resolves events and types in dependency order: parents and field types first.
 //!
-//! A type is a finite tree at run time, so nothing may contain itself. A limit on the size of what is written out keeps
-//! a short program from naming a type that is exponentially large.
+//! A type is a finite tree at run time, so it cannot be recursive. The expanded size is limited, because a short
+//! program could otherwise declare an exponentially large type.
 
 use super::resolve::{names, resolve, size};
 use super::{DeclaredEvent, FieldTypes};
@@ -15,14 +15,14 @@ use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Parts of a type when everything that it names is written out.
+/// The maximum number of nodes in a fully expanded type.
 const TYPE_PARTS: u64 = 1 << 17;
-/// Fields that all events of a program may have from their parents.
+/// The maximum total number of inherited fields in a program.
 const INHERITED_FIELDS: usize = 1 << 20;
-/// How deep its parts may nest.
+/// The maximum nesting depth of a type.
 const TYPE_DEPTH: u32 = 128;
 
-/// A declaration that makes a type.
+/// A declaration that defines a type.
 #[derive(Clone, Copy)]
 enum Declaration<'a> {
     Event(&'a ast::EventDecl),
@@ -71,15 +71,15 @@ impl<'a> Declaration<'a> {
 pub(super) struct Resolved {
     pub(super) events: IndexMap<Arc<str>, DeclaredEvent>,
     pub(super) types: IndexMap<Arc<str>, Type>,
-    /// Names of all of them, resolved or not.
+    /// All event and type names, resolved or not.
     declared: HashSet<Arc<str>>,
-    /// Fields that events have from their parents so far.
+    /// The number of inherited fields so far.
     inherited: usize,
-    /// Parts and depth of each struct or event, by the address of its fields.
+    /// The node count and depth of each struct or event, keyed by the address of its fields.
     sizes: HashMap<usize, (u64, u32)>,
 }
 
-/// Resolves all of them. Each list holds one declaration per name.
+/// Resolves all events and types. Each list holds one declaration per name.
 pub(super) fn resolve_all<'a>(
     events: &[&'a ast::EventDecl],
     type_declarations: &[&'a ast::TypeDecl],
@@ -120,7 +120,7 @@ pub(super) fn resolve_all<'a>(
     resolved
 }
 
-/// Reports the events that extend themselves (E0203), once per circle, and gives all of them.
+/// Reports each inheritance cycle once (E0203) and returns all events that are in a cycle.
 fn parents_in_circles(
     events: &[Declaration],
     places: &HashMap<&str, usize>,
@@ -141,7 +141,8 @@ fn parents_in_circles(
 }
 
 impl Resolved {
-    /// `whole`: its parts are known. `parent_known`: so is its parent, if it is declared at all.
+    /// Resolves one declaration. If `is_acyclic`, its field types are already resolved. If `parent_known`, so is its
+    /// parent, provided that it is declared.
     fn add(
         &mut self,
         declaration: Declaration,
@@ -193,7 +194,7 @@ impl Resolved {
         }
     }
 
-    /// Puts the fields of an event's parent before its own. False: they are not all there.
+    /// Appends the parent's fields to `fields`. Returns `false` if they are incomplete.
     fn take_from_parent(
         &mut self,
         name: &Ident,
@@ -220,7 +221,7 @@ impl Resolved {
         event.complete
     }
 
-    /// A type in a declaration that does not contain itself; else `Any`, but unknown names in it are reported.
+    /// Resolves a type. In a recursive declaration, returns `Any` but still reports unknown names.
     fn resolve(&self, ty: &ast::TypeExpr, whole: bool, all: &[Declaration], problems: &mut Problems) -> (Type, bool) {
         let known = || {
             let builtin = types::BUILTIN.iter().map(|name| Arc::from(*name));
@@ -229,7 +230,7 @@ impl Resolved {
         let named = |name: &str| {
             let event = || self.events.get(name).map(DeclaredEvent::record);
             let found = self.types.get(name).cloned().or_else(|| types::builtin(name)).or_else(event);
-            // In a circle some are not resolved yet; they are known all the same.
+            // In a cycle, a name can be declared but not yet resolved.
             found.or_else(|| (!whole && self.declared.contains(name)).then_some(Type::Any))
         };
         let (ty, ok) = resolve(ty, &named, &known, problems);

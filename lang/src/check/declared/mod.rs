@@ -1,8 +1,7 @@
-//! The declarations of a program and of what it imports, as tables of names.
+//! Symbol tables for a program and its imports.
 //!
-//! Events, streams and patterns share a name space, functions and globals another; types, connectors and contexts have
-//! one each. A name that is declared twice keeps its first meaning here; the second declaration is still checked by whoever
-//! walks the items.
+//! Events, streams and patterns share one namespace, and functions and globals another. Types, connectors and contexts
+//! have one each. If a name is declared twice, the first declaration wins, but later passes still check the second.
 
 mod collect;
 mod inherit;
@@ -23,22 +22,22 @@ pub type FieldTypes = Arc<Vec<(Arc<str>, Type)>>;
 
 #[derive(Clone, Debug)]
 pub struct DeclaredEvent {
-    /// Its name where it is declared.
+    /// The name at the declaration site.
     pub name: Ident,
     /// All fields in order, the parents' first.
     pub fields: FieldTypes,
-    /// Are these all? No, if something in its declaration was refused: a field that is missing is then no error.
+    /// False if the declaration has an error, which suppresses errors about unknown fields.
     pub complete: bool,
 }
 
 impl DeclaredEvent {
-    /// Its records as values.
+    /// Returns the type of the event's records.
     pub fn record(&self) -> Type {
         if self.complete { Type::Record(self.name.name.clone(), self.fields.clone()) } else { super::types::open_map() }
     }
 }
 
-/// What a function takes and gives, as far as it is declared.
+/// The declared signature of a function.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FnType {
     /// Name and type of each parameter.
@@ -52,15 +51,13 @@ pub struct FnType {
 pub struct DeclaredFunction<'a> {
     /// Index into the plan's functions.
     pub id: u32,
-    /// As written.
     pub ast: &'a ast::FnDecl,
-    /// What it takes and gives.
     pub ty: Arc<FnType>,
-    /// Does it, or a function that it calls, emit?
+    /// Whether the function emits, directly or through a callee.
     pub emits: bool,
 }
 
-/// What a name of the shared name space of events, streams and patterns stands for.
+/// The kind of a name in the namespace that events, streams and patterns share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameKind {
     Event,
@@ -73,7 +70,7 @@ pub enum NameKind {
 pub struct Declarations<'a> {
     items: Vec<&'a Item>,
     named: IndexMap<Arc<str>, NameKind>,
-    /// Where each of these is declared first.
+    /// The span of the first declaration of each name in `named`.
     places: HashMap<Arc<str>, Span>,
     events: IndexMap<Arc<str>, DeclaredEvent>,
     types: IndexMap<Arc<str>, Type>,
@@ -81,33 +78,32 @@ pub struct Declarations<'a> {
     globals: IndexMap<Arc<str>, &'a ast::Let>,
     connectors: IndexMap<Arc<str>, &'a ast::ConnectorDecl>,
     contexts: IndexMap<Arc<str>, &'a ast::ContextDecl>,
-    /// Functions, globals that are lambdas, other globals: in this order, second ones of a name among them. The index of
-    /// a function or lambda is its index in the plan.
+    /// Functions, then global lambdas, then other globals, including duplicates. A function or lambda has the same
+    /// index here as in the plan.
     nodes: Vec<DependencyNode<'a>>,
-    /// Type of each function; the declared type of a global is its result.
+    /// The signature of each node. For a global, the return type is its declared type.
     signatures: Vec<Arc<FnType>>,
     dependencies: Dependencies,
     self_dependent: HashSet<DeclarationId>,
 }
 
 impl<'a> Declarations<'a> {
-    /// Collects `items` (imports replaced by what they import). `line` says where a place is, for messages: `line 3`,
+    /// Collects `items`, in which imports are already expanded. `line` formats a span for messages, as in `line 3` or
     /// `line 3 of other.vpl`.
     pub fn new(items: Vec<&'a Item>, line: &dyn Fn(Span) -> String, problems: &mut Problems) -> Self {
         collect::collect(items, line, problems)
     }
 
-    /// The items in the order of the text.
+    /// Returns the items in source order.
     pub fn items(&self) -> &[&'a Item] {
         &self.items
     }
 
-    /// The names of all events, in the order of the text.
+    /// Returns all event names in source order.
     pub fn event_names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.events.keys()
     }
 
-    /// The event of this name.
     pub fn event(&self, name: &str) -> Option<&DeclaredEvent> {
         self.events.get(name)
     }
@@ -117,27 +113,24 @@ impl<'a> Declarations<'a> {
         self.events.get(name).map(|event| &event.fields)
     }
 
-    /// What the name stands for among events, streams and patterns; `None`: an undeclared event.
+    /// Returns whether the name is an event, stream or pattern, or `None` for an undeclared event.
     pub fn named(&self, name: &str) -> Option<NameKind> {
         self.named.get(name).copied()
     }
 
-    /// Is this the place where an event, stream or pattern is declared first?
+    /// Returns whether `name` is the first declaration of an event, stream or pattern.
     pub fn is_first(&self, name: &Ident) -> bool {
         self.places.get(&name.name) == Some(&name.span)
     }
 
-    /// Is it a stream?
     pub fn is_stream(&self, name: &str) -> bool {
         self.named(name) == Some(NameKind::Stream)
     }
 
-    /// Is it a pattern?
     pub fn is_pattern(&self, name: &str) -> bool {
         self.named(name) == Some(NameKind::Pattern)
     }
 
-    /// The pattern of this name.
     pub fn pattern(&self, name: &str) -> Option<&'a ast::PatternDecl> {
         if !self.is_pattern(name) {
             return None;
@@ -148,43 +141,38 @@ impl<'a> Declarations<'a> {
         })
     }
 
-    /// The user function of this name.
     pub fn function(&self, name: &str) -> Option<&DeclaredFunction<'a>> {
         self.functions.get(name)
     }
 
-    /// The global of this name.
     pub fn global(&self, name: &str) -> Option<&'a ast::Let> {
         self.globals.get(name).copied()
     }
 
-    /// The declared connector of this name.
     pub fn connector(&self, name: &str) -> Option<&'a ast::ConnectorDecl> {
         self.connectors.get(name).copied()
     }
 
-    /// Is it a declared context?
     pub fn is_context(&self, name: &str) -> bool {
         self.contexts.contains_key(name)
     }
 
-    /// Names of streams, for did-you-mean.
+    /// Returns the stream names, for suggestions.
     pub fn names_of_streams(&self) -> Vec<Arc<str>> {
         self.named.iter().filter(|(_, named)| **named == NameKind::Stream).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Names of contexts, for did-you-mean.
+    /// Returns the context names, for suggestions.
     pub fn names_of_contexts(&self) -> Vec<Arc<str>> {
         self.contexts.keys().cloned().collect()
     }
 
-    /// Names of functions, lambdas that globals are bound to among them.
+    /// Returns the names of functions and global lambdas.
     pub fn names_of_functions(&self) -> Vec<Arc<str>> {
         let lambdas = self.globals.iter().filter(|(_, global)| matches!(global.value.kind, ast::ExprKind::Lambda(..)));
         self.functions.keys().chain(lambdas.map(|(name, _)| name)).cloned().collect()
     }
 
-    /// Names of globals.
     pub fn names_of_globals(&self) -> Vec<Arc<str>> {
         self.globals.keys().cloned().collect()
     }
@@ -203,7 +191,7 @@ impl<'a> Declarations<'a> {
         })
     }
 
-    /// So many of the nodes are functions of the plan.
+    /// Returns the number of nodes that become functions in the plan.
     pub(super) fn lowered_functions(&self) -> usize {
         let is_function = |node: &&DependencyNode| match node {
             DependencyNode::Function(_) => true,
@@ -212,32 +200,33 @@ impl<'a> Declarations<'a> {
         self.nodes.iter().filter(is_function).count()
     }
 
-    /// Functions and globals, what others rest on first.
+    /// Returns functions and globals in dependency order.
     pub(super) fn nodes_in_order(&self) -> impl Iterator<Item = (DeclarationId, DependencyNode<'a>)> {
         self.dependencies.order.iter().map(|id| (*id, self.nodes[*id]))
     }
 
-    /// May a function give a local of this name another value?
+    /// Returns whether any function reassigns a local with this name.
     pub(super) fn is_reassigned(&self, name: &str) -> bool {
         self.dependencies.reassigned.contains(name)
     }
 
-    /// What a function reads of the record for which `.process` calls it: names that are neither locals nor globals.
+    /// Returns the record fields that a function reads when `.process` calls it: the names that are neither locals nor
+    /// globals.
     pub(super) fn record_fields(&self, id: DeclarationId) -> &[Ident] {
         self.dependencies.record_fields.get(&id).map_or(&[], |fields| fields)
     }
 
-    /// Does this global rest on itself (reported)?
+    /// Returns whether the global is in a dependency cycle, which has already been reported.
     pub(super) fn depends_on_itself(&self, id: DeclarationId) -> bool {
         self.self_dependent.contains(&id)
     }
 
-    /// Type of a function; the declared type of a global is its result.
+    /// Returns a node's signature. For a global, the return type is its declared type.
     pub(super) fn signature(&self, id: DeclarationId) -> &Arc<FnType> {
         &self.signatures[id]
     }
 
-    /// A type as written in an annotation. False: something in it was refused.
+    /// Resolves a type annotation. The flag is false if an error was reported.
     pub(super) fn resolve_type(&self, ty: &ast::TypeExpr, problems: &mut Problems) -> (Type, bool) {
         resolve::resolve(ty, &|name| self.type_named(name), &|| self.names_of_types(), problems)
     }

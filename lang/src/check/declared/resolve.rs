@@ -1,4 +1,4 @@
-//! Types as written to types.
+//! Resolves type expressions to types.
 
 use super::FieldTypes;
 use crate::ast::{TypeExpr, TypeKind};
@@ -7,7 +7,7 @@ use crate::diagnostic::Diagnostic;
 use crate::value::Type;
 use std::sync::Arc;
 
-/// The type; `Any` and false where something was refused (E0209, E0902).
+/// Resolves `ty`. On an error (E0209, E0902), the invalid part becomes `Any` and the flag is false.
 pub(super) fn resolve(
     ty: &TypeExpr,
     named: &dyn Fn(&str) -> Option<Type>,
@@ -43,7 +43,7 @@ pub(super) fn resolve(
     }
 }
 
-/// The names that stand in a type.
+/// Collects the names that a type refers to.
 pub(super) fn names<'t>(ty: &'t TypeExpr, found: &mut Vec<&'t str>) {
     match &ty.kind {
         TypeKind::Name(name) => found.push(&name.name),
@@ -56,7 +56,7 @@ pub(super) fn names<'t>(ty: &'t TypeExpr, found: &mut Vec<&'t str>) {
     }
 }
 
-/// How large a type is when everything that it names is written out: parts and depth.
+/// Returns the node count and depth of the fully expanded type.
 pub(super) fn size(ty: &Type, of_record: &dyn Fn(&FieldTypes) -> (u64, u32)) -> (u64, u32) {
     match ty {
         Type::Array(element) => {

@@ -1,35 +1,35 @@
-//! Which argument is meant for which parameter: by position, then by name.
+//! Binds arguments to parameters, by position and then by name.
 
 use super::Expressions;
 use crate::ast::{Arg, Ident};
 use crate::diagnostic::Diagnostic;
 
-/// Arguments sorted by parameter.
+/// Arguments in parameter order.
 #[derive(Debug)]
 pub struct BoundArgs<'e> {
     /// One per parameter.
     pub args: Vec<Option<&'e Arg>>,
-    /// Those that no parameter takes (reported): their values want checking, too.
+    /// Arguments that match no parameter. They are already reported, but their values must still be checked.
     pub left_over: Vec<&'e Arg>,
-    /// Was nothing wrong?
+    /// Whether binding succeeded without errors.
     pub ok: bool,
 }
 
 /// The parameters of a call or operator.
 #[derive(Clone, Copy, Debug)]
 pub struct Parameters<'p> {
-    /// Names, in the order of positions.
+    /// The names, in positional order.
     pub names: &'p [&'p str],
-    /// So many of them may be given by position (the others only by name).
+    /// The number of parameters that may be passed by position. The rest must be named.
     pub positional: usize,
-    /// So many of the first ones must be given.
+    /// The number of leading parameters that are required.
     pub required: usize,
-    /// So many of the first ones are given already (receiver of a method).
+    /// The number of leading parameters that are already bound (a method's receiver).
     pub given: usize,
 }
 
 impl Expressions<'_> {
-    /// Sorts arguments by parameter: E0303 (too many or too few), E0304 (no such parameter), E0217 (given twice).
+    /// Binds arguments to parameters. Reports E0303 (wrong arity), E0304 (unknown parameter) and E0217 (duplicate).
     pub fn bind<'e>(&mut self, callee: &Ident, parameters: Parameters, args: &'e [Arg]) -> BoundArgs<'e> {
         let Parameters { names, positional, required, given } = parameters;
         let mut bound = BoundArgs { args: vec![None; names.len()], left_over: Vec::new(), ok: true };

@@ -1,11 +1,11 @@
-//! The built-in functions: names, parameters, result types (docs/language.md). What they compute is the evaluator's.
+//! Signatures of the built-in functions (docs/language.md). The evaluator implements them.
 
 use super::operator::may_contain;
 use crate::check::types;
 use crate::plan::{AggregateFn, Builtin};
 use crate::value::Type;
 
-/// What a parameter asks for.
+/// The types that a parameter accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     Any,
@@ -35,7 +35,7 @@ pub(super) enum Ask {
 }
 
 impl Ask {
-    /// For messages.
+    /// Returns a description for diagnostics.
     pub(super) fn name(self) -> &'static str {
         match self {
             Ask::Any => "anything",
@@ -62,7 +62,6 @@ impl Ask {
         }
     }
 
-    /// May a value of this type stand here?
     pub(super) fn accepts(self, ty: &Type) -> bool {
         use Type::{Array, Bool, Duration, Float, Int, Map, Record, Str, Time};
         if types::is_unknown(ty) {
@@ -92,7 +91,7 @@ impl Ask {
     }
 }
 
-/// What is known of a result.
+/// The rule that determines a function's return type.
 #[derive(Clone, Copy, Debug)]
 enum Gives {
     Bool,
@@ -105,15 +104,15 @@ enum Gives {
     Any,
     /// An array of unknown elements.
     Array,
-    /// As the first argument.
+    /// The type of the first argument.
     Same,
     /// `**`
     Power,
-    /// Of one kind with all arguments.
+    /// The common type of the arguments, which must all be of one kind.
     OneKind,
     /// An element of the first argument.
     Element,
-    /// The first argument with the last as an element more.
+    /// The first argument, with the last one added as an element.
     With,
     /// Sum of the elements.
     Sum,
@@ -121,17 +120,16 @@ enum Gives {
     Values,
     /// One of the arguments.
     OneOf,
-    /// Whether the second is in the first.
+    /// Whether the first argument contains the second.
     Contains,
-    /// Array of what the lambda gives.
+    /// An array of the lambda's results.
     Mapped,
 }
 
-/// A name with its parameters. With `more`, the last one may be repeated.
+/// The signature of a built-in function. If `variadic`, the last parameter may be repeated.
 #[derive(Debug)]
 pub(super) struct Signature {
     names: &'static [&'static str],
-    /// What is called.
     pub(super) builtin: Builtin,
     params: &'static [(&'static str, Ask)],
     required: usize,
@@ -290,26 +288,25 @@ const SIGNATURES: &[Signature] = &[
     of(&["in_network"], Builtin::InNetwork, &[("ip", Ask::Str), ("network", Ask::Str)], Gives::Bool),
 ];
 
-/// The function of this name.
+/// Looks up a built-in function by name.
 pub(super) fn find(name: &str) -> Option<&'static Signature> {
     SIGNATURES.iter().find(|signature| signature.names.contains(&name))
 }
 
-/// Is there a function of this name?
 pub(in crate::check) fn is_function(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// All names, for did-you-mean.
+/// Returns all function names, for suggestions.
 pub fn names<'n>() -> impl Iterator<Item = &'n str> {
     SIGNATURES.iter().flat_map(|signature| signature.names.iter().copied()).chain(["event_time", "event_type"])
 }
 
-/// Name and numbers of arguments of each function that takes values only; three arguments stand for any number.
+/// Returns the name and arity of each function that takes no lambda. Variadic functions get at most three arguments.
 #[cfg(test)]
 pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std::ops::RangeInclusive<usize>)> {
     use Builtin::*;
-    // These give null for all but a few strings, or have too many combinations of arguments.
+    // These return null for almost all strings, or have too many argument combinations.
     let is_special = |of: Builtin| {
         matches!(
             of,
@@ -338,12 +335,12 @@ pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std:
 }
 
 impl Signature {
-    /// Is the name that of a function only, not of an aggregate, too?
+    /// Returns whether no aggregate shares a name with this function.
     pub(super) fn is_no_aggregate(&self) -> bool {
         self.names.iter().all(|name| AggregateFn::named(name).is_none())
     }
 
-    /// Returns what `min` or `max` means with so many arguments, if that is the extreme of an array.
+    /// Returns the array overload of `min` or `max`, if the argument count selects it.
     pub(super) fn of_array(&self, found: usize) -> Option<Builtin> {
         match (self.builtin, found) {
             (Builtin::Min, 1) => Some(Builtin::MinOf),
@@ -357,12 +354,12 @@ impl Signature {
         self.params.last().filter(|_| self.has_option).map(|(name, _)| *name)
     }
 
-    /// Returns whether so many arguments include one for each parameter.
+    /// Returns whether `found` arguments cover every parameter.
     pub(super) fn is_complete(&self, found: usize) -> bool {
         found == self.params.len()
     }
 
-    /// How many arguments are asked, if `found` are not right.
+    /// Describes the expected argument count, if `found` does not match it.
     pub(super) fn wrong_number(&self, found: usize) -> Option<String> {
         let most = if self.more { usize::MAX } else { self.params.len() };
         if (self.required..=most).contains(&found) {
@@ -383,19 +380,18 @@ impl Signature {
         format!("{name}({}{more})", params.join(", "))
     }
 
-    /// Is the last argument a lambda?
     pub(super) fn takes_lambda(&self) -> bool {
         self.params.iter().any(|(_, ask)| *ask == Ask::Lambda)
     }
 
-    /// The parameters, the last one repeated for ever.
+    /// Returns the parameters. A variadic one repeats indefinitely.
     pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, Ask)> {
         let last = self.params.last().copied().filter(|_| self.more);
         self.params.iter().copied().chain(std::iter::repeat_n(last, if self.more { usize::MAX } else { 0 }).flatten())
     }
 
-    /// What is known of the result; the arguments have what the parameters ask for. `Err`: parameter, what it would have to
-    /// be beside the others, and what it is.
+    /// Infers the return type from arguments that each match their parameter. If they conflict with each other, the
+    /// error holds the parameter name, the expected type and the actual type.
     pub(super) fn result(&self, args: &[Type]) -> Result<Type, (&'static str, String, Type)> {
         let first = args.first().cloned().unwrap_or_default();
         Ok(match self.gives {
@@ -443,7 +439,7 @@ impl Signature {
         })
     }
 
-    /// Arguments that must be of one kind.
+    /// Returns the common type of arguments that must be of the same kind.
     fn one_kind(&self, args: &[Type]) -> Result<Type, (&'static str, String, Type)> {
         let known = args.iter().find(|ty| types::kind(ty).is_some());
         let kind = known.and_then(types::kind);
@@ -458,7 +454,7 @@ impl Signature {
     }
 }
 
-/// Is this (if anything) an index of an array, a key of a map?
+/// Returns whether `index`, if present, has the right type to index the array or map.
 fn is_place_in(place: Option<&Type>, collection: &Type) -> bool {
     match (collection, place) {
         (Type::Array(_), Some(place)) => Ask::Int.accepts(place),
@@ -467,7 +463,7 @@ fn is_place_in(place: Option<&Type>, collection: &Type) -> bool {
     }
 }
 
-/// The elements of an array, the values of a map.
+/// Returns the element type of an array or the value type of a map.
 pub(super) fn element(collection: Type) -> Type {
     match collection {
         Type::Array(element) => *element,

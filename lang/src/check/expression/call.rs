@@ -1,4 +1,5 @@
-//! Calls: a lambda bound by `let`; what the scope knows (aggregates, `prev`, …); user functions; built-in functions.
+//! Checks calls. Names resolve in this order: `let`-bound lambdas, scope functions (aggregates, `prev`, …), user
+//! functions, built-ins.
 
 use super::arguments::Parameters;
 use super::builtin::{self, Ask, Signature};
@@ -14,13 +15,13 @@ use crate::span::Span;
 use crate::value::Type;
 use std::sync::Arc;
 
-/// Functions of other dialects that are known and refused (E0902).
+/// Functions from other dialects that are recognized but unsupported (E0902).
 const UNSUPPORTED: [&str; 9] = ["now", "timestamp", "zip", "flatten", "format", "parse", "print", "hash", "random"];
 
-/// What other systems write around the size of a window.
+/// Window functions in other systems.
 const WINDOWS_ELSEWHERE: [&str; 6] = ["tumbling", "tumble", "sliding", "hopping", "hop", "session"];
 
-/// Shows how to write a function that other engines have for the values of earlier records.
+/// Returns help text for other engines' functions that read earlier records, such as `lag`.
 pub fn earlier_value_help(name: &str) -> Option<String> {
     let item = match name.to_ascii_lowercase().as_str() {
         "lag" | "prev" | "previous" => "before: prev(x)",
@@ -32,7 +33,7 @@ pub fn earlier_value_help(name: &str) -> Option<String> {
 }
 
 impl Expressions<'_> {
-    /// `receiver.name(args)`, as far as the scope knows the function.
+    /// Resolves `receiver.name(args)` if the scope defines the function.
     pub(super) fn scope_method(
         &mut self,
         receiver: &AstExpr,
@@ -44,7 +45,7 @@ impl Expressions<'_> {
         let with_lambda = args.iter().any(|arg| matches!(arg.value.kind, ExprKind::Lambda(..)));
         let is_plain = || builtin::find(&name.name).is_some_and(Signature::is_no_aggregate) && !with_lambda;
         if self.is_bound_lambda(name) || is_plain() {
-            // The scope would have nothing to say, and copying the receivers of a long chain is dear.
+            // The scope cannot define this name, and cloning the receivers of a long chain is expensive.
             return None;
         }
         let mut all = Vec::with_capacity(args.len() + 1);
@@ -67,7 +68,7 @@ impl Expressions<'_> {
         self.frame.find(&name.name).is_some_and(|local| local.lambda.is_some())
     }
 
-    /// A call that the scope does not know. `receiver` is the first argument of a method.
+    /// Checks a call to a function that the scope does not define. `receiver` is the first argument of a method call.
     pub(super) fn call(
         &mut self,
         name: &Ident,
@@ -111,7 +112,7 @@ impl Expressions<'_> {
         })
     }
 
-    /// Is it a function that can be called outside of `.aggregate`, or one that is known and refused?
+    /// Returns whether `name` is callable outside `.aggregate`, or is a recognized but unsupported function.
     pub fn knows_function(&self, name: &str) -> bool {
         self.is_user_function(name)
             || matches!(name, "event_time" | "event_type")
@@ -120,7 +121,7 @@ impl Expressions<'_> {
             || UNSUPPORTED.contains(&name)
     }
 
-    /// `topic()` where no record is, or one that was made here.
+    /// Builds the diagnostic for `topic()` or a similar call that has no unmodified input record.
     fn property_outside(&self, name: &Ident, args: &[Arg]) -> Diagnostic {
         let name = Ident { name: name.name.clone(), span: name.span };
         let is_header = &*name.name == "header";
@@ -150,7 +151,7 @@ impl Expressions<'_> {
         problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
     }
 
-    /// `min(xs)`, `max(xs)`. With anything but an array, the aggregate is meant.
+    /// Checks `min(xs)` or `max(xs)`. If the argument is not an array, the call is treated as a misplaced aggregate.
     fn call_extreme_of_array(
         &mut self,
         function: Builtin,
@@ -189,7 +190,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// Reports, and checks the arguments all the same: what is wrong in them does not follow from this.
+    /// Reports `problem` and still checks the arguments, whose errors are independent of it.
     fn refuse_call(&mut self, problem: Diagnostic, args: &[Arg], scope: &mut dyn Scope) -> TypedExpr {
         self.report(problem);
         for arg in args {
@@ -198,7 +199,7 @@ impl Expressions<'_> {
         self.refused()
     }
 
-    /// Checks an argument of a call that is refused anyway; it may be a lambda.
+    /// Checks an argument of an invalid call. Lambdas are allowed.
     pub(super) fn check_loosely(&mut self, value: &AstExpr, scope: &mut dyn Scope) {
         match &value.kind {
             ExprKind::Lambda(params, body) => {
@@ -214,7 +215,7 @@ impl Expressions<'_> {
         self.declared.function(name).is_some() || matches!(self.globals.get(name), Some(Global::Lambda(..)))
     }
 
-    /// `f(args)` of a `fn`, or of a lambda that a global is bound to.
+    /// Checks a call to a `fn` or a global lambda.
     fn call_user_function(
         &mut self,
         name: &Ident,
@@ -233,7 +234,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// Index and type of a user function.
+    /// Returns the index and signature of a user function.
     fn signature_of(&self, name: &str) -> Option<(u32, Arc<FnType>)> {
         if let Some(function) = self.declared.function(name) {
             return Some((function.id, function.ty.clone()));
@@ -244,7 +245,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// The call in `.process(f(args))`: index of the function and its arguments.
+    /// Checks the call in `.process(f(args))` and returns the function index and the arguments.
     pub fn process_call(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> Option<(u32, Vec<Expr>)> {
         let (name, args) = match &expr.kind {
             ExprKind::Call(name, args) if self.is_user_function(&name.name) => (name, args),
@@ -260,7 +261,8 @@ impl Expressions<'_> {
         self.user_call(name, None, args, scope, true).map(|(id, args, _)| (id, args))
     }
 
-    /// Function, arguments in the order of its parameters, and result type. `in_process`: does `.process` call it?
+    /// Returns the function index, the arguments in parameter order and the return type. `in_process` is true if
+    /// `.process` is the caller.
     pub(super) fn user_call(
         &mut self,
         name: &Ident,
@@ -299,7 +301,7 @@ impl Expressions<'_> {
         Some((id, values, function.ret.clone()))
     }
 
-    /// What a function reads of the record for which it is called: in a function that is the record of the caller.
+    /// Returns the record fields that the callee reads. Inside a function, they come from the caller's record.
     fn record_fields(&mut self, callee: &Ident, id: u32, scope: &mut dyn Scope, in_process: bool) -> Option<Vec<Expr>> {
         let fields = self.declared.record_fields(id as usize);
         self.multiply(callee, fields.iter().map(|field| field.name.len() as u64 + 1).sum())?;
@@ -324,7 +326,7 @@ impl Expressions<'_> {
         Some(values)
     }
 
-    /// E0301 for an argument.
+    /// Reports an argument type mismatch (E0301).
     fn wrong_argument(&mut self, callee: &Ident, param: &str, asked: &str, found: &Type) {
         let message = format!("{} takes {asked} for {param}, found {}", callee.name, types::name(found));
         self.report(Diagnostic::new("E0301", callee.span, message));

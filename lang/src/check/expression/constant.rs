@@ -1,4 +1,4 @@
-//! Constant arguments: literals, globals and arithmetic (sizes, durations, limits, names of topics).
+//! Constant arguments such as sizes, durations, limits and topic names, built from literals, globals and arithmetic.
 
 use super::Expressions;
 use crate::ast::AstExpr;
@@ -10,19 +10,19 @@ use crate::time_zone;
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// What came of an expression that should be constant.
+/// The result of evaluating an expression that must be constant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Constant {
     /// A value and its static type.
     Value(Value, Type),
-    /// Right in itself, but only known at run time.
+    /// Valid, but only known at run time.
     Other,
-    /// Refused, and reported.
+    /// An error was reported.
     Refused,
 }
 
 impl Expressions<'_> {
-    /// The value of a constant expression.
+    /// Evaluates a constant expression.
     pub fn constant(&mut self, expr: &AstExpr) -> Constant {
         let refusals = self.refusals();
         let typed = self.check(expr, &mut EmptyScope);
@@ -35,7 +35,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// A duration above zero, in ns. `name` is the operator or parameter.
+    /// Evaluates a positive duration, in ns. `name` is the operator or parameter.
     pub fn positive_duration(&mut self, name: &str, expr: &AstExpr) -> Option<i64> {
         self.asked(name, expr, "a positive duration", "for example `10s` or `5m`", |value| match value {
             Value::Duration(ns) if *ns > 0 => Some(*ns),
@@ -43,7 +43,7 @@ impl Expressions<'_> {
         })
     }
 
-    /// A duration of at least zero, in ns (`out_of_order`, `idle`, `allowed_lateness`).
+    /// Evaluates a non-negative duration, in ns (`out_of_order`, `idle`, `allowed_lateness`).
     pub fn duration_or_zero(&mut self, name: &str, expr: &AstExpr) -> Option<i64> {
         self.asked(name, expr, "a positive duration or 0", "for example `10s` or `0s`", |value| match value {
             Value::Duration(ns) if *ns >= 0 => Some(*ns),
@@ -52,7 +52,6 @@ impl Expressions<'_> {
         })
     }
 
-    /// An integer above zero.
     pub fn positive_integer(&mut self, name: &str, expr: &AstExpr) -> Option<u64> {
         self.asked(name, expr, "a positive integer", "for example `10`", |value| match value {
             Value::Int(int) if *int > 0 => u64::try_from(*int).ok(),
@@ -60,7 +59,7 @@ impl Expressions<'_> {
         })
     }
 
-    /// A string.
+    /// Evaluates a constant string.
     pub fn text(&mut self, name: &str, expr: &AstExpr) -> Option<Arc<str>> {
         self.asked(name, expr, "a string", "write it in quotes", |value| match value {
             Value::Str(text) => Some(text.clone()),
@@ -68,7 +67,7 @@ impl Expressions<'_> {
         })
     }
 
-    /// The zone's own spelling of its name, or the offset as it stands; else this code.
+    /// Returns the canonical zone name, or an offset unchanged. Reports `code` if the zone is unknown.
     pub fn time_zone(&mut self, code: &'static str, name: Arc<str>, span: Span) -> Option<Arc<str>> {
         if let Some(zone) = time_zone::find(&name) {
             return Some(zone.iana_name().map_or(name, Arc::from));
@@ -87,13 +86,14 @@ impl Expressions<'_> {
         None
     }
 
-    /// E0305 for a value that is missing or not what is asked. `span`: the value's place, or the operator's name if there
-    /// is no value.
+    /// Reports E0305 for a missing or invalid value. `span` is that of the value, or of the operator name if the value
+    /// is missing.
     pub fn misfit(&mut self, name: &str, what: &str, help: &str, span: Span) {
         self.report(Diagnostic::new("E0305", span, format!("{name} takes {what}")).help(help));
     }
 
-    /// A constant of the form that `accept` takes; else E0305, unless it was refused for something else.
+    /// Evaluates a constant and converts it with `accept`. Reports E0305 on failure, unless another error was already
+    /// reported.
     pub fn asked<T>(
         &mut self,
         name: &str,

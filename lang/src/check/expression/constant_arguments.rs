@@ -1,4 +1,4 @@
-//! Checks the patterns, formats and time zones that built-in functions get as constants.
+//! Validates constant patterns, formats and time zones that are passed to built-in functions.
 
 use super::Expressions;
 use crate::check::scope::TypedExpr;
@@ -15,12 +15,12 @@ use jiff::tz::TimeZone;
 use regex::Regex;
 use std::sync::Arc;
 
-/// Compiled sizes of regular expressions, with the constant steps that compiling one of that size costs.
+/// Size limits for compiled regular expressions, each with its cost in constant evaluation steps.
 const REGEX_COSTS: [(usize, u32); 3] = [(64 << 10, 500), (1 << 20, 5000), (REGEX_BYTES, 50_000)];
 const STRFTIME: &str = "formats are those of strftime, such as \"%Y-%m-%d %H:%M:%S\"";
 
 impl Expressions<'_> {
-    /// `spans` has one for each argument.
+    /// `spans` has one entry per argument.
     pub(super) fn check_constant_arguments(&mut self, function: Builtin, args: &[TypedExpr], spans: &[Span]) {
         use Builtin::*;
         let constant = |index: usize| match &args.get(index)?.expr {
@@ -102,7 +102,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// Compiles each distinct pattern once, at the expense of the steps for constants.
+    /// Compiles each distinct pattern once, and charges the cost to the constant evaluation budget.
     fn regex(&mut self, pattern: &Arc<str>) -> Result<Regex, String> {
         if let Some(known) = self.regexes.get(pattern) {
             return known.clone();
@@ -113,7 +113,7 @@ impl Expressions<'_> {
                 self.constant_steps.checked_sub(steps).ok_or("the program has too many, or they are too large")?;
             compiled = match patterns::compile(pattern, max_bytes) {
                 Err(regex::Error::CompiledTooBig(_)) => continue,
-                // The cause follows a picture of the pattern.
+                // The error text shows the pattern first and the cause last.
                 result => {
                     result.map_err(|error| error.to_string().rsplit("error: ").next().unwrap_or_default().to_owned())
                 }

@@ -1,6 +1,6 @@
-//! Constant folding: an expression whose parts are constants is evaluated once, by what also evaluates it at run time.
+//! Constant folding, using the same evaluator as at run time.
 //!
-//! What would be large is left to run time, so that a short program cannot make a huge plan.
+//! Large values are not folded, so that a short program cannot produce a huge plan.
 
 use super::Expressions;
 use crate::check::scope::TypedExpr;
@@ -8,11 +8,11 @@ use crate::eval::interpreter::{EmptyRecord, Evaluator};
 use crate::plan::Expr;
 use crate::value::Value;
 
-/// A folded constant has at most so many parts and bytes of text.
+/// The maximum size of a folded constant, counting elements and string bytes.
 const FOLDED_SIZE: usize = 16 << 10;
 
 impl Expressions<'_> {
-    /// The constant that `typed` is, if its parts are constants.
+    /// Folds `typed` to a constant if all its operands are constants.
     pub(super) fn folded(&mut self, typed: TypedExpr) -> TypedExpr {
         if !has_constant_parts(&typed.expr) {
             return typed;
@@ -20,13 +20,14 @@ impl Expressions<'_> {
         let mut evaluator = Evaluator::new([]).with_steps(self.folding_steps);
         let (value, steps) = evaluator.eval_counted(&typed.expr, &EmptyRecord);
         self.folding_steps = steps;
-        // A range that is too long to be a value can still follow `in`.
+        // A range that is too long to materialize is still valid after `in`.
         let is_long_range = matches!(typed.expr, Expr::Range(..)) && value == Value::Null;
         let is_constant = !evaluator.limit_hit() && !is_long_range && is_within(&value, FOLDED_SIZE);
         if is_constant { TypedExpr { expr: Expr::Const(value), ty: typed.ty } } else { typed }
     }
 
-    /// The value of a constant, null if calls nest too deeply in it. `None`: the constants of the program take too many steps.
+    /// Evaluates a constant. The result is null if calls nest too deeply, and `None` if the program's step budget is
+    /// exhausted.
     pub(in crate::check) fn evaluate(&mut self, expr: &Expr) -> Option<Value> {
         let mut evaluator = Evaluator::new(self.functions.as_slice()).with_steps(self.constant_steps);
         let (value, steps) = evaluator.eval_counted(expr, &EmptyRecord);
@@ -35,7 +36,8 @@ impl Expressions<'_> {
     }
 }
 
-/// Can it be evaluated now? Calls of user functions cannot: running into a limit is an event of run time.
+/// Returns whether `expr` can be folded. User function calls cannot, because exceeded limits must be reported at run
+/// time.
 fn has_constant_parts(expr: &Expr) -> bool {
     let constant = |part: &Expr| matches!(part, Expr::Const(_));
     match expr {
@@ -55,7 +57,8 @@ fn has_constant_parts(expr: &Expr) -> bool {
     }
 }
 
-/// Has the value at most `size` parts and bytes of text? The work is bounded by `size`, too, however often parts are shared.
+/// Returns whether the value has at most `size` elements and string bytes. Takes O(`size`) time, even if elements are
+/// shared.
 pub(in crate::check) fn is_within(value: &Value, size: usize) -> bool {
     let mut open = vec![value];
     let mut left = size;

@@ -1,7 +1,7 @@
-//! Locals and the slots of the frame in which they live at run time.
+//! Local variables and their run-time frame slots.
 //!
-//! A slot belongs to one local for the whole of a function (or of an expression outside functions): a lambda that is bound
-//! by `let` is written out where it is called, long after its parameters have gone out of scope.
+//! Slots are never reused within a function or top-level expression, because a `let`-bound lambda is inlined at its
+//! call sites, after its parameters have gone out of scope.
 
 use crate::ast::Ident;
 use crate::plan::Body;
@@ -15,16 +15,16 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct Frame {
     locals: Vec<Local>,
-    /// Places of the locals of each name, the innermost last.
+    /// Indices into `locals` for each name, innermost last.
     by_name: HashMap<Arc<str>, Vec<usize>>,
     slots: u32,
-    /// Loops around the statement that is being lowered.
+    /// The loop nesting depth of the current statement.
     pub(in crate::check) loops: u32,
-    /// May `emit` stand here?
+    /// Whether `emit` is allowed.
     pub(in crate::check) emits: bool,
-    /// Of a function that `.process` calls, where fields of its record live.
+    /// The slots of the record's fields, in a function that `.process` calls.
     pub(in crate::check) record_fields: HashMap<Arc<str>, u32>,
-    /// Name and declared result of the function, for its `return`s; `None` in a lambda.
+    /// The function's name and declared return type, for checking `return`. `None` in a lambda.
     pub(in crate::check) result: Option<(Ident, Type)>,
 }
 
@@ -32,41 +32,37 @@ pub struct Frame {
 #[derive(Clone, Debug)]
 pub struct Local {
     pub name: Arc<str>,
-    /// Where it is declared.
+    /// The declaration's span.
     pub span: crate::span::Span,
-    /// Where it lives.
     pub slot: u32,
-    /// What is known of its values.
+    /// The inferred type.
     pub ty: Type,
-    /// What it was declared as; assignments convert to it.
+    /// The declared type, to which assignments convert.
     pub declared: Type,
-    /// May `:=` change it?
     pub reassignment: Reassignment,
-    /// What it stands for if it is a lambda.
+    /// Set if the local is bound to a lambda.
     pub lambda: Option<Rc<BoundLambda>>,
 }
 
-/// What `:=` does to a local.
+/// Whether a local can be reassigned with `:=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reassignment {
-    /// It gives it another value.
     Allowed,
-    /// The same, but the `let` at this place should be a `var`.
+    /// Allowed, with a warning that the `let` at this span should be a `var`.
     Warned(Span),
-    /// It is an error.
     Refused,
 }
 
 /// A lambda bound by `let`.
 #[derive(Debug)]
 pub struct BoundLambda {
-    /// Slots of its parameters.
+    /// The parameter slots.
     pub params: Vec<u32>,
     /// Lowered once.
     pub body: Body,
-    /// Type of its value.
+    /// The return type.
     pub ty: Type,
-    /// Text of the body, with that of the lambdas it calls.
+    /// The source size of the body, including the lambdas that it calls.
     pub bytes: u64,
 }
 
@@ -76,7 +72,7 @@ impl Frame {
         Frame { emits: true, result: Some(result), ..Frame::default() }
     }
 
-    /// A frame of its own for a new expression outside functions.
+    /// Resets the frame for a new top-level expression.
     pub(super) fn restart(&mut self) {
         if self.locals.is_empty() && self.result.is_none() && !self.emits {
             self.slots = 0;
@@ -88,7 +84,7 @@ impl Frame {
         self.slots
     }
 
-    /// Where the current block begins; give it back to [`Frame::leave`].
+    /// Starts a block. Pass the result to [`Frame::leave`].
     pub fn enter(&self) -> usize {
         self.locals.len()
     }
@@ -102,13 +98,12 @@ impl Frame {
         }
     }
 
-    /// A slot for a new local.
+    /// Allocates a slot.
     pub fn slot(&mut self) -> u32 {
         self.slots += 1;
         self.slots - 1
     }
 
-    /// Declares a local.
     pub fn declare(&mut self, local: Local) {
         self.by_name.entry(local.name.clone()).or_default().push(self.locals.len());
         self.locals.push(local);
@@ -119,7 +114,7 @@ impl Frame {
         self.by_name.get(name)?.last().map(|place| &self.locals[*place])
     }
 
-    /// Names of all locals, for did-you-mean.
+    /// Returns the names of all locals, for suggestions.
     pub fn names(&self) -> impl Iterator<Item = Arc<str>> {
         self.locals.iter().map(|local| local.name.clone())
     }

@@ -13,7 +13,7 @@ use crate::value::Type;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-/// A lambda bound by `let` is written out at every call; a program may come to so much text by that.
+/// The maximum source size that inlining may add to a program. A `let`-bound lambda is inlined at every call.
 const MULTIPLIED_BYTES: u64 = 8 << 20;
 
 /// A lowered lambda.
@@ -21,12 +21,12 @@ pub(in crate::check) struct Lambda {
     /// Slots of the parameters.
     pub(in crate::check) params: Vec<u32>,
     pub(in crate::check) body: Body,
-    /// Type of its value.
+    /// The return type.
     pub(in crate::check) ty: Type,
 }
 
 impl Expressions<'_> {
-    /// `map(array, x => e)` and its like.
+    /// Checks a higher-order call such as `map(array, x => e)`.
     pub(super) fn call_with_lambda(
         &mut self,
         signature: &'static Signature,
@@ -69,7 +69,7 @@ impl Expressions<'_> {
         TypedExpr { expr: Expr::Call(signature.builtin, vec![array.expr, function]), ty }
     }
 
-    /// Something else than a lambda where one is asked.
+    /// Reports an argument that should be a lambda.
     fn not_a_lambda(&mut self, callee: &Ident, value: &AstExpr, scope: &mut dyn Scope) {
         if let ExprKind::Name(name) = &value.kind {
             let bound = self.frame.find(name).is_some_and(|local| local.lambda.is_some());
@@ -135,7 +135,7 @@ impl Expressions<'_> {
         Lambda { params: slots, body, ty }
     }
 
-    /// E0217 for the second of two parameters of one name.
+    /// Reports duplicate parameter names (E0217).
     pub(in crate::check) fn report_twice<'n>(&mut self, names: impl Iterator<Item = &'n Ident>) {
         let mut seen = HashSet::new();
         for name in names {
@@ -172,7 +172,7 @@ impl Expressions<'_> {
         });
     }
 
-    /// A call of such a lambda.
+    /// Checks a call to a `let`-bound lambda.
     pub(super) fn call_bound_lambda(
         &mut self,
         name: &Ident,
@@ -207,7 +207,7 @@ impl Expressions<'_> {
         TypedExpr { expr, ty: lambda.ty.clone() }
     }
 
-    /// A call of this stands for so many bytes of text more than it has; `None`: for too many, which is reported.
+    /// Charges `bytes` to the inlining budget. Reports an error and returns `None` if the budget is exceeded.
     pub(super) fn multiply(&mut self, callee: &Ident, bytes: u64) -> Option<()> {
         self.multiplied_bytes = self.multiplied_bytes.saturating_add(bytes);
         if self.multiplied_bytes <= MULTIPLIED_BYTES {
@@ -218,7 +218,7 @@ impl Expressions<'_> {
         None
     }
 
-    /// `events => condition` over a list of records, as a lambda of the plan.
+    /// Lowers `events => condition`, a predicate over a list of records.
     pub(in crate::check) fn condition_on_records(&mut self, params: &[Ident], body: &LambdaBody, span: Span) -> Expr {
         let outer = std::mem::take(&mut self.frame);
         let records = Type::Array(Box::new(types::open_map()));
@@ -228,7 +228,7 @@ impl Expressions<'_> {
         Expr::Lambda(lambda.params, Box::new(lambda.body))
     }
 
-    /// E0302 for a lambda that is to decide and gives no truth value.
+    /// Reports E0302 if a predicate does not return a bool.
     fn check_test(&mut self, lambda: &Lambda, body: &LambdaBody, span: Span) {
         if lambda.ty == Type::Bool || types::is_unknown(&lambda.ty) {
             return;
@@ -241,7 +241,7 @@ impl Expressions<'_> {
         self.report(Diagnostic::new("E0302", span, message));
     }
 
-    /// A lambda where a value is asked (E0306).
+    /// Reports a lambda that is used as a value (E0306).
     pub(super) fn misplaced_lambda(
         &mut self,
         span: Span,

@@ -116,7 +116,7 @@ fn names_of(fields: &[(Arc<str>, Type)]) -> Vec<&str> {
     fields.iter().map(|(field, _)| &**field).collect()
 }
 
-/// Type of `collection[index]`; `None`: they do not fit.
+/// Returns the type of `collection[index]`, or `None` on a type mismatch.
 pub(super) fn element(collection: &Type, index: &TypedExpr) -> Option<Type> {
     let is = |ty: &Type| types::is_unknown(&index.ty) || index.ty == *ty;
     match collection {

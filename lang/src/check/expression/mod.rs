@@ -1,7 +1,7 @@
-//! Expressions: names resolved, types checked, constants folded, lowered for the plan.
+//! Name resolution, type checking, constant folding and lowering of expressions.
 //!
-//! What a name means is asked of a [`Scope`]; what an expression does with it is decided here. The left sides of long chains
-//! (`a + b + …`, `x.f().g()…`) are walked in a loop, so that depth of recursion follows the nesting that the parser allows.
+//! Names are resolved by a [`Scope`]. Left-associative chains (`a + b + …`, `x.f().g()…`) are walked iteratively, so
+//! the parser's nesting limit also bounds the recursion depth.
 
 mod arguments;
 mod builtin;
@@ -41,50 +41,49 @@ use crate::value::{Type, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What a global stands for.
+/// The definition of a global.
 #[derive(Clone, Debug)]
 pub(super) enum Global {
     /// A constant.
     Value(Value, Type),
-    /// A lambda, lowered as this function of the plan.
+    /// A lambda, lowered to the plan function with this index.
     Lambda(u32, Arc<FnType>),
-    /// Something in it was refused, so nothing follows from it.
+    /// The definition has an error. Its uses cause no further errors.
     Refused,
 }
 
-/// The checker of expressions, and what all expressions of a program share.
+/// The expression checker, with the state that all expressions of a program share.
 #[derive(Debug)]
 pub struct Expressions<'a> {
     pub(super) declared: &'a Declarations<'a>,
     pub(super) problems: Problems,
-    /// Errors and things that rest on refused ones so far; who compares it before and after knows whether to go on.
+    /// Counts errors and uses of invalid items. Callers compare it before and after a check to detect failure.
     refusals: u64,
     pub(super) frame: Frame,
     depth: u32,
-    /// Is what is being checked only shown to people?
+    /// Whether the current expression is only used for display.
     is_shown: bool,
     pub(super) functions: Vec<plan::Function>,
     pub(super) globals: HashMap<Arc<str>, Global>,
     pub(super) connectors: Vec<plan::Connector>,
     pub(super) known: KnownConnectors<'a>,
-    /// Text of lambdas that calls have multiplied so far.
+    /// The source size of the lambdas inlined so far.
     multiplied_bytes: u64,
-    /// Steps that the evaluation of constants may still take.
+    /// The remaining step budget for constant evaluation.
     constant_steps: u32,
-    /// Steps that folding may still take. What comes behind them is computed where it is used.
+    /// The remaining step budget for folding. Once it is exhausted, expressions are evaluated at run time.
     folding_steps: u32,
-    /// The regular expressions so far, or why they are invalid.
+    /// A cache of compiled regular expressions and compilation errors.
     regexes: HashMap<Arc<str>, Result<regex::Regex, String>>,
 }
 
-/// What [`Expressions`] leaves behind.
+/// The output of [`Expressions`].
 #[derive(Debug)]
 pub struct Checked {
     /// All user functions.
     pub functions: Vec<plan::Function>,
-    /// Declared connectors, and those of the cluster that are used.
+    /// The declared connectors, and the cluster connectors that the program uses.
     pub connectors: Vec<plan::Connector>,
-    /// Everything that was reported.
     pub problems: Problems,
 }
 
@@ -117,12 +116,12 @@ impl<'a> Expressions<'a> {
         self.declared
     }
 
-    /// Functions, connectors and problems, when the last expression has been checked.
+    /// Returns the functions, connectors and diagnostics. Call after the last expression has been checked.
     pub fn finish(self) -> Checked {
         Checked { functions: self.functions, connectors: self.connectors, problems: self.problems }
     }
 
-    /// Notes a problem.
+    /// Records a diagnostic.
     pub fn report(&mut self, problem: Diagnostic) {
         let problem = match problem.code {
             "E0206" | "E0214" if self.is_shown => {
@@ -137,23 +136,23 @@ impl<'a> Expressions<'a> {
         self.problems.report(problem);
     }
 
-    /// The `help:` line for an unknown name: the nearest of `known`.
+    /// Returns a `help:` line that suggests the closest name in `known`.
     pub fn did_you_mean<N: AsRef<str>>(&self, name: &str, known: impl FnOnce() -> Vec<N>) -> Option<String> {
         self.problems.did_you_mean(name, known)
     }
 
-    /// Has anything been refused since this number was taken? A caller that must not report follow-up errors asks.
+    /// Returns the error count. Callers compare it before and after a check to avoid follow-on errors.
     pub fn refusals(&self) -> u64 {
         self.refusals
     }
 
-    /// What stands for a refused expression: null, of which nothing is known, so that nothing follows from it.
+    /// Returns the placeholder for an invalid expression: a null of type `Any`, which causes no follow-on errors.
     pub fn refused(&mut self) -> TypedExpr {
         self.refusals += 1;
         TypedExpr { expr: Expr::Const(Value::Null), ty: Type::Any }
     }
 
-    /// A type as written in an annotation (E0209, E0902).
+    /// Resolves a type annotation (E0209, E0902).
     pub fn resolve_type(&mut self, ty: &TypeExpr) -> Type {
         let (resolved, ok) = self.declared.resolve_type(ty, &mut self.problems);
         if !ok {
@@ -162,14 +161,14 @@ impl<'a> Expressions<'a> {
         resolved
     }
 
-    /// A value.
+    /// Checks and lowers an expression that is used as a value.
     pub fn check(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
         let found = self.resolve(expr, scope);
         self.value_of(found, expr, scope)
     }
 
-    /// A value that is only shown to people. It cannot change a result, so names that its record does not have are null, with a
-    /// warning.
+    /// Checks an expression that is only displayed. It cannot affect results, so unknown fields are null and only cause
+    /// a warning.
     pub fn check_shown(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
         let around = std::mem::replace(&mut self.is_shown, true);
         let shown = self.check(expr, scope);
@@ -177,7 +176,7 @@ impl<'a> Expressions<'a> {
         shown
     }
 
-    /// A condition: bool, or unknown (E0302).
+    /// Checks a condition. Reports E0302 unless its type is bool or unknown.
     pub fn condition(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
         let condition = self.check(expr, scope);
         if types::is_unknown(&condition.ty) || condition.ty == Type::Bool {
@@ -189,7 +188,7 @@ impl<'a> Expressions<'a> {
         self.refused()
     }
 
-    /// A value, or an object of the scope that is not used as a value yet.
+    /// Resolves an expression to a value or a scope object.
     pub fn resolve(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> Resolution {
         if self.depth == 0 {
             self.frame.restart();
@@ -200,7 +199,7 @@ impl<'a> Expressions<'a> {
         found
     }
 
-    /// Makes a value of what a name or member stands for that was `called` so.
+    /// Converts a resolution to a value. `called` is the expression that was resolved.
     pub fn value_of(&mut self, found: Resolution, called: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
         match found {
             Resolution::Value(typed) => typed,
@@ -232,7 +231,7 @@ impl<'a> Expressions<'a> {
         found
     }
 
-    /// An expression whose left side is `left`.
+    /// Checks one link of a chain, whose left operand has resolved to `left`.
     fn link(&mut self, expr: &AstExpr, left: Resolution, scope: &mut dyn Scope) -> Resolution {
         let typed = match &expr.kind {
             ExprKind::Member(receiver, name) => {
@@ -272,7 +271,7 @@ impl<'a> Expressions<'a> {
         Resolution::Value(typed)
     }
 
-    /// An expression without such a left side.
+    /// Checks an expression that is not a chain link.
     fn leaf(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> Resolution {
         let constant = |value: Value| TypedExpr { ty: types::of_value(&value), expr: Expr::Const(value) };
         Resolution::Value(match &expr.kind {
@@ -310,7 +309,7 @@ impl<'a> Expressions<'a> {
     }
 }
 
-/// The left side of what may be chained without nesting.
+/// Returns the left operand of an expression that can be chained.
 fn left_side(kind: &ExprKind) -> Option<&AstExpr> {
     match kind {
         ExprKind::Binary(_, _, left, _)

@@ -1,5 +1,5 @@
-//! Bare names: a local or parameter; what the scope knows; a global; a field of an undeclared event, or of the record for which
-//! `.process` calls a function.
+//! Resolves bare names, in this order: locals and parameters, names in the scope, globals, and fields of an undeclared
+//! event or of the record that `.process` passes to a function.
 
 use super::{Expressions, Global};
 use crate::ast::Ident;
@@ -11,11 +11,11 @@ use crate::span::Span;
 use crate::value::Type;
 use std::sync::Arc;
 
-/// So many names are listed when none is near to the unknown one.
+/// The maximum number of names listed when none is similar to the unknown name.
 const LISTED_NAMES: usize = 8;
 
 impl Expressions<'_> {
-    /// What a bare name stands for.
+    /// Resolves a bare name.
     pub(super) fn name(&mut self, name: &Ident, scope: &mut dyn Scope) -> Resolution {
         if *name.name == *PLACEHOLDER && self.problems.names.is_some() {
             return Resolution::Value(self.unknown_name(name, scope));
@@ -64,14 +64,14 @@ impl Expressions<'_> {
         (NameMeaning::Field, Resolution::Value(value))
     }
 
-    /// E0306
+    /// Reports a function that is used as a value (E0306).
     pub(super) fn function_as_value(&mut self, name: &Ident) -> TypedExpr {
         let problem = Diagnostic::new("E0306", name.span, format!("`{}` is a function, not a value", name.name));
         self.report(problem.help(format!("call it: `{}(…)`", name.name)));
         self.refused()
     }
 
-    /// E0206 where there is a record, E0207 where there is none.
+    /// Reports E0206 if a record is in scope, and E0207 otherwise.
     fn unknown_name(&mut self, name: &Ident, scope: &mut dyn Scope) -> TypedExpr {
         let near = self.did_you_mean(&name.name, || {
             let mut known: Vec<Arc<str>> = self.frame.names().collect();

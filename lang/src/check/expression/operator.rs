@@ -1,4 +1,4 @@
-//! Operators: which operand types fit, what type results.
+//! Type checking of unary and binary operators.
 
 use super::Expressions;
 use crate::ast::{AstExpr, BinOp, ExprKind, Ident, UnOp};
@@ -112,7 +112,7 @@ impl Expressions<'_> {
         self.folded(TypedExpr { expr: Expr::Coalesce(Box::new(left.expr), Box::new(right.expr)), ty })
     }
 
-    /// `from..to`, not folded: a `for` runs over ranges that no array could hold.
+    /// Checks `from..to` without folding it, because `for` can iterate over ranges that are too large for an array.
     pub(in crate::check) fn range(
         &mut self,
         inclusive: bool,
@@ -187,7 +187,7 @@ impl Expressions<'_> {
         self.folded(TypedExpr { expr: Expr::Map(checked), ty })
     }
 
-    /// E0301 for an operator.
+    /// Reports an operand type mismatch (E0301).
     pub(super) fn not_applicable(&mut self, symbol: Span, operator: &str, left: &Type, right: &Type) {
         let message = format!("`{operator}` cannot be applied to {} and {}", types::name(left), types::name(right));
         let problem = Diagnostic::new("E0301", symbol, message);
@@ -220,7 +220,7 @@ fn unary_type(op: UnOp, operand: &Type) -> Option<Type> {
     }
 }
 
-/// Result of a binary operator; `None`: the operands do not fit, whatever their values.
+/// Returns the result type of a binary operator, or `None` if the operand types can never match.
 fn binary_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
     let a = types::kind(left);
     let b = types::kind(right);
@@ -239,7 +239,8 @@ fn binary_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
     }
 }
 
-/// Result of arithmetic. Beside an operand of unknown type it is known only if every fitting pair gives the same.
+/// Returns the result type of an arithmetic operator. If an operand's type is unknown, the result is known only if all
+/// valid combinations agree.
 fn arithmetic_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
     const CANDIDATES: [Type; 5] = [Type::Int, Type::Float, Type::Str, Type::Time, Type::Duration];
     let candidates = |ty: &Type| if types::is_unknown(ty) { CANDIDATES.to_vec() } else { vec![ty.clone()] };
@@ -267,7 +268,7 @@ fn known_arithmetic_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
     })
 }
 
-/// Can `item in collection` be true?
+/// Returns whether `item in collection` can be true for these types.
 pub(super) fn may_contain(collection: &Type, item: &Type) -> bool {
     let item_kind = types::kind(item);
     let same = |ty: &Type| {

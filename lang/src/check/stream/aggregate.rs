@@ -1,5 +1,5 @@
-//! The scope of an aggregate's items: aggregate functions over the records, and outside of them keys, window bounds and
-//! constants.
+//! The scope of `.aggregate` items. Record fields are visible inside aggregate functions. Only keys, window bounds and
+//! constants are visible outside them.
 
 use super::aggregate_call::{BoundCall, arity, find, is_filter};
 use super::record::{RecordScope, StreamRecord, window_bound};
@@ -19,16 +19,14 @@ pub(super) struct AggregateScope<'s> {
     pub records: RecordScope<'s>,
     pub keys: &'s [(Key, Type)],
     pub calls: Vec<AggregateCall>,
-    /// Is there a window?
     pub windowed: bool,
-    /// Are the records rows of a view?
+    /// Whether the input is the rows of a view.
     pub is_view: bool,
-    /// Is the argument of an aggregate function being read?
+    /// Whether the argument of an aggregate function is being checked.
     inside: bool,
 }
 
 impl<'s> AggregateScope<'s> {
-    /// Over these records, grouped by these keys.
     pub fn new(
         graph: &'s mut super::graph::Graph,
         record: &'s StreamRecord,
@@ -51,7 +49,7 @@ impl<'s> AggregateScope<'s> {
         Some(TypedExpr { expr, ty: self.keys[place].1.clone() })
     }
 
-    /// What a field is outside of an aggregate function: a key, or wrong.
+    /// Resolves a field outside an aggregate function, where it must be a key.
     fn outside(&mut self, found: Resolution, name: &Ident, expressions: &mut Expressions) -> Resolution {
         let Resolution::Value(field) = found else { return found };
         if let Some(key) = self.key(|key| key.value == field.expr) {
@@ -94,7 +92,7 @@ impl<'s> AggregateScope<'s> {
         let checked = call.check(name, self, expressions);
         self.inside = false;
         let Some((mut call, ty)) = checked else { return Resolution::Refused };
-        // Records are added up as they come, when nobody has called the lambda yet.
+        // Records are aggregated on arrival, before the lambda is called.
         if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
             let message =
                 "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
@@ -102,7 +100,7 @@ impl<'s> AggregateScope<'s> {
             expressions.report(problem.help("aggregate first: sum(v) * k"));
             return Resolution::Refused;
         }
-        // A sketch cannot forget a row, and the view holds all rows anyway.
+        // A sketch does not support retractions, and the view stores all rows anyway.
         if self.is_view && call.function == AggregateFn::ApproxCountDistinct {
             call.function = AggregateFn::CountDistinct;
         }
@@ -113,7 +111,7 @@ impl<'s> AggregateScope<'s> {
         Resolution::Value(TypedExpr { expr: Expr::Aggregate(u32::try_from(place).unwrap_or(u32::MAX)), ty })
     }
 
-    /// A call inside of an aggregate's argument that looks like an aggregate: E0509, unless it is the function on arrays.
+    /// Reports a nested aggregate (E0509), unless the call is to the array function of the same name.
     fn nested(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Option<Resolution> {
         if matches!(&*name.name, "sum" | "avg" | "first" | "last")
             && let [arg] = args
@@ -210,7 +208,7 @@ impl Scope for AggregateScope<'_> {
     }
 }
 
-/// Is the static type of a key known? What a key shows is the first record's value.
+/// Returns the static type of a key, or `Any` if unknown. The output key is the first record's value.
 pub(super) fn key_type(ty: &Type) -> Type {
     if types::is_unknown(ty) { Type::Any } else { ty.clone() }
 }

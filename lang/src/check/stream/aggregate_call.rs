@@ -17,7 +17,7 @@ pub(super) fn arity(args: &[Arg]) -> usize {
     args.iter().filter(|arg| !is_filter(arg)).count()
 }
 
-/// The aggregate function that a call is, unless it is the function of that name (`min(a, b)`).
+/// Looks up an aggregate function. Returns `None` for scalar overloads such as `min(a, b)`.
 pub(super) fn find(name: &str, arity: usize) -> Option<AggregateName> {
     let is_function = matches!(name, "min" | "max") && arity > 1;
     AggregateFn::named(name).filter(|_| !is_function)
@@ -99,7 +99,7 @@ impl<'e> BoundCall<'e> {
     }
 }
 
-/// `x` of `count(distinct(x))`
+/// Extracts `x` from `count(distinct(x))`.
 fn distinct_argument<'e>(name: &Ident, value: &'e AstExpr) -> Option<&'e AstExpr> {
     match &value.kind {
         ExprKind::Call(inner, args) if &*name.name == "count" && &*inner.name == "distinct" && args.len() == 1 => {
@@ -109,7 +109,7 @@ fn distinct_argument<'e>(name: &Ident, value: &'e AstExpr) -> Option<&'e AstExpr
     }
 }
 
-/// A share of 0 to 1, or a percentage above that.
+/// Evaluates a fraction from 0 to 1. Larger values are percentages.
 fn share(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Option<f64> {
     expressions.asked(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
         let q = match value {

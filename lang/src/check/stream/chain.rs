@@ -1,4 +1,4 @@
-//! A stream's operators, one after the other: what the records are at each place, and the nodes that they become.
+//! Lowers a stream's operator chain to plan nodes, tracking the record type after each operator.
 
 use super::graph::{Graph, column};
 use super::key_clocks::KeyClause;
@@ -17,14 +17,14 @@ use crate::value::Type;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Where a chain stands with its window and aggregate.
+/// The position in a chain relative to its window and aggregate.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ChainStage {
     /// No window yet.
     Before,
-    /// Behind a window that releases its records.
+    /// After a window that releases its records.
     Windowed,
-    /// Behind the aggregate.
+    /// After the aggregate.
     Aggregated,
 }
 
@@ -36,26 +36,25 @@ pub(super) struct OpenWindow {
     pub keys: Vec<(Key, Type)>,
 }
 
-/// The event-time operator of a stream, and the records that may come too late for it.
+/// A stream's event-time operator, and the type of its late records.
 #[derive(Clone, Debug)]
 pub(super) struct Lateness {
     pub operator: NodeId,
     pub record: StreamRecord,
 }
 
-/// What `.partition_by` gave last.
+/// The most recent `.partition_by`.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionClause {
     pub keys: Vec<(Key, Type)>,
     pub word: Span,
     pub used: bool,
-    /// Did it stand behind the window?
     pub behind_window: bool,
-    /// As written: those of a sequence and those behind it are put together.
+    /// The original arguments, used to combine a sequence's keys with later ones.
     pub args: Vec<Arg>,
 }
 
-/// A stream on its way into the plan.
+/// The state of a stream that is being lowered.
 pub(super) struct Chain<'c, 'a> {
     pub expressions: &'c mut Expressions<'a>,
     pub graph: &'c mut Graph,
@@ -71,41 +70,41 @@ pub(super) struct Chain<'c, 'a> {
     pub idle: Option<i64>,
     /// `.watermark(per:)`
     pub per: Option<KeyClause>,
-    /// `.allowed_lateness(d)`: where it stands, ns.
+    /// The span of `.allowed_lateness(d)`, and `d` in ns.
     pub allowed_lateness: Option<(Span, i64)>,
-    /// Does the stream read an event type from outside directly?
+    /// The input event type, if the stream reads one directly.
     pub event: Option<Arc<str>>,
-    /// Do other readers of this event type get records that this stream does not?
+    /// Whether other readers of this event type receive records that this stream does not.
     pub is_split: bool,
-    /// The number that its first `.from` has in the plan.
+    /// The plan index of the stream's first `.from`.
     pub first_subscription: u32,
     pub subscriptions: Vec<Subscription>,
     pub has_emit: bool,
     pub has_output: bool,
     pub processed: bool,
     pub clock: Vec<ClockTerm>,
-    /// Has the join had its window?
+    /// Whether the join's `.window` has been checked.
     pub joined: bool,
-    /// Is an operator not understood, so that nothing may be said about what is missing?
+    /// Set if an operator is unknown, which suppresses diagnostics about missing operators.
     pub vague: bool,
-    /// Its event-time operator, which knows late records.
+    /// The event-time operator, which detects late records.
     pub late: Option<Lateness>,
-    /// Where it reads late records, if it does.
+    /// The span of the `late(…)` source, if any.
     pub of_late: Option<Span>,
-    /// Does it correct results (`.allowed_lateness`)?
+    /// Whether the stream corrects its results (`.allowed_lateness`).
     pub corrects: bool,
-    /// Which of [`MATCH_BOUNDS`] are read behind the operator that is being read: with the last one that reads them.
+    /// The [`MATCH_BOUNDS`] that the chain reads, each with the index of the last operator that reads it.
     bounds: Vec<(&'static str, usize)>,
     pub given: HashSet<Arc<str>>,
     /// Whether a stream that it reads has an `out_of_order`.
     pub inherits_delay: bool,
     /// The `.remember` nodes that no `.ttl` has followed yet.
     pub remembers: Vec<NodeId>,
-    /// Index of the operator that is being read.
+    /// The index of the current operator.
     at: usize,
 }
 
-/// Operators of other systems that are known and refused.
+/// Operators from other systems that are recognized but unsupported.
 const UNSUPPORTED: [&str; 10] =
     ["fork", "map", "tap", "collect", "on_error", "order_by", "any", "all", "concurrent", "subsets"];
 
@@ -140,7 +139,7 @@ const OPERATORS: [&str; 28] = [
     "ttl",
 ];
 
-/// Operators that have their place elsewhere, and what that looks like.
+/// Table and view operators, each with a usage example.
 const OF_TABLES: [(&str, &str); 8] = [
     ("key", "table T = MyEvent .key(id)"),
     ("delete_when", "table T = MyEvent .key(id) .delete_when(gone)"),
@@ -169,15 +168,15 @@ pub(super) const OF_SEQUENCES: [&str; 13] = [
     "after_match",
 ];
 
-/// What is known of a match also when its record has been replaced.
+/// Match properties that remain available after a projection.
 const MATCH_BOUNDS: [&str; 3] = ["match_start", "match_end", "match_duration_ms"];
 
-/// Operators that may be given once.
+/// Operators that may appear only once.
 const ONCE: [&str; 10] =
     ["key", "ttl", "history", "every", "context", "watermark", "allowed_lateness", "within", "max_runs", "after_match"];
 
 impl<'c, 'a> Chain<'c, 'a> {
-    /// A chain that begins with these records.
+    /// Creates a chain with `record` as its input.
     pub fn new(
         expressions: &'c mut Expressions<'a>,
         graph: &'c mut Graph,
@@ -222,7 +221,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// All operators. Those that belong to a sequence have been taken by it.
+    /// Lowers all operators, except those that the sequence has already consumed.
     pub fn walk(&mut self) {
         let sequence = self.record.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Sequence);
         self.has_emit = self.ast.ops.iter().any(|op| match op {
@@ -305,7 +304,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// Columns that carry what is known of the match to where it is read, behind a new record with these columns.
+    /// Returns hidden columns that carry match bounds through a projection with `columns`, for later operators.
     pub(super) fn carried_bounds(&mut self, columns: &[ColumnDef]) -> Vec<(ColumnDef, Expr)> {
         let mut carried = Vec::new();
         if !self.record.is_of_match() {
@@ -325,7 +324,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         carried
     }
 
-    /// Does an operator of this name stand behind the one that is being read?
+    /// Returns whether a later operator has this name.
     pub(super) fn follows(&self, wanted: &str) -> bool {
         self.ast.ops[self.at + 1..].iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == wanted))
     }
@@ -335,7 +334,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         ["window", "aggregate", "remember"].into_iter().any(|keyed| self.follows(keyed))
     }
 
-    /// W0503, unless something has used the keys.
+    /// Clears the partition keys, and reports W0503 if they were unused.
     pub(super) fn drop_partition(&mut self) {
         let Some(partition) = self.partition.take() else { return };
         if !partition.used && !self.vague {
@@ -345,7 +344,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// What is wrong with an operator of a sequence wherever it stands: it is unknown, or a condition is not one.
+    /// Reports position-independent errors in a sequence's operator: an unknown name or a malformed condition.
     fn between_arrows(&mut self, op: &AstOp) {
         match op {
             AstOp::Call(word, args) if !is_operator(&word.name) => self.operator(word, args),
@@ -356,7 +355,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// E0404 for what may be given once.
+    /// Reports E0404 if a single-use operator is repeated.
     pub(super) fn once(&mut self, op: &AstOp) {
         if let AstOp::Call(word, _) = op
             && ONCE.contains(&&*word.name)
@@ -367,7 +366,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// E0404: between a window and its aggregate only some operators may stand.
+    /// Reports E0404 if the operator is not allowed between a window and its aggregate.
     fn place(&mut self, word: &Ident, index: usize) {
         self.once(&self.ast.ops[index]);
         let between = ["where", "filter", "select", "distinct", "partition_by", "pattern", "print", "log"];
@@ -439,7 +438,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// E0401
+    /// Reports a sequence operator outside a sequence (E0401).
     fn sequence_only(&mut self, word: &Ident) {
         let message = format!(".{} needs a sequence (->)", word.name);
         self.expressions.report(Diagnostic::new("E0401", word.span, message).help("write A -> B before it"));
@@ -448,7 +447,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
     }
 
-    /// Nothing is known of the records any more: an operator before this place was refused, and nothing follows from it.
+    /// Makes the record shape unknown after an invalid operator, to avoid follow-on errors.
     pub(super) fn forget(&mut self) {
         let layout = self.graph.open();
         let node = self.graph.add(Op::Emit, vec![self.record.node], layout, self.stream, self.ast.name.span);
@@ -465,27 +464,27 @@ impl<'c, 'a> Chain<'c, 'a> {
         };
     }
 
-    /// Adds a node behind the last one, with the same records.
+    /// Appends a node that keeps the input layout.
     pub(super) fn pass(&mut self, op: Op, span: Span) {
         let layout = self.graph.layout_of(self.record.node);
         self.record.node = self.graph.add(op, vec![self.record.node], layout, self.stream, span);
     }
 
-    /// Adds an output: what it puts out is the record as it is there.
+    /// Appends an output node, which emits the whole current record.
     pub(super) fn output(&mut self, op: Op, span: Span) {
         self.has_output = true;
         self.graph.need_whole(self.record.node);
         self.pass(op, span);
     }
 
-    /// `_revision`, which is appended to what is made of the results of windows that are corrected, unless the program has
-    /// made a field of this name itself.
+    /// Returns the `_revision` column to append to records derived from correctable window results, unless the program
+    /// defines that field itself.
     pub(super) fn revision(&self, made: &RecordShape) -> Option<(ColumnDef, Expr)> {
         let appended = self.window.is_some() && self.corrects && !made.fields.contains_key(REVISION);
         appended.then(|| (column(REVISION.into(), Type::Int), Expr::Revision))
     }
 
-    /// The names that the records go by are gone.
+    /// Replaces the current record. Its aliases go out of scope.
     pub(super) fn replace(&mut self, node: NodeId, mut shape: RecordShape, event: Option<Arc<str>>) {
         if self.window.is_some() && self.corrects && !shape.open {
             shape.fields.entry(REVISION.into()).or_insert(Type::Int);
@@ -509,19 +508,19 @@ impl<'c, 'a> Chain<'c, 'a> {
         self.expressions.condition(expr, &mut RecordScope { graph: self.graph, record: &self.record }).expr
     }
 
-    /// Sorts the arguments of an operator all of whose parameters may be given by position.
+    /// Binds the arguments of an operator that accepts positional arguments.
     pub(super) fn bind<'e>(&mut self, word: &Ident, names: &[&str], required: usize, args: &'e [Arg]) -> BoundArgs<'e> {
         let parameters = Parameters { names, positional: names.len(), required, given: 0 };
         self.expressions.bind(word, parameters, args)
     }
 
-    /// Sorts the arguments of an operator whose parameters are given by name.
+    /// Binds the arguments of an operator that accepts only named arguments.
     pub(super) fn bind_named<'e>(&mut self, word: &Ident, names: &[&str], args: &'e [Arg]) -> BoundArgs<'e> {
         self.expressions.bind(word, Parameters { names, positional: 0, required: 0, given: 0 }, args)
     }
 }
 
-/// Has the stream an operator that is not understood? Then nothing may be said about what it lacks.
+/// Returns whether any operator is unknown, in which case missing operators must not be reported.
 pub(super) fn is_vague(ops: &[AstOp]) -> bool {
     ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if !is_known(&name.name)))
 }
@@ -536,12 +535,11 @@ pub fn operator_names() -> impl Iterator<Item = &'static str> {
     OPERATORS.into_iter().chain(OF_SEQUENCES).chain(StepClause::WORDS).chain(of_tables)
 }
 
-/// Is it an operator of this language?
 fn is_known(name: &str) -> bool {
     OPERATORS.contains(&name) || OF_SEQUENCES.contains(&name)
 }
 
-/// The name that an item has if none is given: that of a field.
+/// Returns the implicit name of an item, which is its field name.
 pub(super) fn own_name(value: &AstExpr) -> Option<Ident> {
     match &value.kind {
         ExprKind::Name(name) => Some(Ident { name: name.clone(), span: value.span }),
@@ -550,7 +548,7 @@ pub(super) fn own_name(value: &AstExpr) -> Option<Ident> {
     }
 }
 
-/// Is it an operator of a stream, so that its place can be wrong?
+/// Returns whether `name` is a stream or sequence operator.
 pub(super) fn is_operator(name: &str) -> bool {
     OPERATORS.contains(&name) || OF_SEQUENCES.contains(&name)
 }

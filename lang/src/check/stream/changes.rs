@@ -10,7 +10,7 @@ use crate::check::expression::Parameters;
 use crate::plan::{Changes, ClockTerm, ColumnSource, ColumnSources, Op, StreamId};
 use std::sync::Arc;
 
-/// The operators that make a stream of the table with which it begins.
+/// Returns the leading operators that convert the source table to a stream.
 pub(super) fn head<'a>(ast: &'a StreamDecl, tables: &KnownTables) -> &'a [AstOp] {
     let StreamSource::Step(step) = &ast.source else { return &[] };
     if !matches!(&step.target, StepTarget::Name(name) if tables.contains_key(&name.name)) {
@@ -22,7 +22,7 @@ pub(super) fn head<'a>(ast: &'a StreamDecl, tables: &KnownTables) -> &'a [AstOp]
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// The records of a stream that begins so.
+    /// Lowers the source of a stream that reads a table.
     pub(super) fn changes(
         &mut self,
         ast: &StreamDecl,
@@ -70,7 +70,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 }
 
-/// `key`, `before`, `after`
+/// Returns the fields of a change record: `key`, `before` and `after`.
 fn fields_of_change(name: &Arc<str>, table: &KnownTable) -> Vec<AddedField> {
     let parts = RecordShape::of(table.key.clone());
     let mut key = AddedField { source: ColumnSource::Key, ..AddedField::row(&"key".into(), 0, &"key".into(), &parts) };

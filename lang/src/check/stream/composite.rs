@@ -1,8 +1,8 @@
-//! Matches of sequences and rows of joins while the plan grows: their columns come to be when something reads them, and
-//! with them the columns that are kept of the records that they consist of.
+//! Composite records under construction: sequence matches and join rows. Their columns, and the captured columns of
+//! their parts, are created on first use.
 //!
-//! Whatever stands behind such a node reads plain columns of its layout; what a column takes from the parts is said once,
-//! by its item. Columns that are fields of the record as a whole are visible and have a field's name.
+//! Downstream operators read plain columns. Each column has one item, which computes it from the parts. Columns that
+//! are fields of the whole record are visible and have the field's name.
 
 use super::graph::{Graph, LayoutKind, column, count};
 use super::match_shape::{MatchKind, MatchShape, REVISION, SummaryKind};
@@ -15,17 +15,18 @@ use crate::value::Type;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Most bytes of names that the fields of all matches and rows as whole records may have together: matches of matches of
-/// matches have ever more and longer ones.
+/// The maximum total size of the field names of all flattened composites. Nested matches multiply both the number and
+/// the length of names.
 const NAMED_BYTES: usize = 4 << 20;
 
-/// Slots from here on are those of members of groups, until the sequence is complete: then they stand behind the others.
+/// The first temporary slot number for group members. They are renumbered to follow the other slots when the sequence
+/// is complete.
 const MEMBERS: u32 = 1 << 30;
 
 /// Index into the composites of a [`Graph`].
 pub(super) type CompositeId = u32;
 
-/// Where captured records of one name will lie.
+/// A slot under construction, which holds the records captured under one name.
 #[derive(Clone, Debug)]
 struct DraftSlot {
     name: Arc<str>,
@@ -33,31 +34,31 @@ struct DraftSlot {
     places: HashMap<Arc<str>, u32>,
     whole: bool,
     many: bool,
-    /// The nodes whose records it takes.
+    /// The nodes whose records the slot captures.
     nodes: Vec<NodeId>,
 }
 
-/// A match or row on its way into the plan.
+/// A match or join row under construction.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Composite {
     matched: Option<Arc<MatchShape>>,
     node: NodeId,
     /// One per column of the layout.
     items: Vec<Expr>,
-    /// The column of each item, by its text.
+    /// Maps each item's debug text to its column.
     known: HashMap<String, u32>,
     slots: Vec<DraftSlot>,
     members: Vec<DraftSlot>,
-    /// Have all parts no fields but those that are known?
+    /// Whether the fields of all parts are statically known.
     closed: bool,
-    /// Is the record needed as a whole?
+    /// Whether the whole record is needed.
     whole: bool,
     /// Indices in `part[i].f`, with the part.
     indices: Vec<(usize, Expr)>,
 }
 
 impl Graph {
-    /// A composite of which nothing is known yet.
+    /// Creates an empty composite.
     pub fn composite(&mut self) -> CompositeId {
         self.composites.push(Composite::default());
         count(self.composites.len() - 1)
@@ -87,21 +88,21 @@ impl Graph {
         node
     }
 
-    /// A slot for the records of a node.
+    /// Adds a slot for a node's records.
     pub fn slot(&mut self, id: CompositeId, name: &Arc<str>, node: NodeId, many: bool) -> u32 {
         let slots = &mut self.composites[id as usize].slots;
         slots.push(DraftSlot::new(name, node, many));
         count(slots.len() - 1)
     }
 
-    /// A slot for the records of a node that are captured as a member of a group, too.
+    /// Adds a slot for records that are also captured as a group member.
     pub fn member_slot(&mut self, id: CompositeId, name: &Arc<str>, node: NodeId) -> u32 {
         let members = &mut self.composites[id as usize].members;
         members.push(DraftSlot::new(name, node, false));
         MEMBERS + count(members.len() - 1)
     }
 
-    /// Lets a slot take the records of one more node.
+    /// Adds another input node to a slot.
     pub fn share_slot(&mut self, id: CompositeId, slot: u32, node: NodeId, many: bool) {
         if let Some(slot) = self.composites[id as usize].slot_mut(slot) {
             slot.nodes.push(node);
@@ -123,7 +124,7 @@ impl Graph {
         place
     }
 
-    /// Says that records of a part are needed as maps: of a slot, or of an input of a join.
+    /// Marks the records of a slot or join input as needed whole, as maps.
     pub fn need_part(&mut self, id: CompositeId, place: u32, node: NodeId) {
         let mut nodes = vec![node];
         if let Some(slot) = self.composites[id as usize].slot_mut(place) {
@@ -135,19 +136,19 @@ impl Graph {
         }
     }
 
-    /// The number of an index in `part[i]`.
+    /// Stores the index expression of `part[i]` and returns its id.
     pub fn note_index(&mut self, id: CompositeId, part: usize, index: Expr) -> u32 {
         let indices = &mut self.composites[id as usize].indices;
         indices.push((part, index));
         count(indices.len() - 1)
     }
 
-    /// The part and the index of that number.
+    /// Returns the part and index expression with this id.
     pub fn noted_index(&self, id: CompositeId, number: u32) -> (usize, Expr) {
         self.composites[id as usize].indices[number as usize].clone()
     }
 
-    /// The column that has this value, which comes to be, hidden, if it is not there.
+    /// Returns the column that computes `expr`, adding a hidden one if needed.
     pub fn item(&mut self, id: CompositeId, expr: Expr, ty: &Type) -> u32 {
         let text = format!("{expr:?}");
         if let Some(&place) = self.composites[id as usize].known.get(&text) {
@@ -170,7 +171,7 @@ impl Graph {
         place
     }
 
-    /// What a hidden column is called in explanations; no program can write such a name.
+    /// Returns a hidden column's name for `explain`. It is never a valid identifier.
     fn label(&self, id: CompositeId, expr: &Expr) -> Arc<str> {
         let composite = &self.composites[id as usize];
         let inputs = &self.nodes[composite.node as usize].inputs;
@@ -218,14 +219,15 @@ impl Graph {
         .into()
     }
 
-    /// The visible column of a field of the record as a whole, which comes to be if there is such a field.
+    /// Returns the visible column for a field of the whole record, creating it on first use. Returns `None` if there is
+    /// no such field.
     pub fn composite_field(&mut self, id: CompositeId, name: &Arc<str>) -> Option<u32> {
         let layout = self.layout_of(self.composites[id as usize].node) as usize;
         if name.ends_with(REVISION) {
             let matched = self.composites[id as usize].matched.clone()?;
             let typed = matched.record_field(self, name)?;
             if matches!(typed.expr, Expr::Coalesce(..)) {
-                // It reads as 0 where the record does not have it.
+                // Defaults to 0 if the record has no revision.
                 return Some(self.item(id, typed.expr, &typed.ty));
             }
         }
@@ -246,7 +248,7 @@ impl Graph {
         Some(self.push_item(id, def, typed.expr))
     }
 
-    /// May all fields of such a record be named? Not if that were too many in this program.
+    /// Charges the record's field names to the program's budget. Returns `false` if the budget is exceeded.
     pub fn afford(&mut self, matched: &MatchShape) -> bool {
         for part in matched.parts.iter().filter(|part| part.shown) {
             for name in part.shape.fields.keys() {
@@ -259,7 +261,7 @@ impl Graph {
         true
     }
 
-    /// Says that the record is needed as a whole. Gives the nodes that are needed whole for it.
+    /// Marks the whole record as needed. Returns the input nodes that must then be kept whole.
     pub(super) fn need_composite(&mut self, id: CompositeId) -> Vec<NodeId> {
         let composite = &mut self.composites[id as usize];
         if std::mem::replace(&mut composite.whole, true) {
@@ -283,7 +285,7 @@ impl Graph {
             self.overfull = true;
             return Vec::new();
         }
-        // Those that were read already stand in the order of reading: they stay, hidden, for those who read them.
+        // Existing columns are in order of first use. Keep them for their readers, but hide them.
         let layout = self.layout_of(self.composites[id as usize].node) as usize;
         for def in &mut self.layouts[layout].columns {
             def.hidden = true;
@@ -300,25 +302,24 @@ impl Graph {
         }
         Vec::new()
     }
-    /// The node of a composite.
     pub fn composite_node(&mut self, id: CompositeId) -> &mut Node {
         &mut self.nodes[self.composites[id as usize].node as usize]
     }
 
-    /// Is it the node of the composite, and not one that passes its records on?
+    /// Returns whether `node` produces the composite, rather than passing it through.
     pub(super) fn is_composite(&self, id: CompositeId, node: NodeId) -> bool {
         let composite = &self.composites[id as usize];
         composite.matched.is_some() && composite.node == node
     }
 
-    /// Completes the node of a composite, when all that reads it is known.
+    /// Completes a composite's node, once all its readers are known.
     pub(super) fn finish_composite(&mut self, id: CompositeId) {
         let Composite { node, items, mut slots, members, closed, whole, .. } =
             std::mem::take(&mut self.composites[id as usize]);
         let draft = &mut self.nodes[node as usize];
         let layout = draft.layout as usize;
         let inputs = draft.inputs.clone();
-        // Fields that nobody reads have no columns.
+        // Unused fields have no columns.
         self.layouts[layout].open = !(closed && whole);
         match std::mem::replace(&mut draft.op, Op::Emit) {
             Op::Join(mut join) => {
@@ -356,7 +357,7 @@ fn events(sequence: &mut Sequence) -> impl Iterator<Item = &mut SequenceEvent> {
     sequence.alternatives.iter_mut().flatten().filter(captures).flat_map(events_of)
 }
 
-/// Those of an element.
+/// Returns an element's events.
 pub(super) fn events_of(element: &mut Element) -> &mut [SequenceEvent] {
     match element {
         Element::Event(event) | Element::Absence(event) => std::slice::from_mut(event),

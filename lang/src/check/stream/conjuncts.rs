@@ -1,26 +1,26 @@
-//! The parts of a condition: what must be true together, and what each part reads.
+//! Splits a condition into conjuncts and finds the inputs of each.
 //!
-//! A condition passes only on true, and `a and b` is true exactly if both are, so that its conjuncts may be asked apart and in
-//! any order.
+//! A condition passes only if it is true, and `a and b` is true exactly if both operands are. Conjuncts can therefore
+//! be evaluated separately and in any order.
 
 use crate::plan::{BinOp, Capture, Expr};
 use crate::value::Value;
 use std::cell::RefCell;
 
-/// Adds the conjuncts of a condition, in order. A loop, not a recursion: `a and b and …` nests deeply on its left side.
+/// Appends the conjuncts of a condition, in order. Iterative, because `a and b and …` nests deeply on the left.
 pub(super) fn split(condition: Expr, into: &mut Vec<Expr>) {
     let mut open = vec![condition];
     while let Some(expr) = open.pop() {
         match expr {
             Expr::And(left, right) => open.extend([*right, *left]),
-            // What is true anyway need not be asked.
+            // Drop conjuncts that are always true.
             Expr::Const(Value::Bool(true)) => {}
             other => into.push(other),
         }
     }
 }
 
-/// All of these joined by `and`.
+/// Combines the conjuncts with `and`.
 pub(super) fn all(conjuncts: impl IntoIterator<Item = Expr>) -> Option<Expr> {
     conjuncts.into_iter().reduce(|left, right| Expr::And(Box::new(left), Box::new(right)))
 }
@@ -33,20 +33,19 @@ pub(super) fn equality(expr: &Expr) -> Option<(&Expr, &Expr)> {
     }
 }
 
-/// What an expression reads.
+/// The inputs of an expression.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// The record that is tried: its columns, or it as a map.
+    /// Whether it reads the candidate record, by column or as a map.
     pub record: bool,
     /// Inputs of a join, or slots.
     pub parts: Vec<u32>,
-    /// Something else that depends on the place: event time, the match.
+    /// Whether it reads other context, such as the event time or the match.
     pub other: bool,
-    /// A local of an expression around it.
+    /// Whether it reads a local of an enclosing expression.
     pub local: bool,
 }
 
-/// What an expression reads.
 pub(super) fn reads(expr: &Expr) -> Reads {
     let found = RefCell::new(Reads { local: !expr.outer_locals().is_empty(), ..Reads::default() });
     visit(expr, &found);

@@ -1,4 +1,4 @@
-//! What a sequence consists of, whichever way it is spelled: alternatives, each a list of elements.
+//! Normalizes all sequence syntaxes to alternatives, each a list of elements.
 
 use crate::ast::{
     Arg, AstExpr, AstOp, Ident, PatternExpr, PatternExprKind, Quantifier, SequenceStep, StepTarget, StreamDecl,
@@ -7,29 +7,29 @@ use crate::ast::{
 use crate::diagnostic::Diagnostic;
 use crate::span::Span;
 
-/// What an element does with the events of its steps.
+/// How an element matches the events of its steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElementKind {
-    /// Takes one step's events.
+    /// Matches the events of one step.
     Event,
-    /// Ends the run if the event comes.
+    /// Ends the run if the event occurs.
     Absence,
-    /// Takes one event of each step, in any order.
+    /// Matches one event per step, in any order.
     And,
-    /// Takes an event of one of the steps.
+    /// Matches an event of any one step.
     Or,
 }
 
-/// A step of an element, with what stands around it in its spelling.
+/// A step of an element, with the clauses that apply to it.
 #[derive(Clone, Debug)]
 pub(super) struct DraftMember<'e> {
     pub step: &'e SequenceStep,
-    /// Its type or stream.
+    /// The event type or stream.
     pub name: &'e Ident,
     pub alias: Option<&'e Ident>,
     /// `.where` between two arrows, and conditions around `not (X)`.
     pub more: Vec<&'e AstExpr>,
-    /// The time since the event before.
+    /// The maximum time since the previous event.
     pub within: Option<&'e AstExpr>,
     /// `.print` and `.log` between two arrows.
     pub notes: Vec<(&'e Ident, &'e [Arg])>,
@@ -60,14 +60,15 @@ impl<'e> DraftElement<'e> {
         DraftElement { kind, members, alias, opens: Vec::new(), is_in_loop: false, span }
     }
 
-    /// The quantifier, if it is a single event; `all X` is `X+`, but on the first step each X on its own.
+    /// Returns the quantifier of a single-event element. `all X` means `X+`, except on the first step, where each X
+    /// matches separately.
     pub fn quantifier(&self, first: bool) -> Option<Quantifier> {
         let member = self.members.first().filter(|_| self.kind == ElementKind::Event)?;
         let plus = (member.step.all && !first).then_some(Quantifier::Plus);
         member.step.quantifier.map(|(quantifier, _)| quantifier).or(plus)
     }
 
-    /// Does it take several events?
+    /// Returns whether the element can match more than one event.
     pub fn repeats(&self, first: bool) -> bool {
         self.is_in_loop && self.kind != ElementKind::Absence
             || matches!(self.quantifier(first), Some(Quantifier::Plus | Quantifier::Star))
@@ -75,7 +76,7 @@ impl<'e> DraftElement<'e> {
     }
 }
 
-/// Alternatives, and what was wrong with them.
+/// The alternatives of a sequence, and the errors found in them.
 #[derive(Debug, Default)]
 pub(super) struct DraftElements<'e> {
     pub alternatives: Vec<Vec<DraftElement<'e>>>,
@@ -87,7 +88,7 @@ fn not_yet(what: &str, span: Span) -> Diagnostic {
 }
 
 impl<'e> DraftElements<'e> {
-    /// Those of a stream that has arrows, `sequence(…)` or a pattern as its source.
+    /// Builds the elements of a stream that has arrows, or whose source is `sequence(…)` or a pattern.
     pub fn of_stream(stream: &'e StreamDecl, pattern: Option<&'e PatternExpr>) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         match &stream.source {
@@ -109,7 +110,7 @@ impl<'e> DraftElements<'e> {
         elements
     }
 
-    /// The steps behind `->`, with the conditions that stand between two arrows.
+    /// Adds the steps after each `->`, with the conditions between the arrows.
     fn add_arrows(&mut self, stream: &'e StreamDecl) {
         let last_arrow = stream.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
         let Some(last_arrow) = last_arrow else { return };
@@ -148,7 +149,6 @@ impl<'e> DraftElements<'e> {
         }
     }
 
-    /// Those of a pattern.
     pub fn of_pattern(pattern: &'e PatternExpr) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         elements.pattern(pattern);
@@ -193,7 +193,7 @@ impl<'e> DraftElements<'e> {
         for member in members {
             match &member.kind {
                 PatternExprKind::Step(step) if matches!(step.target, StepTarget::Name(_)) => {
-                    // A refused one keeps its name, so that nothing follows from it.
+                    // Keep the name of an invalid member, to avoid follow-on errors.
                     if !is_event(member) {
                         self.problems.push(not_yet("a group member other than a plain event", member.span));
                     }
@@ -246,7 +246,7 @@ impl<'e> DraftElements<'e> {
 }
 
 impl<'e> DraftElements<'e> {
-    /// `not (X)`, with what stands around the brackets.
+    /// Builds the element for `not (X)`, including the clauses outside the parentheses.
     fn absence(
         &mut self,
         step: &'e SequenceStep,
@@ -290,7 +290,7 @@ impl<'e> DraftElements<'e> {
     }
 }
 
-/// A step of one type without anything that a group cannot have.
+/// Returns whether `pattern` is a plain step without modifiers, as required of a group member.
 fn is_event(pattern: &PatternExpr) -> bool {
     let PatternExprKind::Step(step) = &pattern.kind else { return false };
     let named = matches!(step.target, StepTarget::Name(_));

@@ -1,4 +1,4 @@
-//! The ends of a stream: `.to`, and the parameters that it and `.from` take.
+//! Checks `.to`, and the endpoint parameters of both `.to` and `.from`.
 
 use super::chain::Chain;
 use super::from::argument;
@@ -30,7 +30,7 @@ const TO: [&str; 19] = [
     "create",
     "schema",
 ];
-/// Parameters that are not constants for the connector.
+/// Parameters that are evaluated per record, rather than passed to the connector as constants.
 const EXPRESSIONS: [&str; 6] = ["timestamp", "body", "headers", "measurement", "tags", "key"];
 
 type ConnectorParams = Vec<(Arc<str>, Value)>;
@@ -62,7 +62,7 @@ impl Chain<'_, '_> {
         self.output(Op::Send { connector, params, topic, payload, output }, word.span);
     }
 
-    /// E0304 for those of `parameters` that are given although the kind of connector does not have them.
+    /// Reports E0304 for each of `parameters` that is set but not supported by the connector's kind.
     pub(super) fn known_to_connector(&mut self, connector: u32, parameters: &[&str], args: &[Arg]) {
         for name in args.iter().filter_map(|arg| arg.name.as_ref()).filter(|name| parameters.contains(&&*name.name)) {
             if !self.expressions.has_parameter(connector, &name.name) {
@@ -72,7 +72,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// The connector and the other parameters.
+    /// Returns the connector index and the constant parameters of a `.from` or `.to`.
     pub(super) fn end_of(&mut self, word: &Ident, known: &[&str], args: &[Arg]) -> Option<(u32, ConnectorParams)> {
         let mut params: ConnectorParams = Vec::new();
         let mut connector = None;

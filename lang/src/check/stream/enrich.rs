@@ -1,4 +1,4 @@
-//! `.enrich`: whom it asks, and the fields that it adds.
+//! Checks `.enrich`: the connector to query and the fields to add.
 
 use super::chain::Chain;
 use super::extension::AddedField;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 const PARAMETERS: [&str; 6] = ["connector", "key", "fields", "cache_ttl", "timeout", "fallback"];
 
-/// So long an answer is waited for if nothing is said, ns.
+/// The default response timeout.
 const TIMEOUT_NS: i64 = 5_000_000_000;
 
 impl Chain<'_, '_> {
@@ -27,7 +27,7 @@ impl Chain<'_, '_> {
         let fallback = bound.args[5].map(|arg| self.check(&arg.value).expr);
         let (Some(connector), Some(key), Some(fields)) = (connector, key, fields) else { return self.forget() };
         if fallback.is_none() {
-            // For its dead letter.
+            // A failed record is dead-lettered whole.
             self.graph.need_whole(self.record.node);
         }
         let own = ENRICH_FIELDS.into_iter().map(Arc::from).zip([Type::Str, Type::Int]);
@@ -50,7 +50,7 @@ impl Chain<'_, '_> {
         });
     }
 
-    /// `[a, "b"]`
+    /// Parses a list of field names such as `[a, "b"]`.
     pub(super) fn field_names(&mut self, parameter: &str, list: &AstExpr, taken: &[&str]) -> Option<Vec<Arc<str>>> {
         let what = "an array of names";
         let help = "for example `[name, tier]`";

@@ -1,7 +1,6 @@
-//! Records that have rows of tables, or answers of servers, beside their own fields, while the plan grows: their columns come to be
-//! when something reads them.
+//! Records that are extended with table rows or server responses. Their columns are created on first use.
 //!
-//! A row is a field whose value is a map. Where one of its fields is read by its name, that gets a column of its own.
+//! A row is a map-valued field. Each row field that is read by name gets its own column.
 
 use super::graph::{Graph, LayoutKind, column, count};
 use super::shape::RecordShape;
@@ -25,12 +24,12 @@ pub(super) struct AddedField {
     pub name: Arc<str>,
     pub ty: Type,
     pub source: ColumnSource,
-    /// Of a row or a key.
+    /// Set for a row or a key.
     pub members: Option<RecordShape>,
 }
 
 impl AddedField {
-    /// The row with this number, of a table that has these fields.
+    /// Creates the field for row `number` of a table with this shape.
     pub fn row(name: &Arc<str>, number: u32, table: &Arc<str>, shape: &RecordShape) -> AddedField {
         let fields = || shape.fields.iter().map(|(name, ty)| (name.clone(), ty.clone())).collect();
         let ty = if shape.open { types::open_map() } else { Type::Record(table.clone(), Arc::new(fields())) };
@@ -38,30 +37,30 @@ impl AddedField {
     }
 }
 
-/// What the names of a record are that are not those of added fields.
+/// The source of a record's fields other than the added ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OtherFields {
-    /// Fields of the records of this node.
+    /// The records of this node.
     Of(NodeId),
-    /// Fields of the rows.
+    /// The added rows.
     OfRows,
     None,
 }
 
-/// The records of one node.
+/// The extended records of one node.
 #[derive(Clone, Debug)]
 pub(super) struct Extension {
     node: NodeId,
     layout: LayoutId,
     others: OtherFields,
-    /// Places among the added fields of the graph.
+    /// Indices into the graph's added fields.
     added: Vec<u32>,
     columns: ColumnSources,
     places: HashMap<ColumnSource, u32>,
 }
 
 impl Graph {
-    /// Adds a node whose records have these fields. Its operator is set when it is known.
+    /// Adds a node that extends records with these fields. The caller sets its operator later.
     pub fn extend(
         &mut self,
         inputs: Vec<NodeId>,
@@ -87,7 +86,7 @@ impl Graph {
         (node, id)
     }
 
-    /// The extensions that the records of a node have passed, the last one first, and the node before them, if there is one.
+    /// Returns the extensions applied to a node's records, last first, and the node upstream of them, if any.
     pub fn extensions_of(&self, mut node: NodeId) -> (Vec<ExtensionId>, Option<NodeId>) {
         let mut passed = Vec::new();
         while let LayoutKind::Extended(id) = self.kinds[self.layout_of(node) as usize] {
@@ -100,18 +99,17 @@ impl Graph {
         (passed, Some(node))
     }
 
-    /// The number of the field of this name that was added to the records of a node.
+    /// Returns the index of the field with this name that was added to a node's records.
     pub fn find_added(&self, node: NodeId, name: &str) -> Option<u32> {
         let mut added = self.extensions_of(node).0.into_iter().flat_map(|id| &self.extensions[id as usize].added);
         added.find(|number| *self.added_field(**number).name == *name).copied()
     }
 
-    /// The added field of this number.
     pub fn added_field(&self, number: u32) -> &AddedField {
         &self.added[number as usize].1
     }
 
-    /// The rows that a bare name may be a field of: those that declare it, else those that may have any.
+    /// Returns the rows that a bare field name may refer to: the rows that declare it, or else the open rows.
     pub fn rows_with(&self, node: NodeId, name: &str) -> Vec<u32> {
         let first = self.extensions_of(node).0.pop().map(|id| &self.extensions[id as usize]);
         let Some(of) = first.filter(|of| of.others == OtherFields::OfRows) else { return Vec::new() };
@@ -123,14 +121,15 @@ impl Graph {
         if declared.is_empty() { those(&|shape| shape.open) } else { declared }
     }
 
-    /// An added field over the records of a node.
+    /// Returns an expression that reads an added field at `node`.
     pub fn added_value(&mut self, node: NodeId, number: u32) -> TypedExpr {
         let (id, AddedField { name, ty, source, .. }) = self.added[number as usize].clone();
         let own = self.sourced(id, source, column(name, ty.clone()));
         TypedExpr { expr: Expr::Column(self.lift(node, Some(id), own)), ty }
     }
 
-    /// A member of an added row or key over the records of a node; `None`: it has none of this name.
+    /// Returns an expression that reads a member of an added row or key at `node`, or `None` if there is no such
+    /// member.
     pub fn added_member(&mut self, node: NodeId, number: u32, member: &Arc<str>) -> Option<TypedExpr> {
         let (id, field) = &self.added[number as usize];
         let id = *id;
@@ -145,7 +144,7 @@ impl Graph {
         Some(TypedExpr { expr: Expr::Column(self.lift(node, Some(id), own)), ty })
     }
 
-    /// The column of a field of such records.
+    /// Returns the column of a field of an extended record.
     pub(super) fn extended_column(&mut self, node: NodeId, name: &Arc<str>, ty: &Type) -> Option<u32> {
         let value = match (self.find_added(node, name), self.extensions_of(node).1) {
             (Some(number), _) => self.added_value(node, number),
@@ -155,22 +154,23 @@ impl Graph {
         if let Expr::Column(column) = value.expr { Some(column) } else { None }
     }
 
-    /// Where the records of a node have a column of an extension that they have passed; `None`: of what they were before all.
+    /// Maps a column of the upstream extension `from` to a column of `node`. With `None`, the column belongs to the
+    /// unextended record.
     pub fn lift(&mut self, node: NodeId, from: Option<ExtensionId>, column: u32) -> u32 {
         let behind: Vec<ExtensionId> =
             self.extensions_of(node).0.into_iter().take_while(|id| Some(*id) != from).collect();
         behind.into_iter().rev().fold(column, |column, id| self.carry(id, column))
     }
 
-    /// Where an extension has a column of the records that it extends.
+    /// Passes an input column through an extension, and returns its new index.
     pub fn carry(&mut self, id: ExtensionId, column: u32) -> u32 {
         let before = self.nodes[self.extensions[id as usize].node as usize].inputs[0];
-        // In a program that is refused, there may be no such column.
+        // The column may be missing if the program has errors.
         let def = self.layouts[self.layout_of(before) as usize].columns.get(column as usize).cloned();
         self.sourced(id, ColumnSource::Input(column), def.unwrap_or_else(|| self::column("".into(), Type::Any)))
     }
 
-    /// The column that comes from there.
+    /// Returns the column with this source, creating it if needed.
     pub fn sourced(&mut self, id: ExtensionId, source: ColumnSource, def: ColumnDef) -> u32 {
         let of = &mut self.extensions[id as usize];
         *of.places.entry(source.clone()).or_insert_with(|| {
@@ -180,12 +180,11 @@ impl Graph {
         })
     }
 
-    /// Where a column comes from.
     pub fn source_of(&self, id: ExtensionId, column: u32) -> &ColumnSource {
         &self.extensions[id as usize].columns.sources[column as usize]
     }
 
-    /// Says that the records are needed as a whole. Gives the node that is needed whole for it.
+    /// Marks the whole record as needed. Returns the input node that must then be kept whole.
     pub(super) fn need_extension(&mut self, id: ExtensionId) -> Option<NodeId> {
         let Extension { added, others, .. } = self.extensions[id as usize].clone();
         let whole = added.into_iter().map(|number| {
@@ -200,7 +199,7 @@ impl Graph {
         }
     }
 
-    /// What is read of rows whose fields are not declared is read of the records that they are made of.
+    /// Propagates reads of undeclared row fields to the tables' input records.
     pub(super) fn read_fields_of_rows(&mut self) {
         let mut read = BTreeSet::new();
         for of in &self.extensions {
@@ -228,7 +227,7 @@ impl Graph {
         }
     }
 
-    /// Gives the operators their columns, when all that reads them is known.
+    /// Stores the column sources in the operators, once all readers are known.
     pub(super) fn finish_extensions(&mut self) {
         for of in &self.extensions {
             if let Op::Lookup(Lookup { columns, .. })

@@ -32,10 +32,10 @@ const FROM: [&str; 17] = [
     "retained",
     "start",
 ];
-/// What a `.from` takes beside these in a table.
+/// Additional `.from` parameters for tables.
 const OF_TABLES: [&str; 4] = ["load", "refresh", "query", "table"];
 
-/// Lookups wait so long for a table if nothing is said, ns.
+/// The default time that lookups wait for a table to load.
 const LOAD_NS: i64 = 10_000_000_000;
 
 pub(super) type Params = Vec<(Arc<str>, Value)>;
@@ -90,7 +90,8 @@ impl Chain<'_, '_> {
         self.keep_subscribed(word);
     }
 
-    /// Leaves out what other readers of the event type subscribe to and this stream does not: once, for all its `.from`.
+    /// Filters out records that only other readers of the event type subscribe to. One filter covers all `.from`
+    /// clauses of the stream.
     fn keep_subscribed(&mut self, word: &Ident) {
         if !self.is_split || self.subscriptions.len() > 1 {
             return;
@@ -111,7 +112,8 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// The topics or the path that it reads, and whether topics have wildcards. What the connector is given is its filter.
+    /// Returns the topic pattern or path, and whether the topic syntax has wildcards. The connector receives the
+    /// pattern as a plain filter.
     fn topic(
         &mut self,
         connector: u32,
@@ -125,7 +127,7 @@ impl Chain<'_, '_> {
             kind.map_or((Some("topic"), TopicSyntax::Mqtt), |kind| (kind.topic, kind.topic_syntax));
         let has_wildcards = syntax.has_levels();
         let syntax = parameter.map_or(TopicSyntax::Mqtt, |_| syntax);
-        // A file has no topics of its own, but its lines may say which they had.
+        // A file has no topics, but its lines may record their original ones.
         let parameter = parameter.unwrap_or("topic");
         let text = match kind {
             Some(kind) => kind.value(parameter, params, of),
@@ -178,12 +180,12 @@ impl Streams<'_, '_> {
     }
 }
 
-/// The value of a parameter.
+/// Returns the value of a named argument.
 pub(super) fn argument<'a>(args: &'a [Arg], name: &str) -> Option<&'a AstExpr> {
     args.iter().find(|arg| arg.name.as_ref().is_some_and(|of| *of.name == *name)).map(|arg| &arg.value)
 }
 
-/// The span of the value of a parameter.
+/// Returns the span of a named argument's value.
 pub(super) fn place(args: &[Arg], name: &str) -> Option<crate::span::Span> {
     argument(args, name).map(|value| value.span)
 }

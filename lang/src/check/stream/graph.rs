@@ -1,7 +1,7 @@
-//! The plan's graph while it grows: nodes, layouts, and the columns that something reads.
+//! The plan graph under construction: nodes, layouts and the columns in use.
 //!
-//! Columns of a source or merge come to be when a name is resolved to them, so that a layout has exactly what is read.
-//! Merges ask their inputs for columns at the end, when all their readers are known.
+//! Source and merge columns are created when a name resolves to them, so a layout has only the columns that are read.
+//! Merges request columns from their inputs last, once all their readers are known.
 
 use super::composite::{Composite, CompositeId};
 use super::extension::{AddedField, Extension, ExtensionId};
@@ -16,15 +16,15 @@ use std::sync::Arc;
 /// How a layout gets its columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LayoutKind {
-    /// When they are read; the record has more fields than these.
+    /// On first use. The record may have more fields.
     Open,
-    /// When they are read, from the inputs of this merge.
+    /// On first use, from the inputs of this merge.
     Merge(NodeId),
-    /// When they are read, from the parts of this match or row.
+    /// On first use, from the parts of this match or join row.
     Composite(CompositeId),
-    /// When they are read, from rows of tables, answers, and the records that get them.
+    /// On first use, from table rows, server responses and the extended record.
     Extended(ExtensionId),
-    /// All at once.
+    /// Fixed at creation.
     Closed,
 }
 
@@ -34,15 +34,15 @@ pub(super) struct Graph {
     pub nodes: Vec<Node>,
     pub layouts: Vec<Layout>,
     pub(super) kinds: Vec<LayoutKind>,
-    /// Where each layout has the column of a name.
+    /// Maps column names to indices, for each layout.
     pub(super) places: Vec<HashMap<Arc<str>, u32>>,
     pub(super) composites: Vec<Composite>,
     pub(super) extensions: Vec<Extension>,
-    /// The fields that these add.
+    /// The fields that the extensions add.
     pub(super) added: Vec<(ExtensionId, AddedField)>,
-    /// Bytes of names of fields that matches and rows have had as whole records.
+    /// The total size of the field names of flattened composites.
     pub(super) named_bytes: usize,
-    /// Did one of them have too many?
+    /// Whether a composite exceeded the field name budget.
     pub overfull: bool,
     pub inputs: Vec<Input>,
     by_event: HashMap<Arc<str>, NodeId>,
@@ -52,12 +52,12 @@ pub(super) fn count(len: usize) -> u32 {
     u32::try_from(len).expect("a program of limited size has fewer than 2^32 parts")
 }
 
-/// A name that no program can write.
+/// Returns a column name that cannot clash with an identifier.
 pub(super) fn hidden(name: &str) -> String {
     format!("{name} ")
 }
 
-/// What a column is called that has a property of messages.
+/// Returns the column name for a message property.
 fn name_of(property: &MessageProperty) -> Arc<str> {
     let name = match property {
         MessageProperty::Subscribed(subscription) => format!("from {subscription}"),
@@ -70,7 +70,7 @@ fn name_of(property: &MessageProperty) -> Arc<str> {
     hidden(&name).into()
 }
 
-/// The property of messages that a column of this name has.
+/// Returns the message property that a column with this name holds.
 fn property_of(name: &str) -> Option<MessageProperty> {
     let name = name.strip_suffix(' ')?;
     if let Some(header) = name.strip_prefix("header(\"").and_then(|rest| rest.strip_suffix("\")")) {
@@ -80,13 +80,12 @@ fn property_of(name: &str) -> Option<MessageProperty> {
     name.strip_suffix("()").and_then(MessageProperty::of_function).or_else(subscribed)
 }
 
-/// A column that shows its nulls only where a literal `null` stands.
+/// Creates a visible column whose nulls are omitted from the output. Only a literal `null` is kept.
 pub(super) fn column(name: Arc<str>, ty: Type) -> ColumnDef {
     ColumnDef { name, ty, keep_null: false, hidden: false }
 }
 
 impl Graph {
-    /// Adds a node.
     pub fn add(&mut self, op: Op, inputs: Vec<NodeId>, layout: LayoutId, stream: StreamId, span: Span) -> NodeId {
         self.nodes.push(Node { op, inputs, layout, stream, span });
         count(self.nodes.len() - 1)
@@ -103,22 +102,22 @@ impl Graph {
         count(self.layouts.len() - 1)
     }
 
-    /// A layout with all its columns.
+    /// Adds a layout with a fixed set of columns.
     pub fn closed(&mut self, columns: Vec<ColumnDef>) -> LayoutId {
         self.layout(Layout { columns, open: false }, LayoutKind::Closed)
     }
 
-    /// A layout whose columns come when they are read.
+    /// Adds a layout whose columns are created on first use.
     pub fn open(&mut self) -> LayoutId {
         self.layout(Layout { columns: Vec::new(), open: true }, LayoutKind::Open)
     }
 
-    /// A layout whose columns come when they are read, behind hidden ones that go along.
+    /// Adds an open layout that starts with these hidden pass-through columns.
     pub fn open_behind(&mut self, columns: Vec<ColumnDef>) -> LayoutId {
         self.layout(Layout { columns, open: true }, LayoutKind::Open)
     }
 
-    /// The column in which something goes along under this name, where records may have a field of the same name.
+    /// Returns the hidden pass-through column for `name`, which is distinct from any field of that name.
     pub fn hidden_column(&mut self, node: NodeId, name: &str) -> Option<u32> {
         let before = self.extensions_of(node).1?;
         let column = *self.places[self.layout_of(before) as usize].get(hidden(name).as_str())?;
@@ -130,7 +129,7 @@ impl Graph {
         self.nodes[node as usize].layout
     }
 
-    /// The node of an event type that comes from outside.
+    /// Returns the input node for an event type, creating it if needed.
     pub fn input(&mut self, event: &Arc<str>, stream: StreamId, span: Span) -> NodeId {
         if let Some(node) = self.by_event.get(event) {
             return *node;
@@ -147,7 +146,8 @@ impl Graph {
         layout
     }
 
-    /// Makes a declared event an input even if no stream reads it: its records are checked and move the clock.
+    /// Makes a declared event an input even if no stream reads it, so that its records are validated and advance the
+    /// clock.
     pub fn declared_input(&mut self, event: &Arc<str>) {
         if !self.by_event.contains_key(event) {
             self.add_input(event);
@@ -172,15 +172,15 @@ impl Graph {
         node
     }
 
-    /// Does a field keep its nulls in records of some of these, which are all made here, and not of others? Then each record
-    /// has to travel with the fields that it shows.
+    /// Returns whether some, but not all, of these computed inputs keep a field's nulls. If so, each record must carry
+    /// its own set of visible fields.
     fn differ_in_nulls(&self, nodes: &[NodeId]) -> bool {
         let columns = nodes.iter().flat_map(|node| &self.layouts[self.layout_of(*node) as usize].columns);
         let mut kept = columns.filter(|column| !column.hidden && column.keep_null);
         kept.any(|column| !self.keep_null(nodes, &column.name))
     }
 
-    /// Do all of these records keep the nulls of a field?
+    /// Returns whether all these nodes keep the field's nulls.
     fn keep_null(&self, nodes: &[NodeId], name: &str) -> bool {
         nodes.iter().all(|node| {
             let layout = &self.layouts[self.layout_of(*node) as usize];
@@ -188,12 +188,12 @@ impl Graph {
         })
     }
 
-    /// Have its records more fields than the columns that are read?
+    /// Returns whether the node's records may have fields that are not columns.
     pub fn is_open(&self, node: NodeId) -> bool {
         self.layouts[self.layout_of(node) as usize].open
     }
 
-    /// The column of a field of a node's records, which comes to be if it is not there; `None`: there is no such field.
+    /// Returns the column for a field, creating it on first use. Returns `None` if there is no such field.
     pub fn column(&mut self, node: NodeId, name: &Arc<str>, ty: &Type) -> Option<u32> {
         let id = self.layout_of(node) as usize;
         if let Some(place) = self.places[id].get(name) {
@@ -219,7 +219,7 @@ impl Graph {
         Some(place)
     }
 
-    /// The column that has what is known of the message that a record came in; `None`: the records were made here.
+    /// Returns the column for a property of the source message, or `None` for computed records.
     pub fn property(&mut self, node: NodeId, property: MessageProperty) -> Option<TypedExpr> {
         if !self.came_in(node) {
             return None;
@@ -234,7 +234,7 @@ impl Graph {
         Some(TypedExpr { expr: Expr::Column(column), ty })
     }
 
-    /// A member of events that says something to tables, and is none of their fields.
+    /// Reads a hidden event member that controls tables and is not a row field.
     pub fn table_member(&mut self, node: NodeId, name: &str) -> Expr {
         let Some(column) = self.column(node, &name.into(), &Type::Any) else { return Expr::Const(Value::Null) };
         let layout = self.layout_of(node) as usize;
@@ -242,7 +242,7 @@ impl Graph {
         Expr::Column(column)
     }
 
-    /// Notes that a member of a column of a node's records is read.
+    /// Records that a member of a column is read.
     pub fn reads_member(&mut self, node: NodeId, column: u32, member: &Arc<str>) {
         let layout = self.layout_of(node);
         for input in self.inputs.iter_mut().filter(|input| input.layout == layout) {
@@ -252,7 +252,7 @@ impl Graph {
         }
     }
 
-    /// Are these records, or some of them, as they came from outside?
+    /// Returns whether any of the node's records are original input records.
     fn came_in(&self, node: NodeId) -> bool {
         let layout = self.layout_of(node);
         match self.kinds[layout as usize] {
@@ -263,7 +263,7 @@ impl Graph {
         }
     }
 
-    /// Says that a node's records are needed as they came.
+    /// Marks a node's records as needed whole, with all their original fields.
     pub fn need_whole(&mut self, node: NodeId) {
         let mut nodes = vec![node];
         let mut seen = vec![false; self.nodes.len()];
@@ -282,7 +282,7 @@ impl Graph {
             let draft = &self.nodes[node as usize];
             match draft.op {
                 Op::Input(input) => self.inputs[input as usize].whole = true,
-                // Late records are whole always.
+                // Late records are always whole.
                 Op::Process { .. } | Op::Late { .. } => {}
                 Op::Merge(_) => {
                     nodes.extend(&draft.inputs);
@@ -293,8 +293,8 @@ impl Graph {
         }
     }
 
-    /// Says that some of the records that a node gives may be needed whole, because they are late. What came from outside and
-    /// was only filtered on the way is found again by its place in the chunk; anything else has to travel whole.
+    /// Marks a node's records as needed whole if they are late. Input records that were only filtered can be recovered
+    /// from the chunk by position. All others must be carried whole.
     pub fn need_late(&mut self, node: NodeId) {
         let mut nodes = vec![node];
         while let Some(node) = nodes.pop() {
@@ -304,7 +304,7 @@ impl Graph {
                 Op::Input(_) | Op::Process { .. } | Op::Late { .. } => {}
                 _ if !self.is_open(node) => {}
                 Op::Merge(_) if closed(&draft.inputs) => self.need_whole(node),
-                // What fires in time is never late.
+                // Results that fire on time are never late.
                 Op::Window { allowed_lateness: 0, .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } => {}
                 Op::Window { .. } | Op::Changes(_) => self.need_whole(node),
                 Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) if self.came_in(node) => {
@@ -316,10 +316,10 @@ impl Graph {
         }
     }
 
-    /// Adds the late records of an event-time operator: they are what its inputs give.
+    /// Adds a node for the late input records of an event-time operator.
     pub fn late(&mut self, operator: NodeId, of: StreamId, stream: StreamId, span: Span) -> NodeId {
         for input in self.nodes[operator as usize].inputs.clone() {
-            // The chunk has them without what was added.
+            // The records in the chunk lack the added fields.
             if !self.extensions_of(input).0.is_empty() {
                 self.need_whole(input);
             }
@@ -331,7 +331,7 @@ impl Graph {
         self.add(Op::Late { of, columns: Vec::new() }, vec![operator], layout, stream, span)
     }
 
-    /// Lets a merge have all fields of those inputs whose records are made here: they come as columns, and not whole.
+    /// Adds all fields of a merge's computed inputs to its layout, because those records exist only as columns.
     fn take_made_fields(&mut self, merge: NodeId) {
         let inputs = &self.nodes[merge as usize].inputs;
         let made: Vec<NodeId> = inputs.iter().copied().filter(|input| !self.is_open(*input)).collect();
@@ -350,8 +350,8 @@ impl Graph {
         }
     }
 
-    /// Gives merges, matches, rows and late records the columns of their inputs; readers stand behind what they read, so one
-    /// way back is enough.
+    /// Maps the columns of merges, matches, join rows and late records to their inputs. Nodes are in topological order,
+    /// so one backward pass suffices.
     pub fn finish(&mut self) {
         self.read_fields_of_rows();
         for node in (0..count(self.nodes.len())).rev() {
@@ -381,7 +381,7 @@ impl Graph {
         self.finish_extensions();
     }
 
-    /// Where a node that gives records has the columns of one that takes them on.
+    /// Returns the column of `from` for each column of `to`.
     fn columns_of(&mut self, from: NodeId, to: NodeId) -> Vec<Option<u32>> {
         let columns = self.layouts[self.layout_of(to) as usize].columns.clone();
         columns.iter().map(|def| self.column(from, &def.name, &def.ty)).collect()

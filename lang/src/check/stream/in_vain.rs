@@ -1,4 +1,4 @@
-//! Warnings for what is allowed and can only be a mistake: it never gives anything, or always the same.
+//! Lints for valid code that is certainly a mistake, because its result is always empty or constant.
 
 use super::chain::Chain;
 use super::record::StreamRecord;
@@ -10,7 +10,6 @@ use crate::plan::{AggregateFn, Window};
 use crate::value::Type;
 use std::sync::Arc;
 
-/// Is it a value that no number comes of?
 fn is_no_number(ty: &Type) -> bool {
     matches!(
         ty,
@@ -55,7 +54,7 @@ pub(super) fn warn_of_argument_type(function: AggregateFn, name: &Ident, ty: &Ty
     }
 }
 
-/// W0207 for a field of late records that they cannot have.
+/// Reports W0207 for a field that late records never have.
 pub(super) fn warn_of_absent(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
     if let Some((of, fields)) = record.late_fields.as_deref()
         && !fields.fields.contains_key(&name.name)
@@ -67,21 +66,22 @@ pub(super) fn warn_of_absent(record: &StreamRecord, name: &Ident, expressions: &
     }
 }
 
-/// The fields that late records of a sequence or join can have, if all are known. `parts`: those of its inputs.
+/// Returns the possible fields of the late records of a sequence or join, if all are known. `parts` are the input
+/// shapes.
 pub(super) fn fields_of<'p>(
     stream: &Arc<str>,
     inputs: usize,
     parts: impl Iterator<Item = &'p RecordShape>,
 ) -> Option<Arc<(Arc<str>, RecordShape)>> {
     let parts: Vec<&RecordShape> = parts.collect();
-    // What a sequence only watches for is no part of its matches.
+    // Inputs that a sequence does not capture are missing from `parts`.
     let is_known = parts.len() >= inputs && parts.iter().all(|part| !part.open);
     let all = parts.into_iter().fold(RecordShape::default(), |all, part| all.union(part));
     is_known.then(|| Arc::new((stream.clone(), all)))
 }
 
 impl Chain<'_, '_> {
-    /// W0506: a window without records gives nothing, so that it never has none.
+    /// Reports W0506 for a test that a count is zero, because empty windows produce no result.
     pub(super) fn warn_of_empty_windows(&mut self, condition: &AstExpr) {
         let ExprKind::Binary(op, _, left, right) = &condition.kind else { return };
         let (name, number, op) = match (&left.kind, &right.kind) {
@@ -104,7 +104,7 @@ impl Chain<'_, '_> {
     }
 }
 
-/// The comparison with its sides exchanged.
+/// Returns the equivalent comparison for swapped operands.
 fn turned(op: BinOp) -> BinOp {
     match op {
         BinOp::Lt => BinOp::Gt,
@@ -115,7 +115,7 @@ fn turned(op: BinOp) -> BinOp {
     }
 }
 
-/// Is it `name: count()`?
+/// Returns whether `item` is `name: count()`.
 fn counts_as(item: &Arg, name: &Arc<str>) -> bool {
     let ExprKind::Call(function, args) = &item.value.kind else { return false };
     let named = item.name.as_ref().map_or(&function.name, |given| &given.name);

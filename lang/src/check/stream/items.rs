@@ -18,7 +18,7 @@ pub(super) struct RecordItem<'i> {
 }
 
 impl Chain<'_, '_> {
-    /// Items with their names: E0304 without one, E0217 for one that is there already.
+    /// Names the items. Reports E0304 for an unnamed item and E0217 for a duplicate.
     pub(super) fn named_items<'i>(
         &mut self,
         args: &'i [Arg],
@@ -70,18 +70,18 @@ impl Chain<'_, '_> {
         self.replace(node, shape, ty);
     }
 
-    /// Keys go along, hidden, to the window that takes them and to the aggregate that will show them.
+    /// Carries keys as hidden columns to the downstream window and aggregate.
     fn keep_keys(&mut self, columns: &mut Vec<ColumnDef>, exprs: &mut Vec<Expr>) {
         self.each_needed_key(|_, key, ty| {
             let place = u32::try_from(columns.len()).unwrap_or(u32::MAX);
-            // A hidden column has a name that no program can write.
+            // The space keeps the name from clashing with an identifier.
             let name = format!("{} {place}", key.name).into();
             columns.push(ColumnDef { hidden: true, ..column(name, ty.clone()) });
             exprs.push(std::mem::replace(&mut key.value, Expr::Column(place)));
         });
     }
 
-    /// The keys that operators behind this one need.
+    /// Calls `take` for each key that downstream operators need.
     pub(super) fn each_needed_key(&mut self, mut take: impl FnMut(&mut Graph, &mut Key, &Type)) {
         let windowed = self.stage == ChainStage::Windowed;
         let compares_windows = windowed && self.corrects && self.follows("distinct");
@@ -111,7 +111,8 @@ impl Chain<'_, '_> {
         self.pass(Op::Emit, word.span);
     }
 
-    /// Is this the scheduling hint `context: c`, and no item? A known field of that name is an item.
+    /// Returns whether `arg` is the scheduling hint `context: c`. If `c` is a known field and not a context, it is an
+    /// ordinary item.
     fn is_hint(&self, arg: &Arg) -> bool {
         let ExprKind::Name(value) = &arg.value.kind else { return false };
         let is_field =

@@ -17,14 +17,14 @@ use crate::value::Value;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Records wait so long for each other if nothing is said, in ns.
+/// The default join window.
 const WINDOW_NS: i64 = 60_000_000_000;
 
-/// Most inputs of a join: a bare field may be one of each of them.
+/// The maximum number of join inputs. A bare field name may resolve to every one of them.
 const JOIN_INPUTS: usize = 128;
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// Checks the inputs of a join and gives its rows.
+    /// Checks the inputs of a join and returns its output record and clock.
     pub(super) fn join(
         &mut self,
         ast: &StreamDecl,
@@ -83,8 +83,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let prefix = own.name.clone();
             matched.push(MatchPart { names, prefix, node, place, shape, repeats: false, shown: true });
         }
-        // What is given to one input comes before what another one is by itself: its source, and its type, below mere filters
-        // too, if it alone has it.
+        // Explicit names take precedence. An input can also be named by its source or event type (even through
+        // filters), if that name is unique.
         let sources: Vec<Vec<Arc<str>>> = inputs.iter().map(|input| vec![input.source.name.clone()]).collect();
         for all in [sources, by_type] {
             for (part, names) in all.iter().enumerate() {
@@ -105,7 +105,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (record, clock)
     }
 
-    /// E0507, W0502
+    /// Reports a missing `.on` (E0507) or `.window` (W0502).
     fn ask_for_condition(&mut self, ast: &StreamDecl, word: Span, inputs: &[InputClause]) {
         let is = |op: &AstOp, name: &str| matches!(op, AstOp::Call(word, _) if &*word.name == name);
         if super::chain::is_vague(&ast.ops) {
@@ -123,7 +123,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 impl Streams<'_, '_> {
-    /// E0213 for an input that goes by a name that another one has already.
+    /// Reports duplicate input names (E0213).
     pub(super) fn refuse_double_inputs(&mut self, inputs: &[InputClause]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for name in inputs.iter().map(|input| input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source)) {
@@ -136,12 +136,12 @@ impl Streams<'_, '_> {
 }
 
 impl Chain<'_, '_> {
-    /// Does the chain give rows of a join?
+    /// Returns whether the current records are join rows.
     pub(super) fn is_join(&self) -> bool {
         self.record.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Join)
     }
 
-    /// Conditions of the inputs that stand within the parentheses.
+    /// Checks the `on` conditions inside the join's parentheses.
     pub(super) fn input_conditions(&mut self, inputs: &[InputClause]) {
         for (_, condition) in inputs.iter().flat_map(|input| &input.on) {
             self.join_condition(condition);
@@ -167,7 +167,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// A condition that belongs to the join: its equalities between inputs are keys, the rest is asked of each row.
+    /// Adds a join condition. Equalities between inputs become keys, and the rest is a residual predicate on each row.
     fn join_condition(&mut self, condition: &AstExpr) {
         let Some(matched) = self.record.matched.clone() else { return };
         let mut scope = MatchScope::new(self.graph, &matched);
@@ -192,7 +192,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// The join's own window.
+    /// Checks the first `.window` after a join, which sets the join window.
     pub(super) fn join_window(&mut self, word: &Ident, args: &[Arg]) {
         self.joined = true;
         match args {
@@ -224,7 +224,7 @@ impl Chain<'_, '_> {
     }
 }
 
-/// The input that a value is made of alone, and the value over the columns of that input.
+/// If `value` reads exactly one input, returns that input and the value rewritten over its columns.
 fn of_input(value: &Expr) -> Option<(u32, Expr)> {
     let reads = conjuncts::reads(value);
     let [input] = reads.parts[..] else { return None };
@@ -237,7 +237,7 @@ fn of_input(value: &Expr) -> Option<(u32, Expr)> {
     (!reads.other && !reads.record).then(|| (input, value.map(&over_columns)))
 }
 
-/// Adds an equality of two values. What is equal to the same value is one equality: `A.k == B.k and B.k == C.k`.
+/// Adds an equality. Transitive equalities such as `A.k == B.k and B.k == C.k` form one group.
 fn add_equality(equalities: &mut Vec<Vec<(u32, Expr)>>, left: (u32, Expr), right: (u32, Expr)) {
     for (known, new) in [(&left, &right), (&right, &left)] {
         let group = equalities.iter_mut().find(|group| group.contains(known));

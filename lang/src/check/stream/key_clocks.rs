@@ -1,11 +1,11 @@
-//! `.watermark(per:)`: which operators go by a clock for each value of a key, and which records move it.
+//! Per-key clocks (`.watermark(per:)`): the operators that use them, and the records that advance them.
 //!
 //! ```text
 //! Input(Reading) ──► Filter ──► Window (key: device) ──► stream of results ──► Window (key: device)
 //!      └── the column `device` has the key: every record moves its clock ──────────────┘ inherits it
 //! ```
-//! A key is known by the columns of inputs that it comes from unchanged. An operator whose own key comes from the same ones
-//! has its clock; so have those that read its results.
+//! A key is identified by the input columns that it is copied from. An operator uses the key's clock if its own key has
+//! the same origin, and so do the operators downstream of it.
 
 use super::graph::Graph;
 use crate::check::expression::Expressions;
@@ -19,22 +19,22 @@ use crate::span::Span;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// `per:` of a stream's watermark.
+/// The `per:` argument of a stream's watermark.
 #[derive(Clone, Debug)]
 pub(super) struct KeyClause {
-    /// The field that has the key, as written.
+    /// The key field, as written.
     pub field: Arc<str>,
-    /// The node whose records have it, and its column.
+    /// The node and column of the key.
     pub at: (NodeId, u32),
     pub span: Span,
     /// `idle:`, ns.
     pub idle: Option<i64>,
 }
 
-/// Columns of inputs from which a value comes unchanged.
+/// The input columns that a value is copied from.
 type Origins = BTreeSet<(InputId, u32)>;
 
-/// The clocks of a program, whose graph is complete.
+/// Computes the per-key clocks of a finished graph.
 pub(super) fn key_clocks(
     graph: &Graph,
     streams: &[plan::Stream],
@@ -46,7 +46,7 @@ pub(super) fn key_clocks(
         return clocks;
     }
     let mut keys: BTreeMap<StreamId, Origins> = BTreeMap::new();
-    // What is made of a key that has been refused says nothing.
+    // An invalid key must not cause follow-on errors.
     let is_refused = expressions.refusals() > 0;
     for (stream, clause) in clauses {
         match graph.origins(clause.at) {
@@ -59,7 +59,7 @@ pub(super) fn key_clocks(
             }
         }
     }
-    // By node: the streams whose clauses its records go by.
+    // For each node, the streams whose `per:` clauses apply to its records.
     let mut followed: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
     for (id, node) in (0..).zip(&graph.nodes) {
         let own = keys.contains_key(&node.stream) && !matches!(node.op, Op::Input(_));
@@ -95,7 +95,7 @@ pub(super) fn key_clocks(
     clocks
 }
 
-/// E0513 where the clause stands, W0505 behind it.
+/// Returns E0513 for the stream with the `per:` clause, and W0505 for downstream streams.
 fn lacks_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> Diagnostic {
     let field = &clause.field;
     let (what, help) = match op {
@@ -117,14 +117,14 @@ fn lacks_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> D
 }
 
 impl Graph {
-    /// The key of a node whose values come from all these columns, and perhaps others, and are the same for all inputs: where
-    /// they come from, and the key over each input's records.
+    /// Finds a key of `node` that all its inputs share and whose origins include all of `wanted`. Returns the origins
+    /// and the key expression for each input.
     fn key_from(&self, node: NodeId, wanted: &[&Origins]) -> Option<(Origins, Vec<Expr>)> {
         let inputs = &self.nodes[node as usize].inputs;
         let of_inputs: Vec<Vec<Expr>> =
             match (self.nodes[node as usize].op.properties().distribution, &self.nodes[node as usize].op) {
                 (Distribution::ByKey(key), _) => (0..inputs.len()).map(|input| key.of_input(input)).collect(),
-                // Records that differ in a field are never the same.
+                // Without arguments, every column is part of the distinct key.
                 (_, Op::Distinct { by, .. }) if by.is_empty() => {
                     let layout = &self.layouts[self.layout_of(inputs[0]) as usize];
                     vec![(0..super::graph::count(layout.columns.len())).map(Expr::Column).collect()]
@@ -133,7 +133,7 @@ impl Graph {
                 _ => return None,
             };
         (0..of_inputs.first()?.len()).find_map(|place| {
-            // In a program that is refused, some inputs may lack a value.
+            // If the program has errors, some inputs may lack a key value.
             let key: Vec<Expr> = of_inputs.iter().map(|keys| keys.get(place).cloned()).collect::<Option<_>>()?;
             let mut origins = Origins::new();
             for (value, input) in key.iter().zip(inputs) {
@@ -144,7 +144,7 @@ impl Graph {
         })
     }
 
-    /// The columns of inputs from which a column comes unchanged; `None`: it is made on the way.
+    /// Returns the input columns that a column is copied from, or `None` if it is computed.
     fn origins(&self, from: (NodeId, u32)) -> Option<Origins> {
         let mut open = vec![from];
         let mut seen = BTreeSet::from([from]);
@@ -160,7 +160,7 @@ impl Graph {
         Some(origins)
     }
 
-    /// The columns of its inputs that a column of a node is.
+    /// Maps a node's column to the columns of its direct inputs.
     fn before(&self, node: NodeId, column: u32) -> Option<Vec<(NodeId, u32)>> {
         let of = &self.nodes[node as usize];
         let first = *of.inputs.first()?;
@@ -195,7 +195,7 @@ impl Graph {
                 let keys = (0..of.inputs.len()).map(|input| join_key(join, input));
                 of_keys(keys.collect(), key_of_row(join, join.items.get(column as usize)?)?)
             }
-            // Its first columns are those that it takes along.
+            // The carried columns come first.
             Op::Process { carried, .. } => same(carried.get(column as usize)),
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } => None,
             Op::Table(_) | Op::View(_) | Op::Changes(_) => None,
@@ -221,7 +221,7 @@ impl Graph {
     }
 }
 
-/// The key that a column of an aggregate's results shows.
+/// Returns the key that an aggregate's output column holds, if any.
 fn reported_key<'k>(aggregate: &Aggregate, keys: &'k [Key], column: u32) -> Option<&'k Expr> {
     match aggregate.items.get(column as usize)? {
         Expr::Key(key) => keys.get(*key as usize).map(|key| &key.value),
@@ -229,7 +229,7 @@ fn reported_key<'k>(aggregate: &Aggregate, keys: &'k [Key], column: u32) -> Opti
     }
 }
 
-/// The key of a sequence that an item of its matches is: itself, or the field of a captured record that has it.
+/// Returns the index of the sequence key that a match item reads, directly or as a field of a captured record.
 fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
     let (slot, column) = match item {
         Expr::Key(key) => return Some(*key as usize),
@@ -249,7 +249,7 @@ fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
     events.all(|event| is_key(event, key)).then_some(key)
 }
 
-/// The key of a join that an item of its rows is.
+/// Returns the index of the join key that a row item reads.
 fn key_of_row(join: &Join, item: &Expr) -> Option<usize> {
     match item {
         Expr::Of(input, column) => {

@@ -1,4 +1,4 @@
-//! Calls that the scope of a match knows: aggregates over a step that repeats, `prev(b)`, `event_time(alias)`.
+//! Functions in a match's scope: aggregates over Kleene steps, `prev(b)` and `event_time(alias)`.
 
 use super::aggregate_call::{BoundCall, arity, find};
 use super::match_scope::{MatchScope, PartForm, object};
@@ -10,7 +10,7 @@ use crate::plan::{AggregateFn, Capture, Expr};
 use crate::value::Type;
 
 impl MatchScope<'_> {
-    /// Parts that repeat and of which these arguments read single elements.
+    /// Returns the Kleene parts whose individual elements the arguments read.
     fn repeating(&self, args: &[Arg]) -> Vec<usize> {
         let mut names = Vec::new();
         for arg in args {
@@ -23,7 +23,7 @@ impl MatchScope<'_> {
         parts
     }
 
-    /// An aggregate over the records of a part that repeats.
+    /// Checks an aggregate over a Kleene part.
     pub(super) fn aggregate(
         &mut self,
         name: &Ident,

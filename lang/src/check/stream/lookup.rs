@@ -1,4 +1,4 @@
-//! `.lookup`: the key that its condition gives, and what its records wait for.
+//! Checks `.lookup`: extracts the key from its condition, and decides how long records wait for the table.
 
 use super::chain::Chain;
 use super::conjuncts;
@@ -56,7 +56,7 @@ impl Chain<'_, '_> {
             let span = bound.args[0].map_or(word.span, |on| on.value.span);
             self.expressions.report(lacks_key(&table, name, &alias.name, span));
         }
-        // Rows may be as late as their table says.
+        // Allow for the table's out-of-order tolerance.
         let delay = table.clock.iter().map(|term| term.delay).max().unwrap_or_default();
         for term in &mut self.clock {
             term.delay = term.delay.max(delay);
@@ -71,13 +71,13 @@ impl Chain<'_, '_> {
         });
     }
 
-    /// Does a name mean something for the records already?
+    /// Returns whether `name` is already a field or alias of the current record.
     fn is_taken(&self, name: &Arc<str>) -> bool {
         let is_part = self.record.matched.as_ref().is_some_and(|matched| matched.find(name).is_some());
         is_part || self.record.names.contains(name) || self.record.shape.fields.contains_key(name)
     }
 
-    /// Adds a node that gives the records these fields. Keys that are still needed go along.
+    /// Adds a node that extends records with these fields, and carries over the keys that are still needed.
     pub(super) fn extend(&mut self, added: Vec<AddedField>, table: Option<NodeId>, span: Span) -> ExtensionId {
         self.record.shape.fields.extend(added.iter().map(|field| (field.name.clone(), field.ty.clone())));
         let inputs = std::iter::once(self.record.node).chain(table).collect();
@@ -95,7 +95,8 @@ impl Chain<'_, '_> {
 }
 
 impl Graph {
-    /// Takes the conjunct that compares a part of the key with a value of the record; that value over the records before the lookup.
+    /// Removes the conjunct that equates a key part with a record value. Returns that value, rewritten over the
+    /// lookup's input.
     fn take_key(&self, extension: ExtensionId, part: &Arc<str>, conjuncts: &mut Vec<Expr>) -> Option<Expr> {
         let (place, value) = conjuncts.iter().enumerate().find_map(|(place, conjunct)| {
             self.equated_field(extension, conjunct).filter(|(field, _)| field == part).map(|(_, value)| (place, value))
@@ -121,7 +122,7 @@ impl Graph {
     }
 }
 
-/// E0703
+/// Builds the diagnostic for an incomplete lookup key (E0703).
 fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnostic {
     let parts: Vec<&str> = table.key.iter().map(|(part, _)| &**part).collect();
     let problem =
@@ -136,7 +137,7 @@ fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnos
     ))
 }
 
-/// Says what each lookup waits for, when the watermarks of all streams are known.
+/// Sets each lookup's wait mode. Call once the watermarks of all streams are known.
 pub(super) fn set_waits(graph: &mut Graph, streams: &[Stream], key_clocks: &[KeyClock]) {
     let mut leads_to_key_clock = vec![false; graph.nodes.len()];
     for of in key_clocks.iter().flat_map(|clock| &clock.operators) {

@@ -1,8 +1,8 @@
-//! The scope of matches and rows of joins, in terms of their parts: `part.f` reads a field of a part; of a part that repeats
-//! there are also `part.first`, `part.last`, `part.len`, `part[i]` and aggregates over it.
+//! The scope of matches and join rows. `part.f` reads a field of a part. A Kleene part also has `part.first`,
+//! `part.last`, `part.len`, `part[i]` and aggregates.
 //!
-//! Conditions of a sequence are asked here directly; what stands behind a match or row turns what it gets from here into
-//! columns of the record (see [`super::record`]).
+//! Sequence conditions use this scope directly. Downstream operators turn its expressions into columns of the record
+//! (see [`super::record`]).
 
 use super::aggregate_call::{arity, is_aggregate};
 use super::graph::{Graph, count};
@@ -17,30 +17,30 @@ use crate::span::Span;
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// The step whose condition is being read.
+/// The step whose condition is being checked.
 #[derive(Debug)]
 pub(super) struct CurrentStep {
     pub part: MatchPart,
-    /// Where the records come from that are tried.
+    /// The node that produces the candidate records.
     pub node: NodeId,
-    /// Their event type.
+    /// The event type of the candidate records.
     pub event: Arc<str>,
 }
 
-/// What of a part an object stands for.
+/// The element of a part that an object refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PartForm {
     Itself,
     First,
     Last,
     Previous,
-    /// `part[i]`, by the number of the index.
+    /// `part[i]`, with the id of the index expression.
     At(u32),
 }
 
 const FORMS: u32 = 4;
 const ALL_FORMS: [PartForm; FORMS as usize] = [PartForm::Itself, PartForm::First, PartForm::Last, PartForm::Previous];
-/// Objects from here on are indexed parts.
+/// The first object number for indexed parts.
 const INDEXED: u32 = 1 << 31;
 
 pub(super) fn object(part: usize, form: PartForm) -> Object {
@@ -53,23 +53,23 @@ pub(super) fn object(part: usize, form: PartForm) -> Object {
     }
 }
 
-/// The scope of such a record.
+/// The scope of a match or join row.
 pub(super) struct MatchScope<'s> {
     pub graph: &'s mut Graph,
     pub matched: &'s MatchShape,
-    /// The step whose condition is being read; it comes behind the parts.
+    /// The step whose condition is being checked. Its part index follows those of `matched`.
     pub own: Option<&'s CurrentStep>,
-    /// Is the argument of an aggregate over this part being read?
+    /// The part being aggregated, while the aggregate's argument is checked.
     pub over: Option<usize>,
 }
 
 impl<'s> MatchScope<'s> {
-    /// Of a whole match or row.
+    /// Creates the scope for a complete match or row.
     pub fn new(graph: &'s mut Graph, matched: &'s MatchShape) -> MatchScope<'s> {
         MatchScope { graph, matched, own: None, over: None }
     }
 
-    /// Of the condition of a step.
+    /// Creates the scope for a step's condition.
     pub fn of_step(graph: &'s mut Graph, matched: &'s MatchShape, own: &'s CurrentStep) -> MatchScope<'s> {
         MatchScope { graph, matched, own: Some(own), over: None }
     }
@@ -81,7 +81,6 @@ impl<'s> MatchScope<'s> {
         }
     }
 
-    /// What an object is called.
     pub fn name_of(&self, object: Object) -> Arc<str> {
         let part = self.part(self.of(object).0);
         part.names.first().unwrap_or(&part.prefix).clone()
@@ -103,7 +102,7 @@ impl<'s> MatchScope<'s> {
         own.map(|_| self.matched.parts.len()).or_else(|| self.matched.find(name))
     }
 
-    /// A field of a part.
+    /// Reads a field of a part.
     fn read(&mut self, part: usize, form: PartForm, name: &Arc<str>) -> Option<TypedExpr> {
         if let Some(own) = self.own.filter(|_| self.is_own(part)) {
             if form == PartForm::Itself && self.over != Some(part) {
@@ -129,7 +128,7 @@ impl<'s> MatchScope<'s> {
         captured(form, index, place, column)
     }
 
-    /// A field of the record that is tried.
+    /// Reads a field of the candidate record.
     fn tried(&mut self, own: &CurrentStep, name: &Arc<str>) -> Option<TypedExpr> {
         let ty = own.part.field_type(name)?;
         let column = self.graph.column(own.node, name, &ty);
@@ -146,7 +145,7 @@ impl<'s> MatchScope<'s> {
         Resolution::Refused
     }
 
-    /// A bare field of the record that a condition is tried on.
+    /// Resolves a bare name as a field of the candidate record.
     fn own_value(&mut self, name: &Arc<str>, open: bool) -> Option<TypedExpr> {
         let own = self.own?;
         if !open && !own.part.shape.fields.contains_key(name) {
@@ -155,7 +154,7 @@ impl<'s> MatchScope<'s> {
         self.tried(own, name)
     }
 
-    /// A bare field of a join: the first input where it is not null.
+    /// Resolves a bare field name in a join to the first non-null value among the inputs.
     fn first_of_inputs(&mut self, name: &Arc<str>, open: bool) -> Option<TypedExpr> {
         if !open && !self.matched.parts.iter().any(|part| part.shape.fields.contains_key(name)) {
             return None;
@@ -178,7 +177,7 @@ impl<'s> MatchScope<'s> {
         Some(TypedExpr { expr, ty })
     }
 
-    /// A field of the record that is known to have it.
+    /// Reads a field, if the record declares it.
     fn declared_field(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
         let first = match self.matched.of {
             _ if self.own.is_some() => return self.own_value(name, false),
@@ -195,7 +194,7 @@ impl<'s> MatchScope<'s> {
             MatchKind::Join => {
                 self.first_of_inputs(name, false).or_else(|| self.matched.record_field(self.graph, name))
             }
-            // Constants go before the undeclared fields of a forecast's event.
+            // Constants take precedence over undeclared fields of a forecast's event.
             MatchKind::Sequence
                 if self.matched.summary.is_some() && !self.matched.has_field(name) && &**name != "_partition" =>
             {
@@ -209,7 +208,7 @@ impl<'s> MatchScope<'s> {
     }
 }
 
-/// What is read of captured records: a column of theirs.
+/// Builds the expression that reads a column of a captured record.
 fn captured(form: PartForm, index: Option<Expr>, place: u32, column: u32) -> Expr {
     match (form, index) {
         (PartForm::Previous, _) => Expr::Captured(place, Capture::Previous(column)),
@@ -297,7 +296,7 @@ impl Scope for MatchScope<'_> {
             return field.map_or(Resolution::Unknown, Resolution::Value);
         }
         let index = expressions.check(index, self);
-        // Of another type it is refused as the index of an array is.
+        // Other index types fall back to array indexing, which reports the error.
         if types::is_unknown(&index.ty) || index.ty == Type::Int {
             let number = self.graph.note_index(self.matched.composite, part, index.expr);
             Resolution::Object(object(part, PartForm::At(number)))

@@ -1,5 +1,4 @@
-//! Records that consist of several: matches of sequences and rows of joins. Their parts, and the fields that they have as
-//! records of their own.
+//! The shape of composite records (sequence matches and join rows): their parts and their flattened fields.
 //!
 //! A part is a captured event (or several, if its step repeats) or an input of a join.
 
@@ -14,25 +13,24 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-/// One of the records.
+/// One part of a composite record.
 #[derive(Clone, Debug)]
 pub(super) struct MatchPart {
     /// Alias, own name or type.
     pub names: Vec<Arc<str>>,
-    /// What its fields are prefixed with.
+    /// The prefix of the part's flattened fields.
     pub prefix: Arc<str>,
-    /// The node that gives its records, or one of them.
+    /// The node that produces the part's records, or one of several.
     pub node: NodeId,
-    /// Its input of the join, or its slot of the sequence.
+    /// The join input or sequence slot.
     pub place: u32,
     pub shape: RecordShape,
     pub repeats: bool,
-    /// Are its fields fields of the whole? Those of a second step of one type without a name of its own are not, nor those of a
-    /// member of an OR that has a name as a whole.
+    /// Whether the part's fields appear in the flattened record. False for a second unaliased step of the same type,
+    /// and for members of an aliased OR.
     pub shown: bool,
 }
 
-/// Which kind of record it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MatchKind {
     /// The match of a sequence.
@@ -41,14 +39,14 @@ pub(super) enum MatchKind {
     Join,
 }
 
-/// What a sequence produces in place of its matches.
+/// The output that a sequence produces instead of matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SummaryKind {
     Trends,
     Forecast,
 }
 
-/// The parts.
+/// The parts and keys of a composite record.
 #[derive(Debug)]
 pub(super) struct MatchShape {
     pub composite: CompositeId,
@@ -70,7 +68,7 @@ pub(super) struct MatchShape {
     pub window_operator: Option<usize>,
 }
 
-/// How often a window had fired before: a field of the results of windows that are corrected.
+/// The field that counts a window's earlier firings, in correctable window results.
 pub(super) const REVISION: &str = "_revision";
 
 impl MatchShape {
@@ -93,7 +91,7 @@ impl MatchShape {
         }
     }
 
-    /// Adds a part; a name or prefix goes to the first one that has it.
+    /// Adds a part. If names or prefixes clash, the first part wins.
     pub fn push(&mut self, mut part: MatchPart) {
         let place = self.parts.len();
         for name in &part.names {
@@ -103,7 +101,7 @@ impl MatchShape {
         self.parts.push(part);
     }
 
-    /// Gives a part one more name, if no other part has it.
+    /// Adds a name to a part, unless the name is taken.
     pub fn name(&mut self, part: usize, name: Arc<str>) {
         if let Entry::Vacant(free) = self.by_name.entry(name.clone()) {
             free.insert(part);
@@ -111,19 +109,18 @@ impl MatchShape {
         }
     }
 
-    /// Lets a part stand for the records of another one, too.
+    /// Widens a part's shape to cover the records of `other`.
     pub fn widen(&mut self, part: usize, other: &MatchPart) {
         let known = &mut self.parts[part];
         known.shape = std::mem::take(&mut known.shape).union(&other.shape);
         known.repeats |= other.repeats;
     }
 
-    /// The part of this name.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.by_name.get(name).copied()
     }
 
-    /// The fields of such a record: `part_f` of every part, and of a match what was counted and its keys.
+    /// Returns the flattened fields: `part_f` for every part and, for a match, its counts and keys.
     pub fn shape(&self) -> RecordShape {
         if self.summary == Some(SummaryKind::Trends) {
             let (items, bounds) = self.results.split_at(self.results.len().saturating_sub(2));
@@ -147,12 +144,12 @@ impl MatchShape {
         RecordShape { open: self.parts.iter().any(|part| part.shown && part.shape.open), ..RecordShape::of(fields) }
     }
 
-    /// All names of its parts.
+    /// Returns the names of all parts.
     pub fn names(&self) -> impl Iterator<Item = Arc<str>> {
         self.parts.iter().flat_map(|part| part.names.iter().cloned())
     }
 
-    /// A field of the record as a whole: `alias_f`, `_count_alias`, keys, `_partition`.
+    /// Resolves a flattened field: `alias_f`, `_count_alias`, a key or `_partition`.
     pub fn record_field(&self, graph: &mut Graph, name: &Arc<str>) -> Option<TypedExpr> {
         if let Some((place, (_, ty))) = (0..).zip(&self.results).find(|(_, (result, _))| result == name) {
             return Some(TypedExpr { expr: Expr::Aggregate(place), ty: ty.clone() });
@@ -201,7 +198,7 @@ impl MatchShape {
         expr.map(|expr| TypedExpr { expr, ty: self.event_field_type(name) })
     }
 
-    /// Is this a field of the record as a whole, whatever else its parts may bring?
+    /// Returns whether `name` is a declared field of the flattened record.
     pub fn declares(&self, name: &str) -> bool {
         let is_declared = |(part, field): (usize, &str)| self.parts[part].shape.fields.contains_key(field);
         let is_of_event = self.event_parts().any(|part| self.parts[part].shape.fields.contains_key(name));
@@ -215,7 +212,7 @@ impl MatchShape {
         self.declares(name) || self.split(name).into_iter().any(|(part, _)| self.parts[part].shape.open)
     }
 
-    /// What `part_f` can mean: parts in their order, each with the rest of the name.
+    /// Returns every way to split `part_f` into a part and a field name, in part order.
     fn split<'n>(&self, name: &'n str) -> Vec<(usize, &'n str)> {
         let ends = name.match_indices('_').map(|(end, _)| end).filter(|end| end + 1 < name.len());
         let mut parts: Vec<(usize, &str)> =
@@ -240,7 +237,7 @@ impl MatchShape {
         }
     }
 
-    /// A field of a part, read by what `read` makes of the part's place and the column there.
+    /// Reads a field of a part. `read` builds the expression from the part's slot and column.
     pub fn field(
         &self,
         graph: &mut Graph,
@@ -254,7 +251,7 @@ impl MatchShape {
             MatchKind::Join => graph.column(part.node, name, &ty),
             _ => Some(graph.slot_column(self.composite, part.place, name, &ty)),
         };
-        // A first result of a window that is corrected has no `_revision`; read, it is 0.
+        // A window's first result has no `_revision`, so it defaults to 0.
         let expr = match column {
             Some(column) => read(part.place, column),
             None => Expr::Const(Value::Null),
@@ -266,7 +263,7 @@ impl MatchShape {
 }
 
 impl MatchPart {
-    /// The type of a field, if there may be one of that name.
+    /// Returns the type of a field, or `None` if the part cannot have it.
     pub fn field_type(&self, name: &Arc<str>) -> Option<Type> {
         self.shape.fields.get(name).cloned().or_else(|| self.shape.open.then_some(Type::Any))
     }

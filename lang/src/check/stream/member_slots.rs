@@ -1,13 +1,13 @@
-//! Slots of members of groups: an event that `(A as a OR B as b) as x` takes is read as `x` and as `a` or `b`.
+//! Slots for group members: an event that matches `(A as a OR B as b) as x` is available as `x`, and as `a` or `b`.
 //!
-//! Invariant: they stand behind the slots of the steps, so that a program in which nobody reads them has the plan, and the
-//! states, that it had without them.
+//! Invariant: member slots are numbered after step slots, so they do not change the plan or state of a program that
+//! does not read them.
 
 use crate::plan::{AggregateCall, Capture, Expr, MatchSkip, Note, Sequence, SequenceEvent};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// Gives the slots from `from` on numbers from `to` on, and forgets those that nothing reads.
+/// Renumbers the slots that start at `from` to start at `to`, and drops the unused ones.
 pub(super) fn place(sequence: &mut Sequence, from: u32, to: u32) {
     let places = MemberPlaces { from, to, read: RefCell::default() };
     for item in &mut sequence.items {
@@ -59,7 +59,7 @@ struct MemberPlaces {
 
 impl MemberPlaces {
     fn of(&self, slot: u32) -> u32 {
-        // An absence has none.
+        // An absence has no slot.
         if slot == u32::MAX { slot } else { slot.checked_sub(self.from).map_or(slot, |member| self.to + member) }
     }
 

@@ -1,4 +1,4 @@
-//! Names that an expression mentions, whatever they stand for.
+//! Finds the names that an expression mentions, without resolving them.
 
 use super::aggregate_call::{arity, is_aggregate};
 use super::match_shape::MatchShape;
@@ -7,7 +7,7 @@ use crate::check::expression::is_function;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Does it read a captured event: `a.f`, `count(b)`, `event_time(a)`?
+/// Returns whether `expr` reads a captured event, as in `a.f`, `count(b)` or `event_time(a)`.
 pub(super) fn reads_alias(expr: &AstExpr, is_alias: &dyn Fn(&Arc<str>) -> bool) -> bool {
     let mut found = false;
     walk(expr, &mut |expr| {
@@ -33,7 +33,7 @@ pub(super) fn free_names(expr: &AstExpr) -> Vec<&Arc<str>> {
     names
 }
 
-/// The last operator that mentions each of these names, also in the text of an alert.
+/// Returns the last operator that mentions each name, including in alert text.
 pub(super) fn last_mentions<'n>(ops: &[AstOp], wanted: &[&'n str]) -> Vec<(&'n str, usize)> {
     let mut last: Vec<(&str, Option<usize>)> = wanted.iter().map(|name| (*name, None)).collect();
     for (index, op) in ops.iter().enumerate() {
@@ -44,7 +44,7 @@ pub(super) fn last_mentions<'n>(ops: &[AstOp], wanted: &[&'n str]) -> Vec<(&'n s
                     let mentions = match &expr.kind {
                         ExprKind::Name(other) => **other == **name,
                         ExprKind::Str(text) => text.contains(*name),
-                        // What statements mention is not looked for.
+                        // Blocks are not searched, so assume that they mention the name.
                         ExprKind::Lambda(_, body) => matches!(**body, LambdaBody::Block(_)),
                         _ => false,
                     };
@@ -58,10 +58,10 @@ pub(super) fn last_mentions<'n>(ops: &[AstOp], wanted: &[&'n str]) -> Vec<(&'n s
     last.into_iter().filter_map(|(name, last)| Some((name, last?))).collect()
 }
 
-/// Functions that go through the list that they are given, so that a name there stands for all of it.
+/// Functions that iterate over a list. A Kleene alias passed to them means the whole list.
 const OVER_LISTS: [&str; 4] = ["map", "filter", "any", "all"];
 
-/// Adds the names that can stand for one element of what they name.
+/// Collects the names that may refer to a single Kleene element.
 pub(super) fn elements<'e>(expr: &'e AstExpr, found: &mut Vec<&'e Arc<str>>) {
     let mut lists = Vec::new();
     walk(expr, &mut |expr| match &expr.kind {
@@ -74,14 +74,15 @@ pub(super) fn elements<'e>(expr: &'e AstExpr, found: &mut Vec<&'e Arc<str>>) {
     });
 }
 
-/// Is there a lambda that reads events of a step that repeats by what it sets itself: `i => b[i].v`, `x => sum(b.v * x)`?
+/// Returns whether a lambda uses its parameter to index or aggregate a Kleene step, as in `i => b[i].v` or
+/// `x => sum(b.v * x)`.
 pub(super) fn takes_elements(expr: &AstExpr, matched: &MatchShape) -> bool {
     let repeats = |name: &Arc<str>| matched.find(name).is_some_and(|part| matched.parts[part].repeats);
     let mut found = false;
     walk(expr, &mut |expr| {
         let ExprKind::Lambda(params, body) = &expr.kind else { return };
         let LambdaBody::Expr(body) = &**body else {
-            // What statements mention is not looked for.
+            // Blocks are not searched, so assume that they read any Kleene step.
             found |= matched.parts.iter().any(|part| part.repeats);
             return;
         };
@@ -108,7 +109,7 @@ fn mentions(expr: &AstExpr, wanted: &dyn Fn(&Arc<str>) -> bool) -> bool {
     found
 }
 
-/// Visits an expression and all its parts. A loop, not a recursion: long chains nest deeply on their left side.
+/// Visits an expression and its subexpressions. Iterative, because long chains nest deeply on the left.
 fn walk<'e>(expr: &'e AstExpr, visit: &mut dyn FnMut(&'e AstExpr)) {
     walk_while(expr, &mut |expr| {
         visit(expr);

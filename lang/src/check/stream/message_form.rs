@@ -23,20 +23,20 @@ pub(super) fn schema_help(codec: &CodecInfo) -> String {
     format!("add {example}, or give a Kafka connector a registry")
 }
 
-/// What a kind of connector delivers.
+/// The unit of data that a connector kind delivers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transport {
     Messages,
-    /// Messages that the connector splits according to the format, which it must therefore be told.
+    /// Messages that the connector splits itself, so it needs the format parameter.
     Bodies,
-    /// Bytes, in formats that the connector knows itself.
+    /// Bytes, in a format that the connector parses itself.
     File,
     Lines,
 }
 
 impl Chain<'_, '_> {
-    /// Takes the parameters that say how messages become records. Also returns the column names if the connector reads
-    /// a CSV file without a header.
+    /// Removes the decoding parameters from `params` and returns the message form. Also returns the column names for a
+    /// CSV file without a header.
     pub(super) fn form(
         &mut self,
         connector: u32,
@@ -109,7 +109,7 @@ impl Chain<'_, '_> {
         self.expressions.known.codecs.iter().any(|codec| *codec.name == *used.name && !codec.names_event_type)
     }
 
-    /// E0304 for those of `parameters` that are given although the codec does not take them.
+    /// Reports E0304 for each of `parameters` that is set but not supported by the codec.
     pub(super) fn refuse_unused(&mut self, parameters: &[&str], codec: Option<&CodecInfo>, args: &[Arg]) {
         for name in parameters.iter().filter(|name| !codec.is_some_and(|codec| codec.parameters.contains(name))) {
             let Some(span) = place(args, name) else { continue };
@@ -159,7 +159,7 @@ impl Chain<'_, '_> {
             self.expressions.report(Diagnostic::new("W0205", span, message).help(help));
         }
         let settings = CodecUse { name: name.into(), is_stateful: codec.is_stateful, ..settings };
-        // An empty schema stands for a file that could not be read, which is already reported.
+        // An empty schema means that the file was unreadable, which is already reported.
         if let (false, Err(why)) = (settings.schema.as_deref() == Some(""), (codec.check)(&settings)) {
             let span = place(args, "message").or(place(args, "schema")).unwrap_or(span);
             self.expressions.report(Diagnostic::new("E0305", span, why));

@@ -1,8 +1,8 @@
-//! Streams: from their text to the plan's graph.
+//! Lowers stream declarations to the plan graph.
 //!
 //! ```text
-//! sources (event, stream, merge, timer) ─► chain of operators ─► StreamOutput (what readers of the stream read)
-//!                                              │ names are asked of scopes: RecordScope, AggregateScope
+//! sources (event, stream, merge, timer) ─► chain of operators ─► StreamOutput (read by downstream streams)
+//!                                              │ scopes resolve names: RecordScope, AggregateScope
 //!                                              └─► Graph: nodes, layouts with the columns that are read
 //! ```
 
@@ -79,51 +79,52 @@ use std::sync::Arc;
 use subscriptions::SubscribedEvents;
 use table::KnownTables;
 
-/// What readers of a stream read.
+/// A stream's output, as seen by downstream streams.
 #[derive(Clone, Debug)]
 struct StreamOutput {
     stream: plan::StreamId,
     node: NodeId,
     shape: RecordShape,
-    /// Its own name, and below a chain of mere filters that of the event type.
+    /// The stream's name and, if the chain only filters, the name of its event type.
     names: Vec<Arc<str>>,
     clock: Vec<ClockTerm>,
-    /// Have its records its own name as event type already?
+    /// Whether the records' event type is already the stream's name.
     typed: bool,
-    /// Its event-time operator, which knows late records.
+    /// The event-time operator, which detects late records.
     late: Option<Lateness>,
-    /// The node of its late records, if somebody reads them.
+    /// The node for the late records, if any stream reads them.
     late_node: Option<NodeId>,
-    /// Are its records late ones?
+    /// Whether the records come from `late(…)`.
     of_late: bool,
-    /// Have they a `_revision`?
+    /// Whether the records have a `_revision`.
     revised: bool,
-    /// Is something in it not understood?
+    /// Whether the chain has an unknown operator.
     vague: bool,
 }
 
-/// All streams of a program on their way into a plan.
+/// The state for lowering all streams of a program.
 struct Streams<'s, 'a> {
     expressions: Expressions<'a>,
     graph: Graph,
     known: HashMap<Arc<str>, StreamOutput>,
     tables: KnownTables,
-    /// Of the event types that are read, by their node.
+    /// The shapes of the input event types, by node.
     shapes: HashMap<NodeId, RecordShape>,
     undeclared: HashSet<Arc<str>>,
     subscriptions: Vec<plan::Subscription>,
-    /// `.watermark(idle:)` of streams without a `.from`, ns, by the inputs that they read; `None`: by all.
+    /// The `.watermark(idle:)` timeouts in ns of streams without a `.from`, for each input that they read. `None` means
+    /// all inputs.
     idle: Vec<(Option<plan::InputId>, i64)>,
     /// `.watermark(per:)`
     key_clauses: BTreeMap<plan::StreamId, KeyClause>,
     subscribed: SubscribedEvents,
-    /// Of events that a `.from` stands on: how their times are written, and the stream that says it.
+    /// For each event type with a `.from`, the stream that sets its time notation, and that notation.
     time_notations: HashMap<Arc<str>, (Arc<str>, TimeNotation)>,
     asts: Vec<&'s StreamDecl>,
     streams: Vec<plan::Stream>,
 }
 
-/// Checks all streams; the plan is worth something if no error was reported.
+/// Checks all streams. The plan is valid only if no error was reported.
 pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::problems::Problems) {
     let declared = expressions.declared();
     let asts = streams_of(declared);
@@ -152,7 +153,7 @@ pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::probl
     streams.finish()
 }
 
-/// The streams that are declared, each once.
+/// Returns the stream declarations.
 fn streams_of<'a>(declared: &Declarations<'a>) -> Vec<&'a StreamDecl> {
     let mut seen: HashSet<Arc<str>> = HashSet::new();
     let mut streams = Vec::new();
@@ -169,7 +170,7 @@ fn fresh(ast: &StreamDecl) -> plan::Stream {
     plan::Stream { name: ast.name.name.clone(), node: 0, clock: Vec::new(), used: false, span: ast.name.span }
 }
 
-/// A watermark that runs so much further behind, ns.
+/// Delays a watermark by another `by` ns.
 fn delayed(clock: Vec<ClockTerm>, by: i64) -> Vec<ClockTerm> {
     clock.into_iter().map(|term| ClockTerm { delay: term.delay.saturating_add(by), ..term }).collect()
 }
@@ -179,7 +180,7 @@ fn id(index: usize) -> u32 {
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// The order in which streams are built; circles are reported.
+    /// Returns the streams in dependency order, and reports cycles.
     fn order(&mut self) -> Vec<usize> {
         let mut places: HashMap<&Arc<str>, usize> = HashMap::new();
         for (index, ast) in self.asts.iter().enumerate().filter(|(_, ast)| self.is_meant(ast)) {
@@ -213,7 +214,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         order.streams
     }
 
-    /// Checks the patterns by themselves. What they would read is not read.
+    /// Checks each pattern on its own, and discards the resulting changes to the graph.
     fn patterns(&mut self) {
         let mut patterns = self.expressions.declared().items().iter().filter_map(|item| match item {
             Item::Pattern(pattern) => Some(pattern),
@@ -241,7 +242,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// Notes the `.from` of a chain, and after how long its sources do not count.
+    /// Records a chain's subscriptions and idle timeout.
     fn subscribe(
         &mut self,
         ast: &StreamDecl,
@@ -250,7 +251,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         clock: &[ClockTerm],
     ) {
         if subscriptions.is_empty() {
-            // It is the sources behind the stream that fall silent.
+            // The idle timeout applies to the upstream sources.
             self.idle.extend(idle.into_iter().flat_map(|idle| clock.iter().map(move |term| (term.input, idle))));
         }
         for of in subscriptions {
@@ -332,12 +333,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// Is this what its name stands for? A second declaration of a name is checked, but nobody reads it.
+    /// Returns whether this is the first declaration of its name. Duplicates are checked but never read.
     fn is_meant(&self, ast: &StreamDecl) -> bool {
         self.expressions.declared().is_first(&ast.name)
     }
 
-    /// W0202, W0203
+    /// Reports unused streams (W0202) and patterns (W0203).
     fn warn_of_unused(&mut self) {
         let read: HashSet<Arc<str>> = self.asts.iter().flat_map(|ast| routing::reads(ast)).cloned().collect();
         let declared = self.expressions.declared();
@@ -431,7 +432,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (plan, checked.problems)
     }
 
-    /// Is a name known to stand for a pattern?
+    /// Returns whether the step refers to a declared pattern.
     fn is_pattern(&self, step: &crate::ast::SequenceStep) -> bool {
         match &step.target {
             StepTarget::Name(name) => self.expressions.declared().named(&name.name) == Some(NameKind::Pattern),
@@ -440,7 +441,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 }
 
-/// The only event type that streams read; without streams that read any, the only one that tables do.
+/// Returns the only event type that streams read or, if they read none, the only one that tables read.
 fn untyped_event(graph: &Graph) -> Option<Arc<str>> {
     let read = graph.nodes.iter().filter_map(|node| match node.op {
         plan::Op::Input(input) => Some(&graph.inputs[input as usize]),
@@ -453,7 +454,7 @@ fn untyped_event(graph: &Graph) -> Option<Arc<str>> {
     }
 }
 
-/// Names that patterns read, by the pattern.
+/// Maps each pattern to the names that it reads.
 fn patterns_of<'a>(declared: &Declarations<'a>) -> HashMap<&'a Arc<str>, Vec<&'a Arc<str>>> {
     let mut patterns = HashMap::new();
     for item in declared.items() {
@@ -466,12 +467,11 @@ fn patterns_of<'a>(declared: &Declarations<'a>) -> HashMap<&'a Arc<str>, Vec<&'a
     patterns
 }
 
-/// Has the chain an arrow?
 fn has_arrow(ast: &StreamDecl) -> bool {
     ast.ops.iter().any(|op| matches!(op, AstOp::Then(..)))
 }
 
-/// Names near to an unknown one.
+/// Suggests a known name that is similar to `name`.
 fn near(name: &str, known: &[Arc<str>]) -> Option<String> {
     did_you_mean(name, known.iter().map(|name| &**name))
 }

@@ -1,5 +1,5 @@
-//! What the operators of section 10 say of a sequence as a whole: its bound in time, its selection strategy, how many matches
-//! a Kleene step gives; and the rules for them.
+//! Checks sequence-wide options: the time limit, the selection strategy, and the number of matches that a Kleene step
+//! emits.
 
 use super::Streams;
 use super::elements::{DraftElement, ElementKind};
@@ -8,15 +8,15 @@ use crate::diagnostic::Diagnostic;
 use crate::plan::{Ending, SelectionStrategy, Sequence, StepGraph};
 use crate::span::Span;
 
-/// Most open runs of a key if nothing is said.
+/// The default limit on open runs per key.
 const MAX_RUNS: u64 = 10_000;
 
-/// What the operators of section 10 said.
+/// The sequence-wide options of a stream.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
-    /// Where a bound in time is given, if one is.
+    /// The span of the `within`, if any.
     within: Option<Span>,
-    /// ns
+    /// The time limit in ns.
     pub bound: Option<i64>,
     max_runs: Option<u64>,
     strict: Option<Span>,
@@ -35,19 +35,19 @@ impl Modes {
         }
     }
 
-    /// Is there a match per element?
+    /// Returns whether every Kleene element emits a match.
     pub fn is_each(&self) -> bool {
         self.each.is_some()
     }
 
-    /// Most open runs of a key.
+    /// Returns the limit on open runs per key.
     pub fn max_runs(&self) -> u64 {
         self.max_runs.unwrap_or(MAX_RUNS)
     }
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// `.within` and the selection strategies, wherever they stand.
+    /// Collects `.within` and the selection strategies from anywhere in the chain.
     pub(super) fn modes(&mut self, ast: &StreamDecl, pattern: Option<&PatternDecl>) -> Modes {
         let mut modes = Modes {
             within: pattern.and_then(|pattern| pattern.within.first()).map(|(span, _)| *span),
@@ -61,7 +61,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let AstOp::Call(word, args) = op else { continue };
             match &*word.name {
                 "within" if of_whole.is_some_and(|of_whole| index < of_whole) => {
-                    // Of a step, or one too many.
+                    // This one limits a step, or is a duplicate.
                     self.one_argument(word, "d", args);
                 }
                 "within" => {
@@ -124,13 +124,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0405 for what was given otherwise before.
+    /// Reports an option that contradicts an earlier one (E0405).
     fn contradiction(&mut self, word: &Ident) {
         let message = format!(".{} contradicts the selection given before", word.name);
         self.expressions.report(Diagnostic::new("E0405", word.span, message).help("remove one of them"));
     }
 
-    /// W0402: a Kleene step at the end that no within ends can only mean a match for each of its elements.
+    /// A trailing Kleene step without `within` implies `.each()`. Sets it, reports W0402, and returns whether it did.
     fn end_with_each(&mut self, endings: &[(Ending, Span)], modes: &mut Modes, ast: &StreamDecl) -> bool {
         let is_said = modes.within.or(modes.each).or(modes.longest).or(modes.any).is_some();
         if is_said || super::chain::is_vague(&ast.ops) {
@@ -146,7 +146,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         true
     }
 
-    /// E0401, E0402, E0405, E0905, W0401, W0402
+    /// Checks the options against the steps (E0401, E0402, E0405, E0905, W0401, W0402).
     pub(super) fn check_modes(
         &mut self,
         alternatives: &[Vec<DraftElement>],
@@ -167,7 +167,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let problem = Diagnostic::new("E0405", each.max(any), ".each contradicts .skip_till_any");
             self.expressions.report(problem.help("remove one of them"));
         }
-        // What there is to say of the missing within has been said.
+        // Set once the missing `within` has been reported.
         let mut open_ended = is_each_implied;
         for (list, (ending, last)) in alternatives.iter().filter(|list| !list.is_empty()).zip(endings) {
             let trailing_absence = ending == Ending::Absence;

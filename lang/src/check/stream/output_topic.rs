@@ -1,4 +1,4 @@
-//! The topic, URL path or file path of an output, in which `{field}` stands for a value of each record.
+//! Templates for an output's topic, URL path or file path, in which `{field}` is replaced per record.
 
 use super::chain::Chain;
 use super::from::place;
@@ -32,7 +32,7 @@ impl Chain<'_, '_> {
         self.topic_parts(&parameter, &text, place(args, &parameter).unwrap_or(word.span))
     }
 
-    /// Returns the parameter that says where a `.to` sends its outputs.
+    /// Returns the destination parameter of a `.to`.
     pub(super) fn destination(&self, connector: u32, params: &[(Arc<str>, Value)]) -> Option<(Arc<str>, Value)> {
         let has = |name| self.expressions.has_parameter(connector, name);
         let (of_use, of_connector): (&[&str], &[&str]) = match (has(TOPIC), has("paths")) {

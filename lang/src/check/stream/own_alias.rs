@@ -14,15 +14,15 @@ use std::sync::Arc;
 /// Members of a Kleene alias that are not fields.
 const KLEENE_MEMBERS: [&str; 4] = ["first", "last", "len", "count"];
 
-/// Stands for the event time among field paths.
+/// The pseudo field path for the event time.
 const EVENT_TIME: &str = "event_time()";
 
-/// What one test of a condition reads of the event being tested.
+/// The fields of the candidate event that one test in a condition reads.
 #[derive(Default)]
 struct OwnReads {
     /// Field paths that are written without an alias.
     unqualified: HashSet<Arc<str>>,
-    /// Alias, field path and location of those that are written with one.
+    /// The alias, field path and span of each qualified read.
     qualified: Vec<(Arc<str>, Arc<str>, Span)>,
 }
 
@@ -55,7 +55,7 @@ fn own_reads(test: &AstExpr, own: &CurrentStep, expressions: &Expressions) -> Ow
                     _ => Some(EVENT_TIME.into()),
                 }
             }
-            // Aggregates read the captured elements, and a lambda has names of its own.
+            // Aggregates read the captured elements, and a lambda has its own scope.
             ExprKind::Call(function, args) => return !is_aggregate(&function.name, arity(args)),
             ExprKind::Method(_, function, args) => return !is_aggregate(&function.name, arity(args) + 1),
             ExprKind::Lambda(..) => return false,

@@ -1,4 +1,5 @@
-//! Keys of sequences: of the pattern, in the chain of arrows, or first behind it unless an alias is read.
+//! Sequence partition keys. They come from the pattern, from `.partition_by` between the arrows, or from the first one
+//! after them, unless it reads an alias.
 
 use super::Streams;
 use super::chain::{Chain, PartitionClause, own_name};
@@ -12,11 +13,11 @@ use crate::plan::{ENRICH_FIELDS, Expr, SequenceKey};
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// Most keys of a sequence: each has a value for every type involved.
+/// The maximum number of keys in a sequence. Each key has one expression per input.
 const SEQUENCE_KEYS: usize = 64;
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// The keys of a sequence, whose inputs are all known.
+    /// Checks a sequence's keys, once all its inputs are known.
     pub(super) fn sequence_keys(
         &mut self,
         ast: &StreamDecl,
@@ -55,7 +56,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         keys
     }
 
-    /// The operators `.partition_by` that give the keys of the sequence itself: in the chain of arrows, or first behind it.
+    /// Returns the `.partition_by` operators that key the sequence itself: those between the arrows, or the first one
+    /// after them.
     fn key_operators(&self, ast: &StreamDecl, draft: &DraftSequence) -> Vec<usize> {
         let last_arrow = ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
         let mut found = Vec::new();
@@ -96,7 +98,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 || self.expressions.declared().global(name).is_some()
                 || before.iter().any(|op| adds_field(op, name))
         };
-        // `x.f` can be a nested field of either. It is the event's if the keys would have no meaning for the match.
+        // `x.f` can be a nested field of the event or of the match. It is the event's if the keys do not resolve
+        // against the match.
         let mut names = keys.iter().flat_map(|key| mentions::free_names(&key.value));
         !reads_any(&|_| true) || !reads_any(&is_step) && !names.all(is_known_to_match)
     }
@@ -155,7 +158,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         self.expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
     }
 
-    /// A computed key must have a meaning for every type involved.
+    /// A computed key must be valid for every input type.
     fn computed_key(&mut self, arg: &Arg, draft: &DraftSequence) -> (Vec<Expr>, Type) {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
@@ -176,7 +179,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 impl Chain<'_, '_> {
-    /// The keys of a sequence, fields of its matches, are those of a window or aggregate behind it, too.
+    /// Keeps a sequence's keys, which are fields of its matches, as the keys of a later window or aggregate.
     pub(super) fn keep_sequence_keys(&mut self, op: &AstOp) {
         let AstOp::Call(word, args) = op else { return };
         if &*word.name != "partition_by" || !self.follows_keyed() {

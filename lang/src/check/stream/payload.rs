@@ -131,7 +131,8 @@ impl Chain<'_, '_> {
         shape.open
     }
 
-    /// Returns the fields as an array. A row without a header must not follow the order in which a sender wrote them.
+    /// Returns the fields as an array, so that the columns of a headerless row do not depend on the sender's field
+    /// order.
     fn csv_row(&mut self, span: Span) -> Option<Expr> {
         if self.record.shape.open {
             let message = "the fields are not declared, so the columns of the CSV rows can differ from row to row";
@@ -181,7 +182,7 @@ impl Chain<'_, '_> {
             return None;
         };
         let settings = CodecUse { schema: Some(schema.clone()), ..settings };
-        // An empty schema stands for a file that could not be read, which is already reported.
+        // An empty schema means that the file was unreadable, which is already reported.
         if let (false, Err(why)) = (schema.is_empty(), (codec.check)(&settings)) {
             self.expressions.report(Diagnostic::new("E0305", span, why));
         }

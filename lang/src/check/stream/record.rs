@@ -1,4 +1,4 @@
-//! The scope of a stream's records: fields, the names that the record goes by, the bounds of its window.
+//! The scope of a stream's records: fields, aliases and window bounds.
 
 use super::aggregate_call::{arity, is_aggregate};
 use super::graph::Graph;
@@ -17,35 +17,35 @@ use crate::span::Span;
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// What is known of the records at one place of a stream.
+/// The static type of the records at one point in a stream.
 #[derive(Clone, Debug)]
 pub(super) struct StreamRecord {
-    /// The node that gives them.
+    /// The node that produces the records.
     pub node: NodeId,
-    /// Their fields; of matches and rows of joins those that were added to them.
+    /// The fields. For matches and join rows, only the added fields.
     pub shape: RecordShape,
-    /// Names that they go by: alias, source, event type.
+    /// The names that refer to the record: alias, source and event type.
     pub names: Vec<Arc<str>>,
-    /// Names that they went by before they were replaced.
+    /// Names that went out of scope when the record was replaced.
     pub replaced: Vec<Arc<str>>,
-    /// Are there `window_start` and `window_end`?
+    /// Whether `window_start` and `window_end` are defined.
     pub windowed: bool,
-    /// Their event type, if it is the same for all.
+    /// The event type, if all records have the same one.
     pub event: Option<Arc<str>>,
-    /// The parts, if it is a match of a sequence or a row of a join.
+    /// The parts of a sequence match or join row.
     pub matched: Option<Arc<MatchShape>>,
-    /// Are there `match_start`, `match_end` and `match_duration_ms`?
+    /// Whether `match_start`, `match_end` and `match_duration_ms` are defined.
     pub matches: bool,
-    /// Whether they were matches before a refused operator, so that their aliases are unknown.
+    /// Whether the records were matches before an invalid operator, so that their aliases are unknown.
     pub lost_match: bool,
-    /// Is there a `_revision`?
+    /// Whether `_revision` is defined.
     pub revised: bool,
-    /// Of late records of a sequence or join, its name and the fields that they can have, if all are known.
+    /// For the late records of a sequence or join: the stream's name and the possible fields, if all are known.
     pub late_fields: Option<Arc<(Arc<str>, RecordShape)>>,
 }
 
 impl StreamRecord {
-    /// Records that a node gives, without any names but their fields'.
+    /// Describes a node's records, without aliases.
     pub fn new(node: NodeId, shape: RecordShape) -> StreamRecord {
         StreamRecord {
             node,
@@ -62,12 +62,12 @@ impl StreamRecord {
         }
     }
 
-    /// Are they matches of a sequence, or made of such?
+    /// Returns whether the records are sequence matches or derived from them.
     pub fn is_of_match(&self) -> bool {
         self.matches || self.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Sequence)
     }
 
-    /// Their fields for those who read the stream: of matches and rows of joins `part_f`.
+    /// Returns the fields that downstream streams see. Matches and join rows are flattened to `part_f`.
     pub fn into_shape(self) -> RecordShape {
         let Some(matched) = self.matched else { return self.shape };
         let mut shape = matched.shape();
@@ -76,15 +76,15 @@ impl StreamRecord {
     }
 }
 
-/// Objects from here on are rows and keys that were added to the records.
+/// The first object number for added rows and keys.
 const ADDED: u32 = 3 << 30;
 
-/// The number of the added field that an object is, if it is one.
+/// Returns the index of the added field that `object` refers to, if any.
 fn added(object: Object) -> Option<u32> {
     object.0.checked_sub(ADDED)
 }
 
-/// The scope of these records.
+/// Resolves names against a stream's current record.
 pub(super) struct RecordScope<'s> {
     pub graph: &'s mut Graph,
     pub record: &'s StreamRecord,
@@ -96,7 +96,7 @@ impl RecordScope<'_> {
         Some(MatchScope::new(self.graph, matched))
     }
 
-    /// What was found in terms of the parts of a match or row, as a column of it.
+    /// Turns an expression over the parts of a match or join row into one of its columns.
     fn composed(&mut self, found: Resolution, span: Span, expressions: &mut Expressions) -> Resolution {
         match found {
             Resolution::Value(typed) => Resolution::Value(self.composed_value(typed, span, expressions)),
@@ -111,7 +111,7 @@ impl RecordScope<'_> {
         }
     }
 
-    /// A column of a match or row with this value.
+    /// Returns the column of a match or join row that computes `typed`.
     fn item(&mut self, typed: TypedExpr, span: Span, expressions: &mut Expressions) -> TypedExpr {
         let Some(matched) = self.record.matched.as_deref() else { return typed };
         if super::conjuncts::reads(&typed.expr).local {
@@ -133,7 +133,6 @@ impl RecordScope<'_> {
         TypedExpr { expr: Expr::Column(column), ty: typed.ty }
     }
 
-    /// What an object is called.
     pub fn name_of(&mut self, object: Object) -> Arc<str> {
         if let Some(number) = added(object) {
             return self.graph.added_field(number).name.clone();
@@ -144,7 +143,7 @@ impl RecordScope<'_> {
         }
     }
 
-    /// E0213 for a bare name in a join of tables that may be a field of several.
+    /// Reports E0213 if a bare name in a table join could be a field of several tables.
     fn is_ambiguous(&self, name: &Ident, expressions: &mut Expressions) -> bool {
         let rows = self.graph.rows_with(self.record.node, &name.name);
         if rows.len() > 1 {
@@ -169,8 +168,8 @@ impl RecordScope<'_> {
         Some(TypedExpr { expr: Expr::Column(column), ty })
     }
 
-    /// `match_start`, `match_end`, `match_duration_ms`: of the match, or what a new record carries of it. All are columns,
-    /// because behind a window the record's own time is another one.
+    /// Resolves `match_start`, `match_end` or `match_duration_ms`, from the match or from a carried column. All three
+    /// are columns, because a window changes the record's event time.
     pub fn match_bound(&mut self, name: &Ident, expressions: &mut Expressions) -> Option<TypedExpr> {
         let ty = match &*name.name {
             "match_start" | "match_end" => Type::Time,
@@ -189,7 +188,7 @@ impl RecordScope<'_> {
         }
     }
 
-    /// `event_time(alias)`: there is but one record.
+    /// Resolves `event_time(alias)` where the alias is the current record.
     fn time_of(&self, name: &Ident, args: &[Arg]) -> Option<Resolution> {
         let [Arg { name: None, value: AstExpr { kind: ExprKind::Name(alias), .. } }] = args else { return None };
         let is_meant = &*name.name == "event_time" && self.record.names.contains(alias);
@@ -211,7 +210,7 @@ impl RecordScope<'_> {
         self.graph.property(self.record.node, property).map(Resolution::Value)
     }
 
-    /// What is left of corrections when the records have been replaced.
+    /// Resolves `_revision` after the record has been replaced.
     fn carried(&self, name: &str) -> Option<TypedExpr> {
         match name {
             REVISION if self.record.revised => Some(or_zero(TypedExpr { expr: Expr::Revision, ty: Type::Int })),
@@ -224,13 +223,13 @@ impl RecordScope<'_> {
     }
 }
 
-/// A first result has no `_revision`; read, it is 0.
+/// Defaults `_revision` to 0, because a first result has none.
 fn or_zero(revision: TypedExpr) -> TypedExpr {
     let zero = Expr::Const(Value::Int(0));
     TypedExpr { expr: Expr::Coalesce(Box::new(revision.expr), Box::new(zero)), ..revision }
 }
 
-/// The bounds of a window.
+/// Resolves `window_start` or `window_end`.
 pub(super) fn window_bound(name: &str) -> Option<TypedExpr> {
     match name {
         "window_start" => Some(TypedExpr { expr: Expr::WindowStart, ty: Type::Time }),
@@ -353,7 +352,7 @@ impl Scope for RecordScope<'_> {
                 self.composed(found, index.span, expressions)
             }
             None => match &index.kind {
-                // A field whose name is no word; what is no field is looked for in the record as a value.
+                // A field whose name is not an identifier. Unknown names fall back to indexing the record as a map.
                 ExprKind::Str(name) if !name.ends_with(' ') => {
                     self.field(name).or_else(|| self.open(name)).map_or(Resolution::Unknown, Resolution::Value)
                 }
@@ -377,7 +376,7 @@ impl Scope for RecordScope<'_> {
         if matched.of == MatchKind::Sequence
             && args.iter().any(|arg| super::mentions::takes_elements(&arg.value, matched))
         {
-            // What a lambda asks of captured events by its parameter is known only where the match is made.
+            // A lambda that reads captured events through its parameter must be evaluated in the sequence operator.
             let call = AstExpr { kind: ExprKind::Call(name.clone(), args.to_vec()), span };
             let typed = expressions.check(&call, &mut MatchScope::new(self.graph, matched));
             return Some(Resolution::Value(self.composed_value(typed, span, expressions)));

@@ -1,4 +1,4 @@
-//! `.remember` with its `prev` and `.ttl`, and the reordering that operators need which take records one by one.
+//! Checks `.remember` with `prev` and `.ttl`, and inserts reordering before order-sensitive operators.
 
 use super::chain::{Chain, Lateness};
 use super::extension::AddedField;
@@ -68,7 +68,7 @@ impl Chain<'_, '_> {
         self.late = Some(Lateness { operator: self.record.node, record });
     }
 
-    /// `.watermark` may come later in the stream.
+    /// Returns whether the stream has an `out_of_order`, possibly from a later `.watermark`.
     fn is_delayed(&mut self) -> bool {
         let clauses = self.ast.ops.iter().filter_map(|op| match op {
             AstOp::Call(word, args) if &*word.name == "watermark" => super::from::argument(args, "out_of_order"),

@@ -11,10 +11,10 @@ use std::collections::HashMap;
 /// An offset below this many ns is taken as a deliberate compensation for the timestamps of window results.
 const COMPENSATING_OFFSET_NS: i64 = 1_000_000_000;
 
-/// What the records of a node have to do with upstream windows.
+/// How a node's records derive from upstream windows.
 #[derive(Clone, Copy, Default)]
 struct ResultLineage<'g> {
-    /// Whether some of them are results of time or session windows.
+    /// Whether any records are results of time or session windows.
     has_results: bool,
     /// An operator that turned window results into ordinary records, which keep the window's end as their time.
     unplaced_by: Option<&'g Node>,
@@ -40,7 +40,7 @@ impl<'g> ResultLineage<'g> {
         let corrected_by = inherited.or(repeats.then_some(node));
         match &node.op {
             op if op.produces_window_results() => ResultLineage { has_results: true, unplaced_by: None, corrected_by },
-            // These give their records a time of their own, or pass on records that no time window may read.
+            // These operators assign new event times, or produce records that no time window may read.
             Op::Late { .. } => ResultLineage::default(),
             Op::Changes(changes) if changes.every.is_some() => ResultLineage::default(),
             _ if node.placing_inputs().is_empty() => {

@@ -1,4 +1,4 @@
-//! Which streams read which: their order, and circles.
+//! Stream dependencies: topological order and cycle detection.
 
 use crate::ast::{
     AstOp, ExprKind, PatternExpr, PatternExprKind, SequenceStep, StepClause, StepTarget, StreamDecl, StreamSource,
@@ -49,7 +49,7 @@ fn of_step<'s>(step: &'s SequenceStep, names: &mut Vec<&'s Arc<str>>) {
     }
 }
 
-/// Every name that a pattern reads.
+/// Collects the names that a pattern reads.
 pub(super) fn of_pattern<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<str>>) {
     match &pattern.kind {
         PatternExprKind::Seq(parts) | PatternExprKind::And(parts, _) | PatternExprKind::Or(parts, _) => {
@@ -61,15 +61,14 @@ pub(super) fn of_pattern<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<s
     }
 }
 
-/// Streams in an order in which each comes behind those that it reads, those with an equally long way from their sources in
-/// the order of the text; and the circles.
+/// The streams in dependency order, and any cycles. Streams of equal depth are in source order.
 pub(super) struct TopologicalOrder {
     pub streams: Vec<usize>,
-    /// Each as the streams of one circle, beginning with the one that was declared first.
+    /// Each cycle starts with its earliest declared stream.
     pub circles: Vec<Vec<usize>>,
 }
 
-/// The order of streams of which `uses[i]` are those that stream i reads.
+/// Sorts the streams topologically. `uses[i]` lists the streams that stream `i` reads.
 pub(super) fn order(uses: &[Vec<usize>]) -> TopologicalOrder {
     let mut readers: Vec<Vec<usize>> = vec![Vec::new(); uses.len()];
     let mut open: Vec<usize> = vec![0; uses.len()];
@@ -79,7 +78,7 @@ pub(super) fn order(uses: &[Vec<usize>]) -> TopologicalOrder {
             open[reader] += 1;
         }
     }
-    // By the longest way from a source, then as in the text: what one record causes goes breadth first.
+    // Sort by longest path from a source, then by source order, so that a record's effects propagate breadth-first.
     let mut ready: BTreeSet<usize> = (0..uses.len()).filter(|stream| open[*stream] == 0).collect();
     let mut streams = Vec::with_capacity(uses.len());
     while !ready.is_empty() {
@@ -101,7 +100,7 @@ pub(super) fn order(uses: &[Vec<usize>]) -> TopologicalOrder {
     TopologicalOrder { streams, circles }
 }
 
-/// Circles among the streams that are left: from each, the streams that it reads are followed until one comes again.
+/// Finds cycles among the unsorted streams by following dependencies until a stream repeats.
 fn circles(uses: &[Vec<usize>], left: &BTreeSet<usize>) -> Vec<Vec<usize>> {
     let mut circles = Vec::new();
     let mut done: BTreeSet<usize> = BTreeSet::new();

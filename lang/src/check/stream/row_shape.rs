@@ -48,7 +48,7 @@ impl Chain<'_, '_> {
         row
     }
 
-    /// Returns the table whose changes the records are, unless an operator has replaced them.
+    /// Returns the source table if the records are its unmodified changes.
     fn changed_table(&self) -> Option<&Table> {
         let mut node = &self.graph.nodes[self.record.node as usize];
         loop {

@@ -1,4 +1,4 @@
-//! Diagnostics about which time versions the rows of a table: a field, or their arrival.
+//! Diagnostics about whether table rows are versioned by a time field or by arrival time.
 
 use super::graph::Graph;
 use super::routing;
@@ -71,13 +71,14 @@ pub(super) fn warn_of_version_as_value(
     }
 }
 
-/// The table whose rows `field` versions, and its input. It is `table` itself or, for a view, one that the view reads.
+/// Returns the table that is versioned by `field`, and its input. This is `table` itself or, for a view, one of its
+/// base tables.
 fn versioned_by<'g>(graph: &'g Graph, table: NodeId, field: &Arc<str>) -> Option<(NodeId, &'g Input)> {
     let mut pending = BTreeSet::from([table]);
     while let Some(id) = pending.pop_last() {
         let node = &graph.nodes[id as usize];
         match &node.op {
-            // A field of the key is the same in all versions of a row.
+            // A key field is the same in all versions of a row.
             Op::Table(table) if !table.is_view && table.key.iter().all(|part| part.name != *field) => {
                 if let Some(input) = time_source(graph, id).filter(|input| input.time_field.as_ref() == Some(field)) {
                     return Some((id, input));
@@ -90,7 +91,7 @@ fn versioned_by<'g>(graph: &'g Graph, table: NodeId, field: &Arc<str>) -> Option
     None
 }
 
-/// The input whose event times the records of a table still have.
+/// Returns the input that supplies a table's event times, if they are unchanged.
 fn time_source(graph: &Graph, table: NodeId) -> Option<&Input> {
     let mut node = &graph.nodes[table as usize];
     loop {

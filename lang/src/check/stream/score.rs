@@ -1,4 +1,4 @@
-//! `.score`: its model, and whether the inputs and outputs fit it.
+//! Checks `.score`: loads the model and validates the inputs and outputs against it.
 
 use super::chain::Chain;
 use super::extension::AddedField;
@@ -51,7 +51,7 @@ impl Chain<'_, '_> {
     }
 
     fn model(&mut self, value: &AstExpr) -> Option<(Arc<str>, Model)> {
-        // A file that cannot be read is reported already.
+        // An unreadable file is already reported.
         if matches!(&value.kind, ExprKind::Str(url) if url.is_empty()) {
             return None;
         }

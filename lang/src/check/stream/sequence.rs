@@ -1,8 +1,8 @@
-//! Sequences and patterns: from their spelling to the node of the plan.
+//! Lowers sequences and patterns to a plan node.
 //!
 //! ```text
 //! DraftElements (one form for all spellings) ─► steps ─► plan elements     ┐
-//!                                                 └─► parts of a match     ├─► Op::Sequence, MatchShape (what names stand for)
+//!                                                 └─► parts of a match     ├─► Op::Sequence, MatchShape (resolves names)
 //! modes, .not(…), keys ────────────────────────────────────────────────────┘
 //! ```
 
@@ -23,27 +23,26 @@ use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Between two arrows only these may stand.
+/// The operators allowed between two arrows.
 const BETWEEN: [&str; 6] = ["where", "filter", "print", "log", "partition_by", "within"];
 
-/// The `.within` that limits a whole match: the last one. Others between arrows limit the step that they stand behind.
+/// Returns the index of the last `.within`, which limits the whole match. Earlier ones limit the step that they follow.
 pub(super) fn within_of_whole(ast: &StreamDecl) -> Option<usize> {
     ast.ops.iter().rposition(|op| matches!(op, AstOp::Call(word, _) if &*word.name == "within"))
 }
 
-/// What `.after_match` takes.
+/// The skip strategies of `.after_match`.
 const SKIPS: [&str; 5] = ["no_skip", "skip_past_last", "skip_to_next", "skip_to_first", "skip_to_last"];
 
-/// What a sequence reads.
 #[derive(Debug)]
 pub(super) struct SequenceInput {
     pub node: NodeId,
     pub shape: RecordShape,
-    /// Type, and aliases of the steps that take it.
+    /// The event type, and the aliases of the steps that match it.
     pub names: Vec<Arc<str>>,
 }
 
-/// A sequence on its way into the plan.
+/// A sequence under construction.
 #[derive(Debug)]
 pub(super) struct DraftSequence {
     pub composite: CompositeId,
@@ -51,9 +50,9 @@ pub(super) struct DraftSequence {
     pub inputs: Vec<SequenceInput>,
     ports: HashMap<NodeId, u32>,
     slots: HashMap<Arc<str>, u32>,
-    /// Names of steps that are no members of a group with a name.
+    /// The names of steps that are not members of an aliased group.
     pub step_names: HashSet<Arc<str>>,
-    /// Patterns that stand as steps, which is refused.
+    /// Patterns that are used as steps, which is an error.
     pub patterns: HashSet<Arc<str>>,
     /// The longest delay of each input.
     clock: IndexMap<Option<InputId>, i64>,
@@ -80,7 +79,7 @@ impl DraftSequence {
         }
     }
 
-    /// The input that a node is.
+    /// Returns the input port for a node, adding it if needed.
     pub fn port(&mut self, node: NodeId, shape: &RecordShape, name: &Arc<str>, clock: &[ClockTerm]) -> u32 {
         if let Some(&port) = self.ports.get(&node) {
             return port;
@@ -95,7 +94,7 @@ impl DraftSequence {
         port
     }
 
-    /// Where the records of a step go; steps of one name share a slot.
+    /// Returns the capture slot for a step. Steps with the same name share a slot.
     pub fn slot(&mut self, graph: &mut super::graph::Graph, part: &MatchPart) -> u32 {
         let Some(name) = part.names.first() else {
             return graph.slot(self.composite, &part.prefix, part.node, part.repeats);
@@ -109,9 +108,9 @@ impl DraftSequence {
         slot
     }
 
-    /// The part that a member of a group is by its own name, beside that of the whole.
+    /// Returns the part for a group member's own alias, which exists alongside the group's part.
     pub fn member(&mut self, graph: &mut super::graph::Graph, name: &Arc<str>, of: &MatchPart) -> MatchPart {
-        // What is a step elsewhere has a slot like all steps.
+        // A name that is also a step elsewhere uses an ordinary step slot.
         let shown = self.step_names.contains(name);
         let part = MatchPart { names: vec![name.clone()], prefix: name.clone(), shown, ..of.clone() };
         let place = match self.slots.get(name) {
@@ -129,7 +128,7 @@ impl DraftSequence {
         MatchPart { place, ..part }
     }
 
-    /// Adds a part to those of a match, or to the one of its name.
+    /// Adds a part to the match, or widens the existing part with the same name.
     pub fn add(&mut self, part: MatchPart) {
         match part.names.first().and_then(|name| self.matched.find(name)) {
             Some(known) => self.matched.widen(known, &part),
@@ -143,7 +142,7 @@ impl DraftSequence {
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// Is the stream a sequence or pattern?
+    /// Returns whether the stream is a sequence or pattern.
     pub(super) fn is_sequence(&self, ast: &StreamDecl) -> bool {
         match &ast.source {
             StreamSource::Sequence(..) | StreamSource::Pattern(_) => true,
@@ -170,7 +169,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         self.expressions.report(problem.help("write its steps here"));
     }
 
-    /// Checks a sequence and gives its matches.
+    /// Checks a sequence and returns its output record and clock.
     pub(super) fn sequence(&mut self, ast: &'s StreamDecl, stream: StreamId) -> (StreamRecord, Vec<ClockTerm>) {
         let pattern = self.used_pattern(ast);
         let mut modes = self.modes(ast, pattern);
@@ -274,7 +273,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0404 for operators between two arrows, and for two limits of one step.
+    /// Reports E0404 for operators that are not allowed between arrows, and for a step with two time limits.
     fn between_arrows(&mut self, ast: &StreamDecl) {
         let last_arrow = ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..))).unwrap_or(0);
         let mut is_limited = false;
@@ -305,7 +304,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 impl Chain<'_, '_> {
-    /// Is this operator a part of the sequence and done with? `keys`: which ones give its keys.
+    /// Returns whether the sequence has already consumed this operator. `keys` lists the operators that define its
+    /// keys.
     pub(super) fn belongs_to_sequence(&self, index: usize, last_arrow: Option<usize>, keys: &[usize]) -> bool {
         if last_arrow.is_some_and(|last| index < last) {
             return true;

@@ -1,4 +1,4 @@
-//! What is known of a stream's records: their fields, and whether there may be others.
+//! Record shapes: the known fields, and whether there may be others.
 
 use crate::check::declared::Declarations;
 use crate::check::types;
@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// Names and types in order. Copies are shared until one of them is changed: every reader of an event has one.
+/// Ordered field names and types. Copy-on-write, because every reader of an event holds a copy.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct FieldMap(Arc<IndexMap<Arc<str>, Type>>);
 
@@ -36,22 +36,22 @@ impl FromIterator<(Arc<str>, Type)> for FieldMap {
 pub(super) struct RecordShape {
     /// Known fields with their types.
     pub fields: FieldMap,
-    /// Are there fields that nobody declared?
+    /// Whether records may have undeclared fields.
     pub open: bool,
 }
 
 impl RecordShape {
-    /// Nothing is known.
+    /// An open shape with no known fields.
     pub fn unknown() -> RecordShape {
         RecordShape { fields: FieldMap::default(), open: true }
     }
 
-    /// Exactly these fields.
+    /// A closed shape with exactly these fields.
     pub fn of(fields: impl IntoIterator<Item = (Arc<str>, Type)>) -> RecordShape {
         RecordShape { fields: fields.into_iter().collect(), open: false }
     }
 
-    /// An event type, declared or not.
+    /// The shape of an event type, declared or not.
     pub fn of_event(event: &str, declared: &Declarations) -> RecordShape {
         match declared.event(event) {
             Some(event) => RecordShape { fields: event.fields.iter().cloned().collect(), open: !event.complete },

@@ -1,4 +1,4 @@
-//! Operators that pass records on or drop them: where, having, distinct, limit, print, log, alert, and the hints.
+//! Operators that forward or drop records: where, having, distinct, limit, print, log, alert, and hints.
 
 use super::chain::{Chain, ChainStage, own_name};
 use super::key_clocks::KeyClause;
@@ -77,7 +77,7 @@ impl Chain<'_, '_> {
             let forgets = on_full == Some("forget") && within.is_none();
             return self.pass(Op::Distinct { by, within, per_window, corrected: None, forgets }, word.span);
         }
-        // A late record comes alone, behind what its window has released before.
+        // A late record arrives on its own, after the window's earlier records, so the window must be part of the key.
         if by.is_empty() {
             by.push(Expr::Record);
         }
@@ -138,7 +138,7 @@ impl Chain<'_, '_> {
         self.pass(Op::Alert { webhook, message: message.unwrap_or_default(), payload }, word.span);
     }
 
-    /// The text of an alert with `{f}` for fields.
+    /// Parses an alert message with `{f}` placeholders.
     fn message(&mut self, text: &str, span: Span) -> Vec<AlertPart> {
         if let Some(inner) = unknown_placeholder(text) {
             let message = format!("{{{}}} is not a field, so it is sent literally", inner.escape_debug());
@@ -149,7 +149,7 @@ impl Chain<'_, '_> {
         let mut rest = text;
         while let Some(field) = next_field(rest) {
             if field.takes_rest {
-                // Only topics have that: here it is text.
+                // `{f...}` is only a placeholder in topics. Here it is literal text.
                 let end = rest.len() - field.after.len();
                 parts.push(AlertPart::Text(rest[..end].into()));
             } else {
@@ -221,7 +221,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// E0212
+    /// Reports an unknown context (E0212).
     pub(super) fn context_name(&mut self, context: &AstExpr) {
         let ExprKind::Name(name) = &context.kind else {
             self.expressions.misfit("context", "the name of a context", "declare it: context c", context.span);
@@ -237,7 +237,7 @@ impl Chain<'_, '_> {
     }
 }
 
-/// What `print` prints.
+/// Checks the arguments of `print`.
 pub(super) fn print_items(expressions: &mut Expressions, scope: &mut dyn Scope, args: &[Arg]) -> Vec<Expr> {
     let items = args.iter().map(|arg| expressions.check_shown(&arg.value, scope).expr).collect();
     if let Some(named) = args.iter().find_map(|arg| arg.name.as_ref()) {

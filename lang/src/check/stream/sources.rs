@@ -1,4 +1,4 @@
-//! Where a stream's records come from: an event type, another stream, a merge, a timer.
+//! Stream sources: an event type, another stream, a merge or a timer.
 
 use super::graph::Graph;
 use super::record::{RecordScope, StreamRecord};
@@ -14,19 +14,19 @@ use crate::value::Type;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// What a name gives to those who read it.
+/// A resolved source name.
 #[derive(Clone, Debug)]
 pub(super) struct NamedSource {
     pub node: NodeId,
     pub shape: RecordShape,
-    /// Names that its records go by besides an alias.
+    /// The names that refer to the records, other than an alias.
     pub names: Vec<Arc<str>>,
     pub clock: Vec<ClockTerm>,
-    /// Is it an event type from outside?
+    /// Set if the source is an input event type.
     pub event: Option<Arc<str>>,
-    /// Are its records late ones?
+    /// Whether the records come from `late(…)`.
     pub of_late: bool,
-    /// Have they a `_revision`?
+    /// Whether the records have a `_revision`.
     pub revised: bool,
 }
 
@@ -38,7 +38,7 @@ impl NamedSource {
     }
 }
 
-/// The longest delay of each input on two ways.
+/// Merges two clocks, keeping the longer delay for each input.
 pub(super) fn join_clocks(mut terms: Vec<ClockTerm>, more: &[ClockTerm]) -> Vec<ClockTerm> {
     for term in more {
         match terms.iter_mut().find(|known| known.input == term.input) {
@@ -49,7 +49,7 @@ pub(super) fn join_clocks(mut terms: Vec<ClockTerm>, more: &[ClockTerm]) -> Vec<
     terms
 }
 
-/// Is a step no more than a name, perhaps with an alias and conditions?
+/// Returns whether a step is just a name, with an optional alias and conditions.
 pub(super) fn is_plain(step: &SequenceStep) -> bool {
     let named = matches!(step.target, StepTarget::Name(_));
     named
@@ -62,7 +62,7 @@ pub(super) fn is_plain(step: &SequenceStep) -> bool {
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// What a name stands for as a source.
+    /// Resolves a source name.
     pub(super) fn reading(&mut self, name: &Ident, stream: StreamId) -> NamedSource {
         if let Some(known) = self.known.get_mut(&name.name) {
             if !known.typed {
@@ -75,7 +75,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             return NamedSource { node, shape, names, clock, event: None, of_late, revised };
         }
         if matches!(self.expressions.declared().named(&name.name), Some(NameKind::Stream | NameKind::Pattern)) {
-            // A stream of a circle (reported), or a table or pattern in a wrong place: nothing follows from it.
+            // The name is a stream in a reported cycle, or a misplaced table or pattern. Avoid follow-on errors.
             self.refuse_table(name);
             if self.expressions.declared().is_pattern(&name.name) {
                 let message = format!("pattern {} is not supported here yet", name.name);
@@ -125,13 +125,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// A node of which nothing is known, for a name that was refused.
+    /// Adds a node of unknown shape for an invalid name.
     pub(super) fn reading_of_nothing(&mut self, stream: StreamId, name: &Ident) -> NodeId {
         let layout = self.graph.open();
         self.graph.add(Op::Emit, Vec::new(), layout, stream, name.span)
     }
 
-    /// The records that a plain stream begins with.
+    /// Lowers a stream's source.
     pub(super) fn begin(
         &mut self,
         ast: &'s StreamDecl,
@@ -176,7 +176,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// The late records of a stream, as they stand in front of the operator that they are late for.
+    /// Returns a stream's late records, with the shape of the input of its event-time operator.
     fn late_records(&mut self, word: Span, of: &Ident, stream: StreamId) -> (StreamRecord, Vec<ClockTerm>) {
         let Some(known) = self.known.get_mut(&of.name) else {
             if !self.expressions.declared().is_stream(&of.name) {
@@ -210,7 +210,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (StreamRecord { names, revised, late_fields, ..StreamRecord::new(node, shape) }, clock)
     }
 
-    /// Where a stream reads late records, if it does.
+    /// Returns the span of the source that supplies late records, if any.
     pub(super) fn reads_late(&self, ast: &StreamDecl) -> Option<Span> {
         let is_late = |name: &&Ident| self.known.get(&name.name).is_some_and(|known| known.of_late);
         match &ast.source {
@@ -233,7 +233,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// Records of which nothing is known, for what was refused.
+    /// Returns a record of unknown shape for an invalid source.
     pub(super) fn nothing(&mut self, stream: StreamId, span: Span) -> (StreamRecord, Vec<ClockTerm>, Option<Arc<str>>) {
         let layout = self.graph.open();
         let node = self.graph.add(Op::Emit, Vec::new(), layout, stream, span);
@@ -272,7 +272,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (StreamRecord { names, ..StreamRecord::new(node, shape) }, clock)
     }
 
-    /// E0213
+    /// Reports duplicate aliases (E0213).
     pub(super) fn refuse_doubles(&mut self, inputs: &[InputClause]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for name in inputs.iter().flat_map(|input| input.name.iter().chain(&input.alias)) {
@@ -304,7 +304,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 }
 
-/// E0510
+/// Reports late records that feed an event-time operator (E0510).
 pub(super) fn refuse_late(expressions: &mut Expressions, span: Span) {
     let problem = Diagnostic::new("E0510", span, "late() cannot feed event-time operators");
     expressions

@@ -24,7 +24,7 @@ pub(super) struct Repetition {
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// `seen` has the steps that an `.until` can read.
+    /// Checks a step's clauses. `seen` holds the steps that an `.until` can read.
     pub(super) fn repetition(
         &mut self,
         step: &'s SequenceStep,

@@ -1,4 +1,5 @@
-//! Steps of sequences: their rules, the names that their conditions see, and their conditions taken apart for the engine.
+//! Checks sequence steps: validates them, resolves the names in their conditions, and splits the conditions for the
+//! engine.
 
 use super::Streams;
 use super::conjuncts;
@@ -17,10 +18,10 @@ use crate::plan::{self, Expr, MemberSlot, Note, SequenceEvent, StepGroup, StepRu
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// How often each type is the type of a step that captures.
+/// The number of capturing steps for each event type.
 type StepTypes<'e> = HashMap<&'e Arc<str>, usize>;
 
-/// What a step's condition is made of.
+/// A step's condition, split into a filter, equalities with captured values, and a residual.
 #[derive(Debug, Default)]
 struct StepCondition {
     filter: Option<Expr>,
@@ -28,20 +29,20 @@ struct StepCondition {
     rest: Option<Expr>,
 }
 
-/// A step with its place among the parts of a match.
+/// A step that is bound to a part of the match.
 struct TakenStep {
-    /// As its own condition sees it.
+    /// The step as its own condition sees it.
     own: CurrentStep,
-    /// The input by which it comes.
+    /// The input port.
     port: u32,
-    /// As later steps and the match see it.
+    /// The step as later steps and the match see it.
     part: MatchPart,
-    /// The same by its own name, if `part` is that of a whole OR.
+    /// The member's own part, if `part` belongs to an aliased OR.
     named: Option<MatchPart>,
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// Checks the elements: names, conditions, the rules for the first one. The parts of a match go into the draft.
+    /// Checks names, conditions and the rules for the first element, and adds the match's parts to `draft`.
     pub(super) fn steps(&mut self, elements: &DraftElements<'s>, draft: &mut DraftSequence) -> Vec<Vec<plan::Element>> {
         for problem in &elements.problems {
             self.expressions.report(problem.clone());
@@ -66,7 +67,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 elements.push(self.element(element, index == 0, &types, &mut seen, draft));
                 self.end_groups(alternatives.len(), &list[..=index], &mut elements[index], &seen, draft);
             }
-            // They were added from the inside out.
+            // Groups were added innermost first.
             draft.groups[first_group..].reverse();
             draft.groups[first_group..].sort_by_key(|group| group.elements.start);
             alternatives.push(elements);
@@ -129,7 +130,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.name_parts_of_pattern(member.name, seen, draft);
         }
         if element.kind == ElementKind::And {
-            // What one member has taken the conditions of the others can read.
+            // The members of an AND can read each other's captures.
             for step in &taken {
                 keep(step.part.clone(), seen, draft);
             }
@@ -170,7 +171,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// Where the records of a step go, and by which names they are read.
+    /// Assigns a step its slot and names.
     fn taken_step(
         &mut self,
         element: &DraftElement<'s>,
@@ -193,7 +194,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         TakenStep { own: self.with_own_names(own, place, member), port, part, named }
     }
 
-    /// What a step takes, and by which input it comes.
+    /// Resolves a step's source and input port.
     fn own(
         &mut self,
         member: &DraftMember<'s>,
@@ -218,7 +219,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (CurrentStep { part, node, event: name.name.clone() }, port)
     }
 
-    /// The condition of a step calls its record by its own alias and by its type.
+    /// Lets a step's condition refer to the candidate record by its alias or its type.
     fn with_own_names(&self, own: CurrentStep, place: u32, member: &DraftMember) -> CurrentStep {
         let mut names: Vec<Arc<str>> = member.alias.iter().map(|alias| alias.name.clone()).collect();
         names.push(member.name.name.clone());
@@ -316,7 +317,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         note
     }
 
-    /// A pattern as a step is refused; nothing follows from the names of its own steps.
+    /// Declares the step names of a pattern that is wrongly used as a step, to avoid follow-on errors.
     fn name_parts_of_pattern(&mut self, name: &Ident, seen: &mut MatchShape, draft: &mut DraftSequence) {
         let Some(pattern) = self.expressions.declared().pattern(&name.name) else { return };
         if !draft.patterns.insert(name.name.clone()) {
@@ -362,7 +363,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0213
+    /// Reports duplicate aliases (E0213).
     fn check_aliases(&mut self, list: &[DraftElement]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for element in list {
@@ -394,7 +395,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// `.not(N where …)`: what ends a run wherever it stands.
+    /// Lowers the `.not(N where …)` operators, whose events end a run in any state.
     pub(super) fn negations(
         &mut self,
         ast: &'s StreamDecl,
@@ -435,7 +436,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 }
 
-/// Is it made of captured records alone (true), or of the record that is tried alone (false)?
+/// Returns `Some(true)` if `expr` reads only captured records, `Some(false)` if it reads none, and `None` if it also
+/// reads the candidate.
 fn is_captured(expr: &Expr) -> Option<bool> {
     let reads = conjuncts::reads(expr);
     match (reads.record || reads.other, !reads.parts.is_empty()) {
@@ -444,13 +446,13 @@ fn is_captured(expr: &Expr) -> Option<bool> {
     }
 }
 
-/// A part that later steps and the match can read.
+/// Makes a part visible to later steps and to the match.
 fn keep(part: MatchPart, seen: &mut MatchShape, draft: &mut DraftSequence) {
     seen.push(part.clone());
     draft.add(part);
 }
 
-/// Aliases, and types of steps without one.
+/// Collects the aliases, and the types of unaliased steps.
 fn names_in_pattern<'p>(pattern: &'p PatternExpr, names: &mut Vec<&'p Ident>) {
     match &pattern.kind {
         PatternExprKind::Seq(parts) => {

@@ -1,5 +1,5 @@
-//! What all `.from` of a program say together of the event types that they stand on: the fields that topics give, and whether
-//! the readers of a type all read the same records.
+//! Summarizes all `.from` clauses by event type: the fields captured from topics, and whether all readers of a type
+//! receive the same records.
 
 use super::routing;
 use super::time_notation::member_path;
@@ -11,29 +11,29 @@ use crate::value::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Parameters that decide which records come by a `.from`.
+/// The `.from` parameters that select records.
 const SELECTING: [&str; 9] = ["query", "table", "topic", "path", "format", "message", "fields", "each", "retained"];
 
 /// The readers of one event type.
 #[derive(Debug, Default)]
 struct EventReaders {
-    /// What their `.from` select, each once.
+    /// The distinct selections of the readers' `.from` clauses.
     selections: HashSet<String>,
-    /// Has one of them no `.from`?
+    /// Whether any reader has no `.from`.
     any_way: bool,
-    /// Is one of them a table, and one none?
+    /// Whether any reader is a table.
     has_table: bool,
     has_stream: bool,
-    /// The fields that topics give.
+    /// The fields captured from topics.
     topic_fields: Vec<Arc<str>>,
 }
 
-/// All event types that are read from outside.
+/// The readers of each input event type.
 #[derive(Debug, Default)]
 pub(super) struct SubscribedEvents(HashMap<Arc<str>, EventReaders>);
 
 impl SubscribedEvents {
-    /// Those of these streams; `through`: what the patterns read that they use.
+    /// Collects the readers in `asts`. `through` lists the names that patterns read.
     pub fn of(asts: &[&StreamDecl], through: &[&Arc<str>], expressions: &mut Expressions) -> SubscribedEvents {
         let mut events = SubscribedEvents::default();
         for name in through {
@@ -70,35 +70,35 @@ impl SubscribedEvents {
         events
     }
 
-    /// The fields that topics give the records of an event type.
+    /// Returns the fields captured from topics for an event type.
     pub fn topic_fields(&self, event: &str) -> &[Arc<str>] {
         self.0.get(event).map_or(&[], |readers| &readers.topic_fields)
     }
 
-    /// Do some of its readers get records that others do not?
+    /// Returns whether the event type's readers receive different records.
     pub fn is_split(&self, event: &str) -> bool {
         self.0.get(event).is_some_and(|readers| readers.selections.len() + usize::from(readers.any_way) > 1)
     }
 
-    /// Does a table read it?
+    /// Returns whether a table reads the event type.
     pub fn has_table(&self, event: &str) -> bool {
         self.0.get(event).is_some_and(|readers| readers.has_table)
     }
 
-    /// Do only tables read it?
+    /// Returns whether only tables read the event type.
     pub fn is_tables_only(&self, event: &str) -> bool {
         self.0.get(event).is_some_and(|readers| !readers.has_stream)
     }
 
-    /// Has every stream that reads it a `.from`?
+    /// Returns whether every reader of the event type has a `.from`.
     pub fn is_subscribed_only(&self, event: &str) -> bool {
         self.0.get(event).is_some_and(|readers| !readers.selections.is_empty() && !readers.any_way)
     }
 }
 
-/// What a `.from` selects.
+/// The records that a stream's `.from` clauses select.
 struct Selection {
-    /// Equal for those that select the same.
+    /// A canonical form, for comparing selections.
     text: String,
     topic_fields: Vec<Arc<str>>,
 }
@@ -111,7 +111,7 @@ pub(super) fn all_from(ast: &StreamDecl) -> impl Iterator<Item = &[Arg]> {
     })
 }
 
-/// What all `.from` of a stream select together.
+/// Returns the combined selection of a stream's `.from` clauses.
 fn selection(all_from: &[&[Arg]], expressions: &mut Expressions) -> Selection {
     let mut selection = Selection { text: String::new(), topic_fields: Vec::new() };
     let mut parts = Vec::new();
@@ -122,7 +122,7 @@ fn selection(all_from: &[&[Arg]], expressions: &mut Expressions) -> Selection {
             (_, Some(path)) => format!("{path:?}"),
             (ExprKind::Name(name), _) if expressions.declared().global(name).is_none() => format!("{name:?}"),
             _ if !SELECTING.contains(&name) => continue,
-            // What is wrong with it is said where the operator is read; one problem is said once.
+            // Errors are also reported when the operator is checked, but duplicates are dropped.
             _ => match expressions.constant(&arg.value) {
                 Constant::Value(value, _) => {
                     if let (Value::Str(text), "topic") = (&value, name)
@@ -138,7 +138,7 @@ fn selection(all_from: &[&[Arg]], expressions: &mut Expressions) -> Selection {
         };
         parts.push(format!("{index} {name}: {value}"));
     }
-    // The connector stands first, and has no name.
+    // The connector argument is unnamed, so it sorts first.
     parts.sort_unstable();
     selection.text = parts.join(", ");
     selection

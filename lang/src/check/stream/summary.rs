@@ -1,4 +1,4 @@
-//! Where `.trend_aggregate` and `.forecast` may stand, and which operators contradict them.
+//! Checks the position of `.trend_aggregate` and `.forecast`, and rejects conflicting operators.
 
 use super::Streams;
 use super::chain::OF_SEQUENCES;
@@ -11,7 +11,7 @@ use crate::plan::{Sequence, SequenceSummary};
 pub(super) const SUMMARIES: [&str; 2] = ["trend_aggregate", "forecast"];
 const ANYWHERE: [&str; 5] = ["partition_by", "from", "context", "watermark", "allowed_lateness"];
 
-/// Returns the index of the first of the two operators.
+/// Returns the index of the first `.trend_aggregate` or `.forecast`.
 pub(super) fn position(ast: &StreamDecl) -> Option<usize> {
     ast.ops.iter().position(|op| matches!(op, AstOp::Call(word, _) if SUMMARIES.contains(&&*word.name)))
 }

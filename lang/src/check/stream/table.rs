@@ -1,4 +1,4 @@
-//! `table`: which records are its rows, their key, and what removes them.
+//! Checks `table` declarations: the source of the rows, the key and the deletion rules.
 
 use super::chain::Chain;
 use super::graph::column;
@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 const OPERATORS: [&str; 8] = ["from", "where", "key", "delete_when", "clear_when", "ttl", "history", "watermark"];
 
-/// After so much silence the source of a table does not count, ns: most are silent most of the time.
+/// The default idle timeout of a table's source. It is short, because most such sources are usually idle.
 const IDLE_NS: i64 = 1_000_000_000;
 
-/// What readers of a table or view know of it.
+/// A table or view, as seen by its readers.
 #[derive(Clone, Debug)]
 pub(super) struct KnownTable {
     pub node: NodeId,
@@ -32,7 +32,7 @@ pub(super) struct KnownTable {
     pub every: Option<i64>,
 }
 
-/// By name; `None`: it is refused, or part of a circle.
+/// Tables by name. `None` if the table is invalid or part of a cycle.
 pub(super) type KnownTables = BTreeMap<Arc<str>, Option<KnownTable>>;
 
 /// The tables and views of a program, before they are checked.
@@ -41,7 +41,7 @@ pub(super) fn declared(asts: &[&StreamDecl], declared: &Declarations<'_>) -> Kno
     tables.map(|ast| (ast.name.name.clone(), None)).collect()
 }
 
-/// The table or view of a name; E0702 if it is none.
+/// Looks up a table or view, and reports E0702 if there is none.
 pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Expressions) -> Option<KnownTable> {
     if let Some(known) = tables.get(&name.name) {
         return known.clone();
@@ -61,7 +61,7 @@ pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Express
     None
 }
 
-/// The word and the arguments of an operator, if it is one of these; E0404 if not.
+/// Returns an operator's name and arguments, or reports E0404 if it is not in `known`.
 pub(super) fn allowed<'o>(
     op: &'o AstOp,
     kind: ChainKind,
@@ -111,7 +111,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// Adds the node that holds the rows of a table or view, and makes it known.
+    /// Adds the node that stores the rows of a table or view, and registers its name.
     pub(super) fn add_table(
         &mut self,
         stream: StreamId,
@@ -137,7 +137,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0702 where events are read.
+    /// Reports E0702 if a table is used where events are expected.
     pub(super) fn refuse_table(&mut self, Ident { name, span }: &Ident) {
         if self.tables.contains_key(name) {
             let problem = Diagnostic::new("E0702", *span, format!("{name} has rows, but events are needed here"));
@@ -148,13 +148,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// The events of an input as a stream reads them.
+    /// Filters out the records that are addressed to a table, if the reader is a stream.
     pub(super) fn without_table_records(&mut self, input: NodeId, event: &Ident, stream: StreamId) -> NodeId {
         let is_table = self.asts.get(stream as usize).is_some_and(|ast| ast.kind == ChainKind::Table);
         if is_table || !self.subscribed.has_table(&event.name) {
             return input;
         }
-        // One for all readers: a sequence knows by the node that two steps read the same events.
+        // All readers share one filter, because a sequence compares nodes to detect that two steps read the same
+        // events.
         let filter = Op::Filter(Expr::IsNull(Box::new(self.graph.table_member(input, TABLE_MEMBER))));
         let known = self.graph.nodes.iter().position(|node| node.inputs == [input] && node.op == filter);
         known.map_or_else(|| self.graph.add(filter, vec![input], self.graph.layout_of(input), stream, event.span), id)
@@ -162,7 +163,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 impl Chain<'_, '_> {
-    /// All operators of a table; without a key it is refused.
+    /// Checks a table's operators. A missing key is an error.
     fn table(&mut self, conditions: &[AstExpr]) -> Table {
         let mut table = Table::default();
         if self.event.is_some() {
@@ -240,7 +241,7 @@ impl Chain<'_, '_> {
         is_stream && !is_connector
     }
 
-    /// In front of the key a condition says which records count, and behind it which rows stay.
+    /// Before `.key`, a condition filters the input. After it, a record that fails the condition deletes its row.
     fn table_condition(&mut self, table: &mut Table, condition: &AstExpr) {
         let condition = self.condition(condition);
         if table.key.is_empty() {
@@ -251,7 +252,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// Rows have all fields of their records, read or not, and those of the key.
+    /// Sets the row fields: the key fields and all input fields, whether or not they are read.
     fn table_fields(&mut self, table: &mut Table) {
         let node = self.record.node;
         let shape = self.record.shape.clone();

@@ -1,26 +1,26 @@
-//! Texts with fields of the record in braces: `{f}`, `{a.b}`.
+//! String templates with field placeholders: `{f}`, `{a.b}`.
 
 use crate::ast::{AstExpr, ExprKind, Ident};
 use crate::span::Span;
 
-/// A field in braces, and the text around it.
+/// A placeholder and the text around it.
 pub(super) struct FieldInText<'t> {
-    /// What stands before the brace.
+    /// The text before the opening brace.
     pub before: &'t str,
-    /// The names of the field, with points between them.
+    /// The dotted field path.
     pub path: &'t str,
-    /// Does `...` follow the names?
+    /// Whether `...` follows the path.
     pub takes_rest: bool,
-    /// What stands behind the closing brace.
+    /// The text after the closing brace.
     pub after: &'t str,
 }
 
-/// The first field in braces. Braces around anything else are text.
+/// Returns the first placeholder. Braces around anything other than a field path are literal.
 pub(super) fn next_field(text: &str) -> Option<FieldInText<'_>> {
     fields(text).next()
 }
 
-/// The first field in braces, if no `$` stands before them: that is a variable of the environment.
+/// Returns the first placeholder, skipping environment variables (`${…}`).
 pub(super) fn next_field_but_variables(text: &str) -> Option<FieldInText<'_>> {
     fields(text).find(|field| !field.before.ends_with('$'))
 }
@@ -28,7 +28,7 @@ pub(super) fn next_field_but_variables(text: &str) -> Option<FieldInText<'_>> {
 fn fields(text: &str) -> impl Iterator<Item = FieldInText<'_>> {
     text.match_indices('{').filter_map(|(at, _)| {
         let inner = &text[at + 1..];
-        // No further than names go: a text may have many braces that are never closed.
+        // Stop at the first non-path character, so that many unclosed braces do not take quadratic time.
         let (inner, after) = inner.split_at(inner.find(|char| !is_of_path(char)).unwrap_or(inner.len()));
         let (path, takes_rest) = inner.strip_suffix("...").map_or((inner, false), |path| (path, true));
         let after = after.strip_prefix('}').filter(|_| is_path(path))?;
@@ -51,7 +51,7 @@ fn is_path(path: &str) -> bool {
     path.split('.').all(|name| name.starts_with(|first: char| first == '_' || first.is_ascii_alphabetic()))
 }
 
-/// The field that a path names, as if the program had it at this place.
+/// Builds the expression for a field path, located at `span`.
 pub(super) fn field_expression(path: &str, span: Span) -> AstExpr {
     let mut names = path.split('.');
     let first = ExprKind::Name(names.next().unwrap_or_default().into());

@@ -1,4 +1,4 @@
-//! How a `.from` says that times are written: `time_unit:`, `time_zone:` and `time_format:`.
+//! The timestamp parsing options of `.from`: `time_unit:`, `time_zone:` and `time_format:`.
 
 use super::Streams;
 use super::chain::Chain;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 const TIME_PARAMETERS: [&str; 3] = ["time_unit", "time_zone", "time_format"];
 
 impl Chain<'_, '_> {
-    /// Takes the notation out of the parameters of a `.from`: the connector has no use for it.
+    /// Removes the time options from `params`, because the connector does not use them.
     pub(super) fn time_notation(&mut self, params: &mut Vec<(Arc<str>, Value)>, args: &[Arg]) -> TimeNotation {
         let [unit, zone, format] = TIME_PARAMETERS.map(|parameter| {
             let place = params.iter().position(|(name, _)| **name == *parameter)?;
@@ -23,7 +23,7 @@ impl Chain<'_, '_> {
         let unit = unit.and_then(|(name, span)| self.time_unit(&name, span));
         let zone = zone.map(|(name, span)| self.expressions.time_zone("E0305", name, span));
         let notation = TimeNotation { unit, zone: zone.clone().flatten(), format: None };
-        // Without a zone that was refused, the format would be refused for having none.
+        // Skip the format if the zone is invalid, to avoid a follow-on error about a missing zone.
         let Some((format, span)) = format.filter(|_| zone != Some(None)) else { return notation };
         let notation = TimeNotation { format: Some(format.clone()), ..notation };
         if let Err(why) = TimeReader::try_from(notation.clone()) {
@@ -46,8 +46,8 @@ impl Chain<'_, '_> {
 }
 
 impl Streams<'_, '_> {
-    /// E0217 for a stream whose `.from` says something else of an event's times than that of a stream before it: what is
-    /// declared of an event holds for all its records.
+    /// Reports E0217 if an earlier stream uses different time options for this event type. The options apply to all its
+    /// records.
     pub(super) fn agree_on_times(&mut self, ast: &StreamDecl, event: &Arc<str>, notation: &TimeNotation) {
         let this = (ast.name.name.clone(), notation.clone());
         let (stream, other) = self.time_notations.entry(event.clone()).or_insert(this);
@@ -69,7 +69,7 @@ impl Streams<'_, '_> {
     }
 }
 
-/// `a.b.c` as a text, if an expression is that.
+/// Returns the dotted path of an expression of the form `a.b.c`.
 pub(super) fn member_path(expr: &AstExpr) -> Option<Arc<str>> {
     let (of, member) = match &expr.kind {
         ExprKind::Member(of, member) => (of, &member.name),
@@ -85,7 +85,7 @@ pub(super) fn member_path(expr: &AstExpr) -> Option<Arc<str>> {
     }
 }
 
-/// Is there a field of this name, or one that may hold what a path such as `meta.at` leads to?
+/// Returns whether `path` is a field, or may be nested in one, as in `meta.at`.
 pub(super) fn has_field<'f>(mut fields: impl Iterator<Item = (&'f Arc<str>, &'f Type)>, path: &str) -> bool {
     let root = path.split_once('.').map(|(root, _)| root);
     let holds = |ty: &Type| matches!(ty, Type::Any | Type::Map(..) | Type::Record(..));

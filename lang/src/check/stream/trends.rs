@@ -32,7 +32,7 @@ pub(super) fn reads_one_match(expr: &Expr) -> bool {
         })
 }
 
-/// Returns what keeps the runs of a sequence from being merged.
+/// Describes the feature that prevents merging the sequence's runs, if any.
 fn obstacle(sequence: &Sequence) -> Option<&'static str> {
     let reads_all =
         |part: &Expr| matches!(part, Expr::Captured(_, Capture::Records | Capture::At(..) | Capture::Aggregate(_)));
@@ -188,7 +188,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         Some((function, steps.into_iter().map(value).collect()))
     }
 
-    /// Returns the step that an argument names, or else those that have its fields.
+    /// Returns the step that an argument names, or else all steps that have its fields.
     fn steps_read<'q>(
         &mut self,
         argument: Option<&AstExpr>,

@@ -1,4 +1,4 @@
-//! The arguments of `.window`: which records a window has.
+//! Checks the arguments of `.window`, which define the window's bounds.
 
 use super::chain::Chain;
 use crate::ast::{Arg, AstExpr, Ident};
@@ -9,13 +9,13 @@ use crate::span::Span;
 use crate::value::Value;
 use std::sync::Arc;
 
-/// Windows of one record at the most.
+/// The maximum number of windows that contain one record.
 const WINDOW_OVERLAP: i128 = 10_000;
 
-/// The most empty windows in a row.
+/// The maximum number of consecutive empty windows.
 const EMPTY_WINDOWS: i64 = 1_000_000;
 
-/// What `calendar:` takes.
+/// The values of `calendar:`.
 const CALENDARS: [(&str, Period); 4] = [
     ("day", Period::Time { size: DAY, slide: DAY }),
     ("week", Period::Week),
@@ -24,7 +24,7 @@ const CALENDARS: [(&str, Period); 4] = [
 ];
 
 impl Chain<'_, '_> {
-    /// The bounds; `None`: refused.
+    /// Returns the window, or `None` after reporting an error.
     pub(super) fn bounds(&mut self, word: &Ident, args: &[Arg]) -> Option<Window> {
         if let Some(policy) = args.iter().find_map(|arg| arg.name.as_ref().filter(|name| &*name.name == "policy")) {
             let problem = Diagnostic::new("E0906", policy.span, "window policy: is not supported yet");
@@ -181,7 +181,7 @@ impl Chain<'_, '_> {
         Some(())
     }
 
-    /// Where clocks change, a window is a number of slides in a row.
+    /// In a zone with daylight saving time, the size must be a multiple of the slide.
     fn slides_divide(&mut self, window: Window, slide: Option<&Arg>) -> Option<Window> {
         if let (
             Window::Calendar(Calendar { period: Period::Time { size, slide }, time_zone: Some(zone), .. }),
@@ -218,7 +218,7 @@ impl Chain<'_, '_> {
         None
     }
 
-    /// Windows of time that begin where the program says; without a period everything else is checked all the same.
+    /// Aligns a time window to a zone and offset. Both are checked even if `period` is `None`.
     fn placed(&mut self, period: Option<Period>, time_zone: Option<&Arg>, offset: Option<&Arg>) -> Option<Window> {
         let zone = time_zone.map(|zone| self.time_zone(&zone.value));
         let offset = offset.map_or(Some(0), |offset| self.offset(&offset.value, period));
@@ -232,7 +232,7 @@ impl Chain<'_, '_> {
         })
     }
 
-    /// The zone's own spelling of its name, or the offset as it stands.
+    /// Returns the canonical zone name, or an offset unchanged.
     fn time_zone(&mut self, value: &AstExpr) -> Option<Arc<str>> {
         let text = self.expressions.text("time_zone", value)?;
         self.expressions.time_zone("E0502", text, value.span)
@@ -251,7 +251,7 @@ impl Chain<'_, '_> {
         None
     }
 
-    /// Windows of a number of records have no place in time.
+    /// Rejects `time_zone:` and `offset:` on a count window.
     fn refuse_place_of_records(&mut self, placed: &Arg) -> Option<Window> {
         let name = placed.name.as_ref().map_or("", |name| &name.name);
         let message = format!("{name} requires a time window, not a count window");

@@ -1,4 +1,4 @@
-//! `.pattern(name: events => condition)`: the records that a window has released together pass, or none of them.
+//! `.pattern(name: events => condition)`, which passes either all or none of a window's records.
 
 use super::chain::{Chain, ChainStage};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
@@ -28,7 +28,7 @@ impl Chain<'_, '_> {
             }
             return;
         }
-        // A correction changes what there is to decide about.
+        // A correction must re-evaluate the condition over the whole window.
         self.releases_again();
         self.graph.need_whole(self.record.node);
         self.pass(Op::ReleasedFilter(condition), word.span);

@@ -45,7 +45,8 @@ impl Chain<'_, '_> {
                 super::sources::refuse_late(self.expressions, span);
             }
             self.graph.need_late(before.node);
-            // A stream that has a sequence or join already loses no record here: what those give is never behind w.
+            // Keep an earlier sequence or join as the source of late records, because its outputs are never behind the
+            // watermark.
             self.late.get_or_insert(Lateness { operator: window, record: before });
         }
         self.record.revised = self.corrects;
@@ -109,7 +110,7 @@ impl Chain<'_, '_> {
         }
         let defs: Vec<ColumnDef> = columns.iter().map(|(def, _)| def.clone()).collect();
         for (def, bound) in self.carried_bounds(&defs) {
-            // Of the last match that came in.
+            // Use the value from the last match.
             let call = Expr::Aggregate(u32::try_from(calls.len()).unwrap_or(u32::MAX));
             calls.push(AggregateCall { function: AggregateFn::Last, argument: Some(bound) });
             columns.push((def, call));
@@ -134,7 +135,7 @@ impl Chain<'_, '_> {
         matches!(window, Some(Op::Window { empty: Some(_), .. }))
     }
 
-    /// E0505 and E0508 for `empty:`, `time_avg` and reordering, with which a result depends on earlier windows.
+    /// Checks `empty:`, `time_avg` and reordering, which make a result depend on earlier windows (E0505, E0508).
     pub(super) fn check_continuity(&mut self) {
         let Some(window) = self.window.as_ref().filter(|_| !self.vague) else { return };
         let nodes = &self.graph.nodes[window.node as usize..];
@@ -162,7 +163,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// Corrections of the window release its whole content.
+    /// Makes corrections re-emit the window's whole content.
     pub(super) fn releases_again(&mut self) {
         let window = self.window.as_ref().map(|window| &mut self.graph.nodes[window.node as usize].op);
         if let Some(Op::Window { releases_again, .. }) = window {
@@ -214,7 +215,7 @@ fn keys_of_results(keys: &[(Key, Type)], columns: &mut Vec<(ColumnDef, Expr)>) -
     keys.iter().zip(0..).map(of_result).collect()
 }
 
-/// Does an argument read the window's bounds or revision? Only records that a window has released have them.
+/// Returns whether an argument reads the window's bounds or revision, which exist only after the window fires.
 fn reads_window(aggregate: &Aggregate) -> bool {
     let found = std::cell::Cell::new(false);
     let note = |expr: &Expr| {
@@ -227,7 +228,7 @@ fn reads_window(aggregate: &Aggregate) -> bool {
     found.get()
 }
 
-/// `count()` is named count.
+/// Returns the implicit name `count` for `count()`.
 pub(super) fn counted(arg: &Arg) -> Option<Ident> {
     match &arg.value.kind {
         ExprKind::Call(name, args) if &*name.name == "count" && super::aggregate_call::arity(args) == 0 => {

@@ -1,4 +1,4 @@
-//! The functions for times, patterns, bytes and places, from their source text to their value.
+//! End-to-end tests of the time, pattern, byte and geo functions.
 
 use super::{Record, outcome};
 use crate::eval::json::write_json;

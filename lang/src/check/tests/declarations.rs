@@ -1,4 +1,4 @@
-//! Declarations: name spaces, types, inheritance, connectors.
+//! Tests for namespaces, types, inheritance and connector declarations.
 
 use super::kinds::kinds;
 use super::{declared_errors, outcome};
@@ -129,7 +129,7 @@ fn registered_connectors_are_read_by_the_same_rules() {
         ("password".into(), text("1234")),
         ("keep_alive".into(), Value::Duration(30_000_000_000)),
     ];
-    assert_eq!(mqtt.expect("it is right").params, expected);
+    assert_eq!(mqtt.expect("valid parameters").params, expected);
     for (kind, params, expected) in [
         ("mqtt", &[][..], "mqtt needs host, url, brokers or servers"),
         ("mqtt", &[("host", "h"), ("port", "x")], "parameter port takes a positive integer"),

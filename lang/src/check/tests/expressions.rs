@@ -1,4 +1,4 @@
-//! Names, members, lambdas, constants, and what expressions are lowered to.
+//! Tests for names, members, lambdas, constant folding and lowering.
 
 use super::{Record, expression_errors, outcome};
 use crate::eval::text::to_text;

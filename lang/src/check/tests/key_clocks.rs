@@ -1,4 +1,4 @@
-//! `.watermark(per:)`: which operators go by a clock for each value of a key, and whose records move it.
+//! Tests for per-key clocks (`.watermark(per:)`).
 
 use crate::compile::{CompileOptions, Compiled, compile};
 use crate::plan::Plan;
@@ -10,7 +10,7 @@ fn compiled(text: &str) -> Compiled {
     compile(&format!("{EVENTS}{text}\n"), &CompileOptions::default())
 }
 
-/// For each clock the columns that have its key, and the streams whose operators go by it.
+/// Returns each clock's key columns, and the streams whose operators use it.
 fn clocks(text: &str) -> Vec<(Vec<String>, Vec<String>)> {
     let compiled = compiled(text);
     let plan: Plan = compiled.plan.unwrap_or_else(|| panic!("{text}\n{:?}", compiled.diagnostics));

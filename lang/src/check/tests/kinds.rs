@@ -1,4 +1,4 @@
-//! Kinds of connectors for tests: some of those that the product has.
+//! A subset of the real connector kinds, for tests.
 
 use crate::connector_kind::{ConnectorKindInfo, KindParameter, ParameterType};
 use crate::topic::TopicSyntax;

@@ -1,4 +1,4 @@
-//! Programs and expressions against what the checker says about them: code and the text under the diagnostic.
+//! Checker tests. They compare each diagnostic's code and the source text at its span.
 
 mod builtins;
 mod declarations;
@@ -92,7 +92,7 @@ impl Scope for Record {
     }
 }
 
-/// What the checker makes of a program and of one expression.
+/// The result of checking a program and one expression.
 struct Outcome {
     typed: Option<TypedExpr>,
     functions: Vec<Function>,
@@ -102,7 +102,7 @@ struct Outcome {
 }
 
 impl Outcome {
-    /// Code and the text under it, in order of position, errors only.
+    /// Returns the code and spanned text of each error, in source order.
     fn errors(&self) -> Vec<(&str, &str)> {
         let errors = self.problems.iter().filter(|problem| problem.code.starts_with('E'));
         errors.map(|p| (p.code, &self.text[p.span.start as usize..p.span.end as usize])).collect()
@@ -144,21 +144,21 @@ fn probe(program: &Program) -> &AstExpr {
     &args[0].value
 }
 
-/// Errors in declarations alone.
+/// Asserts the errors in `declarations`.
 #[track_caller]
 fn declared_errors(declarations: &str, expected: &[(&str, &str)]) {
     let outcome = outcome(declarations, "", &mut EmptyScope);
     assert_eq!(outcome.errors(), expected, "{declarations}\n{:#?}", outcome.problems);
 }
 
-/// Errors of an expression over the record of [`Record::closed`].
+/// Asserts the errors in an expression over [`Record::closed`].
 #[track_caller]
 fn expression_errors(expr: &str, expected: &[(&str, &str)]) {
     let outcome = outcome("", expr, &mut Record::closed());
     assert_eq!(outcome.errors(), expected, "{expr}\n{:#?}", outcome.problems);
 }
 
-/// The type of a right expression, as a program writes it.
+/// Returns the type of a valid expression, in VPL syntax.
 #[track_caller]
 fn expression_type(expr: &str) -> String {
     let outcome = outcome("", expr, &mut Record::closed());

@@ -1,9 +1,9 @@
-//! What `.to` says in the plan, and which of its parameters are refused.
+//! Tests for lowering and validating `.to`.
 
 use super::kinds::kinds;
 use crate::compile::{CompileOptions, compile};
 
-/// Errors of a program with this output, each with the text that it points to.
+/// Returns the code and spanned text of each diagnostic.
 fn errors(text: &str) -> Vec<(&'static str, String)> {
     let compiled = compile(text, &CompileOptions { connector_kinds: &kinds(), ..CompileOptions::default() });
     let part = |start: u32, end: u32| text[start as usize..end as usize].to_owned();

@@ -1,4 +1,4 @@
-//! From text to value: functions and globals as lowered here and run by the evaluator.
+//! Tests that lower functions and globals and run them in the evaluator.
 
 use super::{Record, outcome};
 use crate::eval::interpreter::{EmptyRecord, Evaluator};

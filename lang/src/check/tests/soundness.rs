@@ -1,8 +1,7 @@
-//! Types against values: what the checker knows of an expression is held against what the evaluator makes of sample values
-//! of all kinds.
+//! Type soundness: compares static types with the evaluator's results on sample values of all kinds.
 //!
-//! - An expression is refused exactly if it is null (or, for `==`, `!=` and `in`, always the same) whatever the values are.
-//! - The value of an accepted one is of its static type, or null.
+//! - An expression is rejected if and only if it is null (or, for `==`, `!=` and `in`, constant) for all values.
+//! - The value of an accepted expression has its static type, or is null.
 
 use super::{Record, outcome};
 use crate::check::expression::signatures;
@@ -13,7 +12,6 @@ use crate::plan::Expr;
 use crate::value::{Map, Type, Value};
 use std::sync::Arc;
 
-/// So many fields there are of each kind.
 const ALIKE: usize = 3;
 
 /// A field with sample values.
@@ -28,7 +26,7 @@ fn array(items: &[Value]) -> Value {
     Value::Array(Arc::new(items.to_vec()))
 }
 
-/// A field of each kind, again and again.
+/// Returns `FIELDS_PER_KIND` fields of each kind.
 fn fields() -> Vec<Field> {
     let text = |text: &str| Value::Str(text.into());
     let map = |entries: &[(&str, f64)]| {
@@ -71,7 +69,7 @@ impl interpreter::RecordAccess for Row<'_> {
     }
 }
 
-/// Is it null, or a value of the type?
+/// Returns whether `value` is null or has type `ty`.
 fn is_of(value: &Value, ty: &Type) -> bool {
     match (value, ty) {
         (Value::Null, _) | (_, Type::Any) => true,
@@ -106,14 +104,15 @@ fn values(expr: &Expr, fields: &[Field], used: &[usize]) -> Vec<Value> {
     }
 }
 
-/// Holds an expression's type against its values. `constant_is_wrong`: an expression that is always the same is to be refused.
+/// Compares an expression's static type with its values. If `reject_constant`, the checker must also reject an
+/// expression whose value never varies.
 fn hold(text: &str, fields: &[Field], used: &[usize], constant_is_wrong: bool, differences: &mut Vec<String>) {
     let scope = |typed: bool| Record {
         fields: fields.iter().map(|field| (field.name, if typed { field.ty.clone() } else { Type::Any })).collect(),
         open: false,
     };
     let untyped = outcome("", text, &mut scope(false));
-    assert_eq!(untyped.errors(), [], "{text}: nothing is known of its operands");
+    assert_eq!(untyped.errors(), [], "{text}: untyped operands must be accepted");
     let values = values(&untyped.typed().expr, fields, used);
     let null = values.iter().all(|value| *value == Value::Null);
     let pointless = null || constant_is_wrong && values.iter().all(|value| *value == values[0]);
@@ -126,14 +125,14 @@ fn hold(text: &str, fields: &[Field], used: &[usize], constant_is_wrong: bool, d
             }
         }
         ([("E0301" | "E0206", _)], true) => {}
-        // Numbers are asked, others are skipped.
+        // `avg` accepts any array and skips non-numeric elements.
         ([], true) if text.starts_with("avg(") => {}
         ([], true) => differences.push(format!("{text} is accepted, but always gives {:?}", values[0])),
         (errors, pointless) => differences.push(format!("{text}: {errors:?}, pointless {pointless}, {values:?}")),
     }
 }
 
-/// All ways to choose `count` kinds, each time a field of its own.
+/// Returns all combinations of `count` kinds, with a distinct field for each position.
 fn choices(fields: usize, count: usize) -> Vec<Vec<usize>> {
     let kinds = fields / ALIKE;
     let longer = |shorter: Vec<usize>| {
@@ -186,7 +185,7 @@ fn declared_types_take_what_conversion_can_take() {
     let array_of = |element: Type| Type::Array(Box::new(element));
     let map_of = |element: Type| Type::Map(Box::new(Type::Str), Box::new(element));
     let more = [array_of(Type::Float), array_of(Type::Time), map_of(Type::Int), map_of(Type::Str), Type::Any];
-    // An empty collection is of any element type, which says nothing.
+    // Skip empty collections, which match any element type.
     let says = |value: &&Value| match value {
         Value::Array(items) => !items.is_empty(),
         Value::Map(map) => !map.is_empty(),

@@ -1,4 +1,4 @@
-//! What `.from` says in the plan: which topics, which events, how long silence lasts.
+//! Tests for lowering `.from`: topics, event types and idle timeouts.
 
 use super::kinds::kinds;
 use crate::compile::{CompileOptions, Compiled, compile};

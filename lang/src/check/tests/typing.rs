@@ -1,4 +1,4 @@
-//! Types of operators and functions: what results, what does not fit, and at which place that is said.
+//! Tests for the result types of operators and functions, and for type errors and their spans.
 
 use super::{expression_errors, expression_type};
 

@@ -1,4 +1,4 @@
-//! Keeps what functions compile from their arguments, such as regular expressions, on each thread.
+//! A per-thread cache of compiled function arguments, such as regular expressions.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -17,7 +17,7 @@ impl<K: Hash + Eq, T> CompiledCache<K, T> {
         CompiledCache(RefCell::default())
     }
 
-    /// Returns what `compile` makes of a key of so many bytes.
+    /// Returns the cached value for `key`, compiling it on a miss. `bytes` is the key's size.
     pub fn get(&self, key: K, bytes: usize, compile: impl FnOnce() -> Option<T>) -> Option<Rc<T>> {
         if bytes > MAX_KEY_BYTES {
             return None;

@@ -1,4 +1,4 @@
-//! Functions of arrays and maps: `len` to `range`.
+//! Array and map functions.
 
 use crate::eval::access::{array, index, range, range_array, set, unique};
 use crate::eval::nesting::{VALUE_ITEMS, may_hold};
@@ -10,7 +10,7 @@ use crate::value::Value;
 use std::mem::take;
 use std::sync::Arc;
 
-/// Calls one; `None` is null.
+/// Evaluates a collection function. `None` means null.
 pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::Len, [value]) => len(value).map(|len| Value::Int(len as i64)),
@@ -44,7 +44,7 @@ fn len(value: &Value) -> Option<usize> {
     }
 }
 
-/// The array after a change, in place if nobody else holds it.
+/// Applies `change` to the array, in place if it is not shared.
 fn changed(items: &mut Arc<Vec<Value>>, change: impl FnOnce(&mut Vec<Value>)) -> Value {
     change(Arc::make_mut(items));
     Value::Array(take(items))
@@ -55,7 +55,7 @@ fn push(items: &mut Arc<Vec<Value>>, element: Value) -> Option<Value> {
     fits.then(|| changed(items, |items| items.push(element)))
 }
 
-/// Ascending, nulls last; null if there are bools or values of several kinds.
+/// Sorts in ascending order with nulls last. Returns `None` for bools or mixed kinds.
 fn sort(items: &mut Arc<Vec<Value>>) -> Option<Value> {
     let mut present = items.iter().filter(|item| **item != Value::Null);
     if let Some(first) = present.next() {
@@ -69,7 +69,7 @@ fn sort(items: &mut Arc<Vec<Value>>) -> Option<Value> {
     }))
 }
 
-/// A number for each kind of values that can be sorted.
+/// Returns a tag for the value's kind, or `None` if it is not sortable.
 fn kind(value: &Value) -> Option<u8> {
     match value {
         Value::Null | Value::Bool(_) => None,

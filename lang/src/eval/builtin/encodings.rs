@@ -13,10 +13,10 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 
-/// As for payloads.
+/// The maximum JSON nesting depth, the same as for payloads.
 const JSON_DEPTH: usize = 64;
 
-/// Calls one; `None` is null.
+/// Evaluates an encoding function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     let text = |text: String| Some(Value::Str(text.into()));
     match (function, args) {

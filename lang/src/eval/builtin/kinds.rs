@@ -1,4 +1,4 @@
-//! Conversions and questions about kinds: `to_int` to `if_null`.
+//! Type conversions, type tests and null handling.
 
 use crate::eval::convert::is_number;
 use crate::eval::ops::{finite, truncated};
@@ -9,7 +9,7 @@ use std::mem::take;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// Calls one; `None` is null.
+/// Evaluates a conversion or type test. `None` means null.
 pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::ToInt, [value]) => to_int(value).map(Value::Int),
@@ -27,7 +27,7 @@ pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
     }
 }
 
-/// Without its fraction; a timestamp in ms; text of digits with or without sign.
+/// Truncates floats, converts timestamps to epoch milliseconds, and parses optionally signed decimal strings.
 fn to_int(value: &Value) -> Option<i64> {
     match value {
         Value::Int(int) => Some(*int),

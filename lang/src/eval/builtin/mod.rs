@@ -1,6 +1,6 @@
-//! The built-in functions (docs/language.md). Those that take a lambda are the interpreter's.
+//! The built-in functions (docs/language.md). The interpreter implements the ones that take a lambda.
 //!
-//! A null argument gives null, except where the function says what null does. An argument of a wrong kind gives null.
+//! A function returns null if an argument has the wrong type or, unless it handles nulls itself, is null.
 
 mod cache;
 mod collections;
@@ -16,7 +16,7 @@ pub(crate) mod unpack;
 use crate::plan::Builtin;
 use crate::value::Value;
 
-/// Does the function see null arguments? All others are null if any argument is.
+/// Returns whether the function handles null arguments itself. All others propagate null.
 pub fn sees_null(function: Builtin) -> bool {
     use Builtin::*;
     matches!(
@@ -25,7 +25,7 @@ pub fn sees_null(function: Builtin) -> bool {
     )
 }
 
-/// Calls a function that takes no lambda. Arguments are used up: a collection that nobody else holds is changed in place.
+/// Calls a function that takes no lambda. The arguments are consumed, so an unshared collection is modified in place.
 pub fn call(function: Builtin, args: &mut [Value]) -> Value {
     if !sees_null(function) && args.contains(&Value::Null) {
         return Value::Null;

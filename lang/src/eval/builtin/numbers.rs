@@ -1,4 +1,4 @@
-//! Functions of numbers: `abs` to `clamp`, and the extremes of arrays.
+//! Numeric functions, and `min` and `max` of arrays.
 
 use crate::ast::BinOp;
 use crate::eval::ops::{binary, comparable, finite, truncated};
@@ -6,7 +6,7 @@ use crate::plan::Builtin;
 use crate::value::Value;
 use std::cmp::Ordering;
 
-/// Calls one; `None` is null.
+/// Evaluates a numeric function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::Abs, [Value::Int(int)]) => int.checked_abs().map(Value::Int),
@@ -62,10 +62,10 @@ fn round_to(x: f64, places: i64) -> Option<Value> {
     Some(finite((x * power).round() / power))
 }
 
-/// The first least (greatest) argument; of equal numbers an int.
+/// Returns the first minimum or maximum. An int wins over an equal float.
 fn extreme(args: &[Value], wanted: Ordering) -> Option<Value> {
     let (first, rest) = args.split_first()?;
-    // Alone it must still be something that has an order.
+    // Even a single argument must have an ordered type.
     comparable(first, first)?;
     let mut best = first;
     for value in rest {

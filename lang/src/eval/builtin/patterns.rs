@@ -37,7 +37,7 @@ pub fn group_index(regex: &Regex, group: Option<&Value>) -> Option<usize> {
     }
 }
 
-/// Calls one; `None` is null.
+/// Evaluates a pattern function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     let [Value::Str(text), Value::Str(pattern), rest @ ..] = args else { return None };
     if function == Builtin::Like {

@@ -1,4 +1,4 @@
-//! Positions on the earth and in IP networks: `distance`, `in_polygon` and `in_network`.
+//! Geospatial and IP network functions: `distance`, `in_polygon` and `in_network`.
 
 use super::numbers::float;
 use crate::eval::ops::finite;
@@ -18,7 +18,7 @@ pub struct GeoPosition {
 /// An address with a prefix length.
 pub struct Network(IpAddr, u32);
 
-/// Calls one; `None` is null.
+/// Evaluates a geospatial or network function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::Distance, [lat, lon, lat2, lon2]) => {

@@ -1,4 +1,4 @@
-//! The table of section 12, row by row.
+//! Tests for each built-in function in docs/language.md.
 
 use super::call;
 use crate::plan::Builtin::{self, *};
@@ -311,7 +311,7 @@ fn kinds() {
     check(IfNull, &[NO, int(2)], NO);
 }
 
-/// The functions that are null if any argument is, and how many arguments they take here.
+/// The null-propagating functions, with the argument count to test.
 #[rustfmt::skip]
 const STRICT: &[(Builtin, usize)] = &[
     (Abs, 1), (Sqrt, 1), (Ln, 1), (Log10, 1), (Exp, 1), (Sin, 1), (Cos, 1), (Tan, 1), (Floor, 1), (Ceil, 1), (Round, 2),

@@ -1,4 +1,4 @@
-//! Functions of texts: `trim` to `to_string`.
+//! String functions.
 
 use crate::eval::access::{RANGE_LEN, array, characters};
 use crate::eval::nesting::{TEXT_BYTES, is_bounded};
@@ -6,7 +6,7 @@ use crate::eval::text::{to_text, write_text};
 use crate::plan::Builtin;
 use crate::value::Value;
 
-/// Calls one; `None` is null.
+/// Evaluates a string function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::Trim, [Value::Str(text)]) => Some(of(text.trim())),
@@ -37,7 +37,7 @@ fn of(text: impl AsRef<str>) -> Value {
     Value::Str(text.as_ref().into())
 }
 
-/// Returns what a text lacks to be `width` characters long.
+/// Returns the padding that extends `text` to `width` characters.
 fn padding(text: &str, width: i64, fill: &[Value]) -> Option<String> {
     let fill = match fill {
         [] => " ",
@@ -65,7 +65,7 @@ fn replace(text: &str, old: &str, new: &str) -> Option<Value> {
     fits.then(|| of(text.replace(old, new)))
 }
 
-/// Characters `from..to`, both clamped to what there is.
+/// Returns the characters `from..to`, with both bounds clamped to the string.
 fn substring(text: &str, from: i64, to: i64) -> Value {
     let at = |bound: i64| usize::try_from(bound.max(0)).unwrap_or(usize::MAX);
     of(characters(text, at(from), at(to)))

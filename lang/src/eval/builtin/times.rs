@@ -22,7 +22,7 @@ thread_local! {
     static READERS: CompiledCache<NotationKey, TimeReader> = CompiledCache::new();
 }
 
-/// Calls one; `None` is null.
+/// Evaluates a calendar function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::ParseTime, [Value::Str(text), Value::Str(format), zone @ ..]) => {
@@ -90,7 +90,7 @@ fn start_of(ns: i64, unit: &str, zone: &TimeZone) -> Option<i64> {
     let into_minute = i64::from(time.second()) * NS_PER_SECOND + i64::from(time.subsec_nanosecond());
     let midnight = |date: Date| zone.to_timestamp(date.at(0, 0, 0, 0)).ok()?.as_nanosecond().try_into().ok();
     match unit {
-        // An hour that a clock change repeats has two starts.
+        // Subtract from the instant, because a local hour is ambiguous when daylight saving time ends.
         "minute" => ns.checked_sub(into_minute),
         "hour" => ns.checked_sub(into_minute + i64::from(time.minute()) * 60 * NS_PER_SECOND),
         "day" => midnight(time.date()),

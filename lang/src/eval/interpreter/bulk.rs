@@ -1,4 +1,4 @@
-//! What working on large values costs: steps like loops, so that no program takes long without turns of loops.
+//! Charges steps for operations on large values, so that the step limit also bounds programs without loops.
 
 use super::EvalMachine;
 use crate::ast::BinOp;
@@ -7,21 +7,21 @@ use crate::plan::Builtin;
 use crate::value::Value;
 use std::sync::Arc;
 
-/// So many bytes of a text, or elements of a collection, are worth a step.
+/// The number of string bytes or collection elements that cost one step.
 const PER_STEP: usize = 16;
-/// Less than this is small work.
+/// Values below this size are charged in tasks rather than steps.
 const SMALL: usize = 1 << 14;
-/// So much of a small value is as much work as a task.
+/// The number of bytes or elements of a small value that cost one task.
 const PER_TASK: usize = 16;
-/// So many tasks, or values that are looked at one by one, come with a step.
+/// The number of tasks or visited values that one step covers.
 pub(super) const TASKS_PER_STEP: usize = 256;
 
-/// The size of a text.
+/// Returns the length of a string, or 0 for other values.
 pub(super) fn of_text(value: &Value) -> usize {
     if let Value::Str(text) = value { text.len() } else { 0 }
 }
 
-/// The size of a value that is looked through, or copied.
+/// Returns the cost of scanning or copying a value.
 pub(super) fn of_all(value: &Value) -> usize {
     match value {
         Value::Str(text) => text.len(),
@@ -31,13 +31,13 @@ pub(super) fn of_all(value: &Value) -> usize {
     }
 }
 
-/// The size of an argument, as far as a function looks through it.
+/// Returns how much of an argument the function scans or copies.
 fn of_argument(function: Builtin, value: &Value) -> usize {
     use Builtin::*;
     match function {
         TypeOf | IsNull | IsInt | IsFloat | IsString | IsBool | IsArray | IsMap | Coalesce | IfNull => 0,
         Len | Get | First | Last => of_text(value),
-        // They change what nobody else holds in place.
+        // These functions modify an unshared collection in place.
         Push | Pop | Set => match value {
             Value::Array(items) if Arc::strong_count(items) == 1 => 0,
             Value::Map(entries) if Arc::strong_count(entries) == 1 => 0,
@@ -47,20 +47,20 @@ fn of_argument(function: Builtin, value: &Value) -> usize {
     }
 }
 
-/// Is the result a part of the arguments, or one of them?
+/// Returns whether the result is an argument or part of one.
 fn gives_what_it_has(function: Builtin) -> bool {
     use Builtin::*;
     matches!(function, Get | First | Last | Push | Pop | Set | Coalesce | IfNull | Min | Max | Clamp)
 }
 
-/// The value of an operator, and the size of what it looks through or copies.
+/// Applies an operator and returns the result with its cost.
 #[inline]
 pub(super) fn binary(op: BinOp, left: &Value, right: &Value) -> (Value, usize) {
     (ops::binary(op, left, right), of_all(left) + of_all(right))
 }
 
 impl EvalMachine<'_> {
-    /// Leaves a value that was worth this.
+    /// Charges the cost and pushes the value, or null if the limit is exceeded.
     #[inline]
     pub(super) fn push_worth(&mut self, result: (Value, usize)) {
         let (value, size) = result;
@@ -68,7 +68,7 @@ impl EvalMachine<'_> {
         self.push(value);
     }
 
-    /// Takes the steps that work on so much is worth. False at the limit.
+    /// Charges for processing `size` bytes or elements. Returns `false` if the limit is exceeded.
     #[inline]
     pub(super) fn charge(&mut self, size: usize) -> bool {
         match size {
@@ -78,7 +78,7 @@ impl EvalMachine<'_> {
         }
     }
 
-    /// Small work is done, as much as so many tasks. Much of it between two steps takes steps of its own.
+    /// Charges for `tasks` tasks. They cost steps only if enough accumulate between two steps.
     #[inline]
     pub(super) fn work_off(&mut self, tasks: usize) -> bool {
         self.worked += tasks;
@@ -88,14 +88,14 @@ impl EvalMachine<'_> {
         }
     }
 
-    /// Calls a function whose arguments wait, the first at this place, for the steps that these and the result are worth.
+    /// Calls a built-in with the stack values from index `first`, and charges for the arguments and the result.
     pub(super) fn charged_call(&mut self, function: Builtin, first: usize) -> Value {
         let size = self.values[first..].iter().map(|value| of_argument(function, value)).sum();
         if !self.charge(size) {
             return Value::Null;
         }
         let result = builtin::call(function, &mut self.values[first..]);
-        // What was put in is paid.
+        // The arguments are already charged, so charge only for growth.
         let grown = if gives_what_it_has(function) { 0 } else { of_all(&result).saturating_sub(size) };
         if self.charge(grown) { result } else { Value::Null }
     }

@@ -1,4 +1,4 @@
-//! Calls of user functions, with their frames, and of lambdas, which live in the frame around them.
+//! Calls to user functions, which get their own frame, and to lambdas, which share the enclosing one.
 
 use super::CALL_DEPTH;
 use super::machine::{EvalMachine, EvalTask};
@@ -8,7 +8,7 @@ use crate::plan::{Body, Capture};
 use crate::value::{Type, Value};
 
 impl<'p> EvalMachine<'p> {
-    /// Opens a frame with the arguments that wait, converted to the parameters' types.
+    /// Pushes a frame with the arguments from the stack, converted to the parameter types.
     pub(super) fn call(&mut self, function: u32) {
         let Some(callee) = self.functions.get(function as usize) else {
             return self.push(Value::Null);
@@ -27,7 +27,7 @@ impl<'p> EvalMachine<'p> {
 
     pub(super) fn end_call(&mut self, function: u32) {
         self.locals.truncate(self.base);
-        self.base = self.bases.pop().expect("a call that ends was opened");
+        self.base = self.bases.pop().expect("the call pushed a frame");
         let ret = &self.functions[function as usize].ret;
         if *ret != Type::Any {
             self.replace(|value| convert(ret, value).unwrap_or_default());

@@ -1,4 +1,4 @@
-//! `map`, `filter`, `any`, `all`: a lambda applied to the elements of an array, one after the other.
+//! The higher-order functions `map`, `filter`, `any` and `all`.
 
 use super::machine::{EvalMachine, EvalTask};
 use crate::eval::access::array;
@@ -7,19 +7,19 @@ use crate::plan::{Body, Builtin};
 use crate::value::Value;
 use std::sync::Arc;
 
-/// How far one of them has come.
+/// The iteration state of a higher-order function.
 pub(super) struct ElementLoop {
     function: Builtin,
     items: Arc<Vec<Value>>,
-    /// Elements that the lambda has been applied to, the one whose value is awaited included.
+    /// The number of elements started, including the current one.
     begun: usize,
     kept: Vec<Value>,
-    /// What `any` and `all` know so far.
+    /// The running result of `any` or `all`.
     verdict: Value,
 }
 
 impl ElementLoop {
-    /// Takes the lambda's value for the last element; false if nothing more has to be known.
+    /// Records the lambda's result for the current element. Returns `false` to short-circuit.
     fn take(&mut self, value: Value) -> bool {
         match self.function {
             Builtin::MapFn => self.kept.push(value),
@@ -51,12 +51,12 @@ impl<'p> EvalMachine<'p> {
 
     pub(super) fn next_each(&mut self, slots: &'p [u32], body: &'p Body) {
         let value = self.pop();
-        let each = self.each.last_mut().expect("an element's value is awaited");
+        let each = self.each.last_mut().expect("an element loop is active");
         if each.take(value) { self.begin_element(slots, body) } else { self.end_each() }
     }
 
     fn begin_element(&mut self, slots: &'p [u32], body: &'p Body) {
-        let each = self.each.last_mut().expect("one of them has started");
+        let each = self.each.last_mut().expect("an element loop is active");
         let Some(item) = each.items.get(each.begun).cloned() else { return self.end_each() };
         each.begun += 1;
         if !self.take_step() {
@@ -70,7 +70,7 @@ impl<'p> EvalMachine<'p> {
     }
 
     fn end_each(&mut self) {
-        let each = self.each.pop().expect("one of them has started");
+        let each = self.each.pop().expect("an element loop is active");
         self.push(each.result());
     }
 }

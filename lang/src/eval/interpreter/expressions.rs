@@ -1,4 +1,4 @@
-//! Expressions: what has to be done before an expression has its value, as tasks.
+//! Expands expressions into evaluation tasks.
 
 use super::bulk;
 use super::machine::{EvalMachine, EvalTask};
@@ -8,7 +8,7 @@ use crate::value::Value;
 use std::borrow::Cow;
 
 impl<'p> EvalMachine<'p> {
-    /// Takes an expression apart, or leaves its value if nothing has to be done before.
+    /// Pushes the value of a leaf, or the tasks that evaluate a compound expression.
     pub(super) fn eval(&mut self, expr: &'p Expr) {
         if let Some(value) = self.leaf(expr).map(Cow::into_owned) {
             return self.push(value);
@@ -83,14 +83,14 @@ impl<'p> EvalMachine<'p> {
         }
     }
 
-    /// Evaluates the operands in order, then does the task.
+    /// Evaluates the operands in order, then runs `task`.
     pub(super) fn with_operands<O>(&mut self, task: EvalTask<'p>, operands: O)
     where
         O: IntoIterator<Item = &'p Expr, IntoIter: DoubleEndedIterator>,
     {
         self.tasks.push(task);
         let mut operands = operands.into_iter();
-        // Leading leaves are done at once.
+        // Leading leaves are evaluated immediately.
         while let Some(operand) = operands.next() {
             match self.leaf(operand).map(Cow::into_owned) {
                 Some(value) => self.push(value),

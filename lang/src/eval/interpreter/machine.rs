@@ -1,4 +1,4 @@
-//! The machine: tasks that are to be done, values that wait for the tasks that use them, and frames of locals.
+//! The stack machine: a task stack, a value stack, and frames of locals.
 //!
 //! ```text
 //! a + f(b) * 2      tasks (next one last)                    values
@@ -7,8 +7,9 @@
 //!                   Add  Right(*, 2)  Call(f, 1)             a  b
 //!                   Add  Right(*, 2)  EndCall  Stmts(body)   a
 //! ```
-//! Every expression leaves exactly one value; every block of statements leaves the value of its last one. At the start of
-//! a statement no value of its function waits, so `return`, `break` and `continue` only have to take tasks away.
+//! Every expression pushes exactly one value, and every block pushes the value of its last statement. At the start of a
+//! statement, the current function has no values on the stack, so `return`, `break` and `continue` only need to pop
+//! tasks.
 
 use super::bulk;
 use super::each::ElementLoop;
@@ -27,30 +28,30 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Something that is to be done, often with values that wait.
+/// A pending operation. Its operands, if any, are on the value stack.
 pub(super) enum EvalTask<'p> {
     Eval(&'p Expr),
     Unary(UnOp),
     Binary(BinOp),
-    /// The left operand waits.
+    /// The left operand is on the stack.
     Right(BinOp, &'p Expr),
     AndRight(&'p Expr),
     And,
     OrRight(&'p Expr),
     Or,
-    /// If the value that waits is null, one of these.
+    /// If the top value is null, replaces it with the first non-null of these.
     Otherwise(&'p [Expr]),
     OtherwiseOne(&'p Expr),
     In,
     InRange(bool),
     IsNull,
     Range(bool),
-    /// The condition waits.
+    /// The condition is on the stack.
     Choose(&'p Expr, &'p Expr),
     Array(usize),
     Map(&'p [(Arc<str>, Expr)]),
     Index,
-    /// Are the lower and the upper bound there?
+    /// Whether the lower and upper bounds are present.
     Slice(bool, bool),
     Member(&'p str),
     Builtin(Builtin, usize),
@@ -58,18 +59,18 @@ pub(super) enum EvalTask<'p> {
     EndCall(u32),
     Convert(&'p Type),
     CapturedAt(u32, u32),
-    /// Arguments of a lambda that is called wait.
+    /// The lambda's arguments are on the stack.
     Apply(&'p [u32], &'p Body),
-    /// Where `return` in the lambda's block ends.
+    /// The unwind target for `return` in a lambda's block.
     EndApply,
-    /// The array that a lambda is applied to waits.
+    /// The array to iterate over is on the stack.
     StartEach(Builtin, &'p [u32], &'p Body),
     NextEach(&'p [u32], &'p Body),
     Stmts(&'p [Stmt]),
-    /// The value of the statement before is dropped.
+    /// Drops the previous statement's value and runs the rest.
     Then(&'p [Stmt]),
     Set(u32, &'p Type),
-    /// A call whose first argument is the slot's own value; the arguments wait.
+    /// Updates a slot in place with a call whose first argument is the slot's value. The arguments are on the stack.
     Update(u32, &'p Type, Builtin, usize),
     Arms(&'p [(Expr, Vec<Stmt>)], &'p [Stmt]),
     StartFor(u32, &'p [Stmt]),
@@ -82,7 +83,7 @@ pub(super) enum EvalTask<'p> {
     Emit(&'p Arc<str>, &'p [(Arc<str>, Expr)]),
 }
 
-/// What is kept between evaluations, empty.
+/// Empty stacks, whose allocations are reused across evaluations.
 #[derive(Default)]
 pub(super) struct Stacks {
     tasks: Vec<EvalTask<'static>>,
@@ -93,7 +94,7 @@ pub(super) struct Stacks {
     each: Vec<ElementLoop>,
 }
 
-/// What an evaluation leaves besides its value.
+/// The side effects of an evaluation.
 pub(super) struct EvalOutcome {
     pub limit_hit: bool,
     pub emitted: Vec<(Arc<str>, Map)>,
@@ -105,23 +106,23 @@ pub(super) struct EvalMachine<'p> {
     pub(super) record: &'p dyn RecordAccess,
     pub(super) tasks: Vec<EvalTask<'p>>,
     pub(super) values: Vec<Value>,
-    /// Frames, the current one from `base` on.
+    /// The locals of all frames. The current frame starts at `base`.
     pub(super) locals: Vec<Value>,
     pub(super) base: usize,
-    /// Bases of the frames below.
+    /// The bases of the callers' frames.
     pub(super) bases: Vec<usize>,
     pub(super) loops: Vec<LoopTurns>,
     pub(super) each: Vec<ElementLoop>,
-    /// That are left.
+    /// The remaining step budget.
     pub(super) steps: u32,
-    /// Tasks and what is as much work, since the last step.
+    /// The work since the last step, in tasks.
     pub(super) worked: usize,
     halted: Option<&'p AtomicBool>,
     pub(super) emitted: Vec<(Arc<str>, Map)>,
     pub(super) limit_hit: bool,
 }
 
-/// A revision as the language shows it: a first result has none.
+/// Converts a firing count to `_revision`, which is null for a first result.
 pub fn revision(fired: u64) -> Value {
     if fired == 0 { Value::Null } else { Value::Int(i64::try_from(fired).unwrap_or(i64::MAX)) }
 }
@@ -145,13 +146,13 @@ pub(super) fn read(expr: &Expr, record: &dyn RecordAccess) -> Option<Value> {
         Expr::Partition => record.partition(),
         Expr::Captured(_, Capture::At(..)) => return None,
         Expr::Captured(element, capture) => record.captured(*element, capture),
-        // A lambda is no value; the functions that take one look at the expression.
+        // A lambda has no value. Higher-order functions inspect the expression directly.
         Expr::Lambda(..) => Value::Null,
         _ => return None,
     })
 }
 
-/// An empty stack for tasks of another lifetime; the allocation stays.
+/// Clears the task stack and changes its lifetime, keeping the allocation.
 fn recycled<'b>(mut tasks: Vec<EvalTask<'_>>) -> Vec<EvalTask<'b>> {
     tasks.clear();
     tasks.into_iter().map(|_| unreachable!("the stack was cleared")).collect()
@@ -227,7 +228,7 @@ impl<'p> EvalMachine<'p> {
     }
 
     pub(super) fn pop(&mut self) -> Value {
-        self.values.pop().expect("every task finds the values that it was pushed for")
+        self.values.pop().expect("a task's operands are on the stack")
     }
 
     pub(super) fn push(&mut self, value: Value) {
@@ -247,8 +248,8 @@ impl<'p> EvalMachine<'p> {
         &mut self.locals[at]
     }
 
-    /// Takes a step: a call, a turn of a loop, an application of a lambda. False at the limit, or if nobody wants the value any
-    /// more.
+    /// Charges one step for a call, loop iteration or lambda application. Returns `false` if the limit is exceeded or
+    /// the evaluation is cancelled.
     pub(super) fn take_step(&mut self) -> bool {
         let looks = self.steps.is_multiple_of(STEPS_BETWEEN_LOOKS);
         self.limit_hit |= self.steps == 0 || looks && self.halted.is_some_and(|halted| halted.load(Ordering::Relaxed));
@@ -257,7 +258,7 @@ impl<'p> EvalMachine<'p> {
         !self.limit_hit
     }
 
-    /// Takes many steps at once.
+    /// Charges several steps.
     pub(super) fn take_steps(&mut self, steps: usize) -> bool {
         let left = u32::try_from(steps).ok().and_then(|steps| self.steps.checked_sub(steps));
         self.steps = left.unwrap_or(0);
@@ -279,7 +280,7 @@ impl<'p> EvalMachine<'p> {
         }
     }
 
-    /// An aggregate whose argument has the values of the locals around it: it is computed where these are not known.
+    /// Substitutes the enclosing locals into an aggregate's argument, which is evaluated without this frame.
     fn with_locals(&self, call: &AggregateCall) -> AggregateCall {
         let argument = call.argument.as_ref().map(|argument| self.bound(argument, &argument.outer_locals()));
         AggregateCall { argument, ..call.clone() }

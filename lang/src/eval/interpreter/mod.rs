@@ -24,7 +24,7 @@ pub const CALL_DEPTH: u32 = 128;
 /// Default step limit of one evaluation; see [`set_eval_steps`]. Steps are user function calls, loop iterations, lambda
 /// applications and the cost of large values.
 pub const EVAL_STEPS: u32 = 20_000_000;
-/// What this process allows.
+/// The process-wide step limit.
 static ALLOWED_STEPS: AtomicU32 = AtomicU32::new(EVAL_STEPS);
 
 /// Sets the process-wide step limit for evaluations that start afterwards.
@@ -37,14 +37,14 @@ pub fn eval_steps() -> u32 {
     ALLOWED_STEPS.load(Relaxed)
 }
 
-/// After so many steps an evaluation looks whether it is still wanted.
+/// The number of steps between checks of the cancellation flag.
 const STEPS_BETWEEN_LOOKS: u32 = 4096;
 
 /// The data that an expression can read besides its frame. Anything that a kind of record lacks is null.
 pub trait RecordAccess {
-    /// A column of its layout.
+    /// Returns the value of a column.
     fn column(&self, column: u32) -> Value;
-    /// A column of the record of a join's input, or of a captured element.
+    /// Returns a column of a join input or captured element.
     fn of(&self, _input: u32, _column: u32) -> Value {
         Value::Null
     }
@@ -67,7 +67,7 @@ pub trait RecordAccess {
     fn revision(&self) -> u64 {
         0
     }
-    /// Result of a call of an aggregate function.
+    /// Returns the result of an aggregate call.
     fn aggregate(&self, _call: u32) -> Value {
         Value::Null
     }
@@ -123,7 +123,7 @@ pub struct Evaluator<F> {
     budget: EvalBudget,
 }
 
-/// How far an evaluation may go.
+/// The limits of one evaluation.
 #[derive(Clone)]
 pub(crate) struct EvalBudget {
     /// Remaining steps.

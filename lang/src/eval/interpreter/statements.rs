@@ -9,7 +9,7 @@ use crate::value::{Map, Type, Value};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The turns of a `for` that are left.
+/// The iterator of a `for` loop.
 pub(super) enum LoopTurns {
     Range(RangeInclusive<i64>),
     Array(Arc<Vec<Value>>, usize),
@@ -17,7 +17,7 @@ pub(super) enum LoopTurns {
 }
 
 impl LoopTurns {
-    /// Over arrays, maps (`[key, value]`), ints (0..n); anything else has no turns.
+    /// Iterates over an array, a map (as `[key, value]`) or an int (as `0..n`). Other values yield nothing.
     fn over(value: Value) -> LoopTurns {
         match value {
             Value::Array(items) => LoopTurns::Array(items, 0),
@@ -27,7 +27,7 @@ impl LoopTurns {
     }
 
     fn over_range(range: Option<RangeInclusive<i64>>) -> LoopTurns {
-        // An empty range in place of bounds that are no ints.
+        // Non-integer bounds make the range empty.
         LoopTurns::Range(range.unwrap_or(RangeInclusive::new(1, 0)))
     }
 
@@ -109,7 +109,7 @@ impl<'p> EvalMachine<'p> {
             Stmt::For(slot, Expr::Call(Builtin::RangeFn, args), body) if args.len() == 2 => {
                 self.with_operands(EvalTask::StartForRange(*slot, body, false), args);
             }
-            // range(n) has the turns of n.
+            // `range(n)` is `0..n`.
             Stmt::For(slot, Expr::Call(Builtin::RangeFn, args), body) if args.len() == 1 => {
                 self.push(Value::Int(0));
                 self.with_operands(EvalTask::StartForRange(*slot, body, false), args);
@@ -130,7 +130,7 @@ impl<'p> EvalMachine<'p> {
         }
     }
 
-    /// For `x := push(x, …)` the slot lets go of its value before the call, so that it is changed in place.
+    /// For `x := push(x, …)`, the slot releases its reference before the call, so that the value is updated in place.
     fn set(&mut self, slot: u32, ty: &'p Type, value: &'p Expr) {
         match value {
             Expr::Call(function @ (Builtin::Push | Builtin::Pop | Builtin::Set), args)
@@ -158,7 +158,7 @@ impl<'p> EvalMachine<'p> {
         }
     }
 
-    /// The first arm's condition waits.
+    /// The first arm's condition is on the stack.
     fn arms(&mut self, arms: &'p [(Expr, Vec<Stmt>)], otherwise: &'p [Stmt]) {
         if self.pop() == Value::Bool(true) {
             self.tasks.push(EvalTask::Stmts(&arms[0].1));
@@ -173,7 +173,7 @@ impl<'p> EvalMachine<'p> {
     }
 
     fn next_for(&mut self, slot: u32, body: &'p [Stmt]) {
-        let next = self.loops.last_mut().expect("a loop that goes on has started").next();
+        let next = self.loops.last_mut().expect("a for loop is active").next();
         let Some(value) = next else {
             self.loops.pop();
             return self.push(Value::Null);
@@ -192,7 +192,7 @@ impl<'p> EvalMachine<'p> {
         self.push(Value::Null);
     }
 
-    /// Takes tasks away until the next one is such a one; loops among them end.
+    /// Pops tasks until `is_end` matches the top one, ending any loops on the way.
     fn unwind(&mut self, is_end: impl Fn(&EvalTask) -> bool) {
         while let Some(task) = self.tasks.last() {
             if is_end(task) {

@@ -2,10 +2,10 @@
 //! that the program specifies.
 //!
 //! ```text
-//! 1675439271.25               a number: in the unit that is named, else in the one that its size tells
+//! 1675439271.25               a number: in the specified unit, else one inferred from its magnitude
 //! 2023-01-10 22:55:31 +0100   RFC 3339, with the usual deviations
-//! 2023-08-20T11:09:07         a local time: in the zone that is named, else it is no time
-//! 20.08.2023 11:09            by the format that is named
+//! 2023-08-20T11:09:07         a local time: requires a specified zone
+//! 20.08.2023 11:09            requires a specified format
 //! ```
 //! Invariant: digits are never rounded, and ambiguous input is rejected.
 
@@ -22,11 +22,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const NS_PER_MS: i64 = 1_000_000;
-/// Numbers from here on to [`LAST_MS`] are milliseconds unless a unit is named. (The first is in 1973.)
+/// Numbers from this one (in 1973) to [`LAST_MS`] are milliseconds, unless a unit is specified.
 const FIRST_MS: i64 = 100_000_000_000;
-/// The last millisecond that is a time.
+/// The largest representable time, in epoch milliseconds.
 const LAST_MS: i64 = i64::MAX / NS_PER_MS;
-/// Digits of a number that count. No time has so many.
+/// The number of significant digits that are parsed, which is more than any timestamp has.
 const DIGITS: usize = 30;
 /// The years that timestamps cover completely.
 const YEARS: RangeInclusive<i16> = 1678..=2261;
@@ -83,9 +83,9 @@ pub enum TimeProblem {
 pub struct TimeReader {
     notation: TimeNotation,
     zone: Option<TimeZone>,
-    /// Does the format write digits alone, so that a number may be meant by it?
+    /// Whether the format produces only digits, so that it also applies to numbers.
     reads_digits: bool,
-    /// Is there a format, or another unit than milliseconds?
+    /// Whether there is a custom format, or a unit other than milliseconds.
     is_unusual: bool,
     /// See [`TimeReader::with_open_ends`].
     has_open_ends: bool,
@@ -101,7 +101,7 @@ impl TimeUnit {
         ("ns", TimeUnit::Nanoseconds),
     ];
 
-    /// The unit that is meant by a number without one. Small numbers are the times of tests and simulations.
+    /// Infers a number's unit from its magnitude. Small numbers, as used in tests and simulations, are milliseconds.
     fn of_size(number: i128) -> TimeUnit {
         match number.unsigned_abs() {
             100_000_000..100_000_000_000 => TimeUnit::Seconds,
@@ -137,7 +137,7 @@ impl TimeNotation {
 impl TryFrom<TimeNotation> for TimeReader {
     type Error = String;
 
-    /// Fails with what is wrong with the zone or the format, in words.
+    /// Returns an error message if the zone or format is invalid.
     fn try_from(notation: TimeNotation) -> Result<TimeReader, String> {
         let zone = match &notation.zone {
             Some(name) => Some(time_zone::find(name).ok_or_else(|| format!("unknown time zone {name:?}"))?),
@@ -158,12 +158,12 @@ impl From<TimeReader> for TimeNotation {
 }
 
 impl TimeReader {
-    /// Sets whether the reader recognizes the dates with which databases leave a period open, such as 9999-12-31.
+    /// Sets whether to recognize the sentinel dates that databases use for open-ended periods, such as 9999-12-31.
     pub fn with_open_ends(self, has_open_ends: bool) -> TimeReader {
         TimeReader { has_open_ends, ..self }
     }
 
-    /// Returns whether a string or number that is not a valid timestamp stands for "forever" or "since always".
+    /// Returns whether an invalid timestamp is a sentinel for an unbounded start or end.
     pub fn is_open_end(&self, text: &str) -> bool {
         let text = text.trim();
         let formatted = self.notation.format.as_deref().and_then(|format| strtime::parse(format, text).ok()?.year());
@@ -249,10 +249,10 @@ impl TimeReader {
         }
     }
 
-    /// The unit of a number.
+    /// Returns the specified or inferred unit of a number.
     fn unit_of(&self, number: i128) -> Result<TimeUnit, TimeProblem> {
         if self.has_open_ends && is_open_end_number(number) {
-            // By its size it would be taken for a time in a finer unit.
+            // Its magnitude would be mistaken for a valid time in a finer unit.
             return Err(TimeProblem::Range);
         }
         let unit = self.notation.unit.unwrap_or_else(|| TimeUnit::of_size(number));
@@ -260,7 +260,7 @@ impl TimeReader {
         if is_small && number < 0 { Err(TimeProblem::Negative) } else { Ok(unit) }
     }
 
-    /// The time that a number times a power of ten is.
+    /// Converts `mantissa * 10^exponent` to a timestamp.
     fn scaled(&self, mantissa: i128, exponent: i32) -> Result<i64, TimeProblem> {
         let unit = self.unit_of(shifted(mantissa, exponent).ok_or(TimeProblem::Range)?)?;
         let (factor, places) = unit.size();
@@ -268,8 +268,9 @@ impl TimeReader {
         ns.and_then(|ns| ns.try_into().ok()).ok_or(TimeProblem::Range)
     }
 
-    /// Without colon in the offset, without seconds, with a comma, with `UTC` or a space before the zone, with the zone's
-    /// name in brackets; a local time or a date alone, if a zone is named. `days`: so many later.
+    /// Parses RFC 3339 variants and adds `days`. Accepts an offset without a colon, missing seconds, a decimal comma,
+    /// `UTC`, a space before the zone, and a bracketed zone name. If a zone is specified, also accepts a local time or
+    /// a bare date.
     fn near_rfc3339(&self, text: &str, days: i64) -> Result<i64, TimeProblem> {
         let at = text.len().saturating_sub(3);
         let (text, is_utc) = match text.split_at_checked(at) {
@@ -289,7 +290,7 @@ impl TimeReader {
         let pieces = Pieces::parse(&text).map_err(|_| TimeProblem::Form)?;
         let time = pieces.time().unwrap_or(Time::midnight());
         if time.second() == 59 && text.contains(":60") {
-            // The library takes it for second 59. Where a leap second can be, it has been read before.
+            // jiff clamps second 60 to 59. Valid leap seconds were already handled by the strict parser.
             return Err(TimeProblem::Form);
         }
         let local = later(DateTime::from_parts(pieces.date(), time), days).ok_or(TimeProblem::Range)?;
@@ -307,7 +308,7 @@ impl TimeReader {
         in_range(moment.map_err(|_| TimeProblem::Range)?)
     }
 
-    /// By a format, and so many days later.
+    /// Parses `text` with a format and adds `days`.
     fn formatted(&self, format: &str, text: &str, days: i64) -> Option<i64> {
         let parts = strtime::parse(format, text).ok()?;
         let moment = if has_zone(&parts) {
@@ -352,7 +353,7 @@ impl TimeReader {
     }
 }
 
-/// Whether it is the first or the last day of the calendar, in seconds or any finer unit.
+/// Returns whether `number` is 0001-01-01 or 9999-12-31, in seconds or a finer unit.
 fn is_open_end_number(number: i128) -> bool {
     let in_seconds = [0, 3, 6, 9].map(|places| number / 10_i128.pow(places));
     in_seconds.iter().any(|seconds| OPEN_END_SECONDS.iter().any(|day| day.contains(seconds)))
@@ -366,7 +367,7 @@ fn has_zone(parts: &BrokenDownTime) -> bool {
     parts.timestamp().is_some() || parts.offset().is_some() || parts.iana_time_zone().is_some()
 }
 
-/// A number times a power of ten, rounded down; `None`: more than 128 bits hold.
+/// Returns `number * 10^places`, rounded down, or `None` on overflow.
 fn shifted(number: i128, places: i32) -> Option<i128> {
     let power = 10_i128.checked_pow(places.unsigned_abs());
     match power {
@@ -377,13 +378,13 @@ fn shifted(number: i128, places: i32) -> Option<i128> {
     }
 }
 
-/// A decimal number as an integer and the power of ten that it is to be multiplied with.
+/// Parses a decimal number into a mantissa and a base-10 exponent.
 fn decimal(text: &str) -> Option<(i128, i32)> {
     if !is_number(text) {
         return None;
     }
     let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    // An exponent that does not fit is beyond all times as well.
+    // Saturate an exponent that overflows, since it is far outside the timestamp range anyway.
     let far = if exponent.starts_with('-') { i32::MIN } else { i32::MAX };
     let exponent = exponent.parse().unwrap_or(far);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -406,8 +407,8 @@ pub fn other_meaning(number: &str) -> Option<TimeProblem> {
     if is_date(number) { Some(TimeProblem::Digits(format)) } else { is_serial(number).then_some(TimeProblem::Serial) }
 }
 
-/// Are these digits `YYYYMMDD`, with or without hours, minutes and seconds, of this century or the last one? Seconds since 1970 look
-/// like hours of this century from 2033 on.
+/// Returns whether the digits are a `YYYYMMDD` date from 1900 to 2099, with optional hours, minutes and seconds. From
+/// 2033 on, epoch seconds can look like `YYYYMMDDhh`.
 fn is_date(digits: &str) -> bool {
     let part = |from: usize, length: usize| digits.get(from..from + length).and_then(|part| part.parse::<i8>().ok());
     let day = || date_of(part(0, 2)?, part(2, 2)?, part(4, 2)?, part(6, 2)?);
@@ -417,7 +418,7 @@ fn is_date(digits: &str) -> bool {
         && day().is_some()
 }
 
-/// Is it a day and its part as spreadsheets count them, of the years 1954 to 2119?
+/// Returns whether `number` is a fractional spreadsheet serial date between 1954 and 2119.
 fn is_serial(number: &str) -> bool {
     let parts = number.split_once('.').filter(|(day, part)| day.len() == 5 && part.len() > 2);
     parts.is_some_and(|(day, part)| {
@@ -426,7 +427,7 @@ fn is_serial(number: &str) -> bool {
     })
 }
 
-/// For a time of the hour 24, with which a day ends, the one at which that day began.
+/// Rewrites `24:00` to `00:00` on the same date. The caller adds a day.
 fn before_midnight(text: &str) -> Option<String> {
     let at = text.match_indices("24:00").map(|(at, _)| at).find(|at| {
         let ends_word = |c: char| !c.is_ascii_digit() && c != ':';
@@ -447,7 +448,7 @@ fn date_of(century: i8, year: i8, month: i8, day: i8) -> Option<Date> {
     Date::new(year, month, day).ok().filter(|_| matches!(century, 19 | 20))
 }
 
-/// What a format writes for some time, if it can read that again; else what is wrong with it.
+/// Checks that a sample time round-trips through the format, and returns the formatted sample.
 fn check_format(format: &str, has_own_zone: bool) -> Result<String, String> {
     let zone = time_zone::find("Europe/Berlin").ok_or("there are no time zones")?;
     let sample = date(2001, 2, 3).at(16, 5, 6, 0).to_zoned_datetime(zone).map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Times in all notations: texts and numbers against what they are.
+//! Tests for parsing timestamps in all notations.
 
 use super::TimeProblem::{Digits, Form, Format, Negative, Range, Serial, Zone};
 use super::*;
@@ -10,7 +10,7 @@ const BERLIN: &str = "Europe/Berlin";
 
 fn reader(unit: Option<TimeUnit>, zone: Option<&str>, format: Option<&str>) -> TimeReader {
     let notation = TimeNotation { unit, zone: zone.map(Arc::from), format: format.map(Arc::from) };
-    TimeReader::try_from(notation).expect("the notation is right")
+    TimeReader::try_from(notation).expect("valid notation")
 }
 
 fn shown(ns: Result<i64, TimeProblem>) -> Result<String, TimeProblem> {
@@ -95,12 +95,12 @@ fn local_times_need_a_zone() {
         ("2022-12-31 05:33", "2022-12-31T04:33:00Z"),
         ("2022-12-31 05:33:33.5", "2022-12-31T04:33:33.500Z"),
         ("2023-08-20", "2023-08-19T22:00:00Z"),
-        // With the hour 24 a day ends, also one of 25 hours.
+        // 24:00 is the end of the day, even of a 25-hour day.
         ("2023-08-20T24:00:00", "2023-08-20T22:00:00Z"),
         ("2023-10-29 24:00", "2023-10-29T23:00:00Z"),
-        // The clocks go back from 3 to 2 on this day: the first of the two.
+        // Clocks go back from 3:00 to 2:00 on this day. The earlier instant is used.
         ("2023-10-29T02:30:00", "2023-10-29T00:30:00Z"),
-        // The clocks go forward from 2 to 3: as if they had not yet.
+        // Clocks go forward from 2:00 to 3:00. The offset before the change is used.
         ("2023-03-26T02:30:00", "2023-03-26T01:30:00Z"),
     ] {
         assert_eq!(without.text(text), Err(Zone), "{text}");
@@ -140,7 +140,7 @@ fn what_is_no_time_is_said_to_be_none() {
     ] {
         assert_eq!(reader.text(text), Err(problem), "{text:?}");
     }
-    // This is no date, so it is a number.
+    // Not a valid date, so it is parsed as a number.
     assert_eq!(shown(reader.text("20231310")).as_deref(), Ok("1970-01-01T05:37:11.310Z"));
 }
 
@@ -179,7 +179,7 @@ fn notations_that_read_nothing_are_refused() {
         (Some(BERLIN), Some(""), "date"),
     ] {
         let notation = TimeNotation { unit: None, zone: zone.map(Arc::from), format: format.map(Arc::from) };
-        let why = TimeReader::try_from(notation).expect_err("nothing can be read by it");
+        let why = TimeReader::try_from(notation).expect_err("invalid notation");
         assert!(why.contains(part), "{format:?}: {why}");
     }
 }

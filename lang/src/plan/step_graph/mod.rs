@@ -1,4 +1,4 @@
-//! The states of the runs of a sequence. Counts and iterations are unrolled, so a run stores only its state's number.
+//! The state machine of a sequence. Counts and iterations are unrolled, so a run stores only a state number.
 //!
 //! ```text
 //! A -> B? -> not X -> C      state     guards   candidates   accepting
@@ -14,7 +14,7 @@ use super::{Element, SelectionStrategy, Sequence};
 use scan::{PlaceScan, RunPlace, StepMove, StepToken, StepTokens};
 use std::collections::{HashMap, VecDeque};
 
-/// The most states and transitions that counts, groups and contiguity may add.
+/// The maximum number of states and transitions that counts, groups and contiguity may add.
 const MAX_SIZE: usize = 100_000;
 
 #[derive(Debug, Default)]
@@ -28,17 +28,17 @@ pub struct StepGraph {
 #[derive(Clone, Debug, Default)]
 pub struct StepState {
     pub alternative: usize,
-    /// The element at which a run stands. `None` if no run can wait in this state.
+    /// The run's current element. `None` if no run can wait in this state.
     pub element: Option<usize>,
     /// The absences that end a run.
     pub guards: Vec<usize>,
     /// The events that change the state without being captured. They are tried again in the new state.
     pub switches: Vec<(StateTrigger, u32)>,
-    /// In the order in which they are tried.
+    /// The capturing transitions, in priority order.
     pub candidates: Vec<StepCandidate>,
-    /// The state after an event that the run does not capture, if that is another one.
+    /// The next state after a skipped event, if it differs from this one.
     pub on_skip: Option<u32>,
-    /// Whether a run ends as soon as it gets here.
+    /// Whether a run ends on entering this state.
     pub is_final: bool,
     /// Whether a run that ends here without capturing an event emits a match.
     pub reports: bool,
@@ -65,16 +65,16 @@ pub struct StepCandidate {
     pub is_greedy: bool,
     /// Whether the run emits a match and continues.
     pub emits: bool,
-    /// The groups in which it begins an iteration.
+    /// The groups in which the capture begins an iteration.
     pub opens: Vec<usize>,
     /// The group whose unfinished iteration is dropped first.
     pub drops: Option<usize>,
-    /// For a first step, the events of [`Sequence::untils`] that it does not start with.
+    /// For a first step, the events in [`Sequence::untils`] that must not start a run.
     pub unless: Vec<u32>,
 }
 
 impl StepGraph {
-    /// Returns for each state how many elements of its alternative a run has at least passed when it gets there.
+    /// Returns, for each state, the minimum number of elements that a run has passed on reaching it.
     pub fn progress(&self) -> Vec<usize> {
         let mut progress = vec![usize::MAX; self.states.len()];
         let mut open: VecDeque<(u32, usize)> = self.starts.iter().map(|start| (*start, 0)).collect();
@@ -155,7 +155,7 @@ impl GraphBuilder<'_> {
         moves.sort_by_key(|step| step.token);
         let mut candidates = Vec::new();
         for mut step in moves {
-            // The steps after an optional group start runs of their own.
+            // The steps after an optional group start separate runs.
             for iteration in &mut step.iterations {
                 iteration.is_optional = false;
             }
@@ -217,7 +217,7 @@ impl GraphBuilder<'_> {
         let StepMove { token, count, mut iterations, opens, strategy, is_greedy, drops } = step;
         let element = tokens.index(token);
         let forks = strategy == SelectionStrategy::Any;
-        // The run that stays behind already is the one without this iteration.
+        // After a fork, the original run already covers the case without this iteration.
         for iteration in &mut iterations {
             iteration.is_optional &= !forks;
         }

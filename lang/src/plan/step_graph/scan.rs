@@ -1,8 +1,8 @@
-//! What a run at one place of an alternative can do next (docs/language.md, "Matching algorithm").
+//! Computes the transitions of a run at one position in an alternative (docs/language.md, "Matching algorithm").
 
 use crate::plan::{Element, SelectionStrategy, Sequence, StepGroup, StepRules};
 
-/// An alternative is a list of these.
+/// An element or group boundary in a flattened alternative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StepToken {
     Element(usize),
@@ -17,23 +17,24 @@ pub(super) enum StepToken {
 pub(super) struct Iteration {
     /// The position of the group's `Open`.
     pub open: usize,
-    /// Counted from 1, as far as the bounds tell counts apart.
+    /// The one-based iteration number, capped where the bounds no longer distinguish counts.
     pub number: u32,
-    /// Whether the run can continue without it while it is unfinished.
+    /// Whether the run may drop this iteration while it is unfinished.
     pub is_optional: bool,
 }
 
-/// Everything about a run that decides which steps it tries.
+/// The part of a run's state that determines which steps it tries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RunPlace {
     pub token: usize,
-    /// The events captured there, as far as the bounds tell counts apart. 1 for an unfinished AND.
+    /// The number of events captured at `token`, capped where the bounds no longer distinguish counts. 1 for an
+    /// unfinished AND.
     pub count: u32,
     /// Outermost first.
     pub iterations: Vec<Iteration>,
     /// The positions of the loops that `.until` has closed, ascending.
     pub closed: Vec<usize>,
-    /// Whether an event has passed since the last capture.
+    /// Whether an event has been skipped since the last capture.
     pub has_skipped: bool,
     /// Whether the last capture emitted a match.
     pub is_reported: bool,
@@ -55,7 +56,7 @@ pub(super) struct StepMove {
 
 #[derive(Debug, Default)]
 pub(super) struct PlaceScan {
-    /// In the order in which they are tried.
+    /// In priority order.
     pub moves: Vec<StepMove>,
     /// The absences that end the run.
     pub guards: Vec<usize>,
@@ -63,7 +64,7 @@ pub(super) struct PlaceScan {
     pub commits: Vec<(usize, usize)>,
     /// The positions of the loops that can be closed.
     pub loops: Vec<usize>,
-    /// Whether a move or guard is only for the very next event.
+    /// Whether a move or guard applies only to the next event.
     pub has_strict: bool,
     pub is_accepting: bool,
     /// The position of the group whose unfinished iteration is left out if the run ends here.
@@ -172,7 +173,7 @@ impl<'s> StepTokens<'s> {
             walk.found.guards.clear();
         }
         walk.found.moves = moves;
-        // An iteration that is dropped lies between the last capture and what follows.
+        // The events of a dropped iteration count as skipped.
         walk.has_skipped = true;
         while let Some(iterations) = &mut stop
             && let Some(iteration) = iterations.pop()
@@ -280,7 +281,7 @@ impl StepWalk<'_, '_> {
         self.walk(open + 1, 0, iterations, &GroupEntry { opens: [&entry.opens[..], &[open]].concat(), strategy })
     }
 
-    /// Adds what the run can do without an unfinished iteration.
+    /// Adds the transitions that drop an unfinished iteration.
     fn without(&mut self, iteration: Iteration, outer: Vec<Iteration>) -> WalkStop {
         let open = iteration.open;
         let close = self.of.end(iteration.open);

@@ -1,29 +1,29 @@
-//! Random programs, made by walking the grammar: every one of them must parse. White space and comments are put wherever
-//! they may stand.
+//! Generates random programs from the grammar, all of which must parse. Whitespace and comments are inserted wherever
+//! they are allowed.
 
 /// Writes one program.
 pub struct Writer {
     state: u64,
     out: String,
-    /// Whether line breaks mean nothing here.
+    /// Whether line breaks are insignificant here.
     free: bool,
     /// Whether a `.name(` would end the expression.
     operator_ends: bool,
     depth: usize,
-    /// Bytes of text from which on everything is kept short.
+    /// The output length after which only minimal constructs are generated.
     enough: usize,
-    /// Blanks that the lines of the current block begin with.
+    /// The indentation of the current block.
     indent: String,
 }
 
-/// Whether a token is glued to what stands before it.
+/// Whether whitespace may precede a token.
 #[derive(Clone, Copy, PartialEq)]
 enum Gap {
     Any,
     None,
 }
 
-/// Some programs, always the same ones.
+/// Returns a fixed set of generated programs.
 pub fn samples() -> Vec<String> {
     (1..=64u64).map(|seed| Writer::program(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15))).collect()
 }
@@ -61,19 +61,19 @@ impl Writer {
         from[self.below(from.len())]
     }
 
-    /// Writes one of these as it is.
+    /// Writes one of the choices verbatim.
     fn raw(&mut self, from: &[&'static str]) {
         let text = self.pick(from);
         self.out.push_str(text);
     }
 
-    /// Writes a token behind a gap.
+    /// Writes a token after random whitespace.
     fn put(&mut self, token: &str) {
         self.gap(Gap::Any);
         self.out.push_str(token);
     }
 
-    /// Writes a token directly behind the one before.
+    /// Writes a token with no whitespace before it.
     fn stick(&mut self, token: &str) {
         self.gap(Gap::None);
         self.out.push_str(token);
@@ -729,7 +729,7 @@ impl Writer {
         }
     }
 
-    /// A binary operator; where lines matter, perhaps at the beginning of the next one.
+    /// Writes a binary operator. Where line breaks are significant, it sometimes starts a continuation line.
     fn operator(&mut self, symbol: &str) {
         if !self.free && symbol != "-" && self.chance(8) && !self.out.ends_with(' ') {
             let line = format!("\n{}     ", self.indent);

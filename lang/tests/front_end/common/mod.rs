@@ -1,7 +1,7 @@
-//! What the tests of the front end's text half share: the golden programs, and trees without their places.
+//! Shared helpers for parser and formatter tests: the golden programs, and syntax trees without spans.
 
 pub mod grammar;
-/// The kinds of connectors that the tests of the checker have.
+/// The connector kinds from the checker's tests.
 #[path = "../../../src/check/tests/kinds.rs"]
 pub mod kinds;
 pub mod mutate;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// The folders of the golden cases.
 pub fn cases() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cases");
-    let entries = std::fs::read_dir(&root).expect("the golden cases lie beside the crates");
+    let entries = std::fs::read_dir(&root).expect("tests/cases exists");
     let mut cases: Vec<PathBuf> =
         entries.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| path.is_dir()).collect();
     cases.sort();
@@ -29,7 +29,7 @@ pub fn programs() -> Vec<String> {
         .collect()
 }
 
-/// The tree of a text, places left out.
+/// Formats the syntax tree of `text` without spans.
 pub fn shape(text: &str) -> String {
     let (program, diagnostics) = parse(text, 0);
     let tree = format!("{program:?} {:?}", diagnostics.iter().map(|diagnostic| diagnostic.code).collect::<Vec<_>>());
@@ -43,7 +43,7 @@ pub fn shape(text: &str) -> String {
     shape + rest
 }
 
-/// The problems of a text: `E0110 2:7`.
+/// Returns the parser's diagnostics, formatted as `E0110 2:7`.
 pub fn problems(text: &str) -> Vec<String> {
     let source = SourceText::new("t".into(), text.into());
     let place = |offset| source.position(offset);

@@ -1,4 +1,4 @@
-//! Texts that somebody could have typed: soups of tokens, and golden programs with tokens lost, doubled or exchanged.
+//! Fuzz inputs: random token sequences, and golden programs with tokens deleted, duplicated or swapped.
 
 use proptest::prelude::*;
 
@@ -147,7 +147,7 @@ pub fn soup() -> impl Strategy<Value = String> {
         .prop_map(|tokens| tokens.iter().map(|(token, blank)| format!("{token}{blank}")).collect())
 }
 
-/// One of `programs`, changed in a few places.
+/// Generates one of `programs` with a few mutations.
 pub fn mutated(programs: Vec<String>) -> impl Strategy<Value = String> {
     let change = (0..6u8, any::<prop::sample::Index>(), any::<prop::sample::Index>(), prop::sample::select(TOKENS));
     (prop::sample::select(programs), prop::collection::vec(change, 1..5)).prop_map(|(program, changes)| {
@@ -171,7 +171,7 @@ pub fn mutated(programs: Vec<String>) -> impl Strategy<Value = String> {
     })
 }
 
-/// Words, runs of blanks, single characters.
+/// Splits text into words, runs of spaces and single characters.
 fn split(text: &str) -> Vec<String> {
     let mut tokens: Vec<String> = Vec::new();
     let class = |char: char| match char {

@@ -1,4 +1,4 @@
-//! The join with which a view begins: its conditions, and the key and the fields of joined rows.
+//! A view's join: its conditions, and the key and fields of the joined rows.
 
 use super::{DraftView, alias};
 use crate::ast::{AstExpr, AstOp, InputClause, JoinKind};
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl DraftView<'_, '_> {
-    /// Reads all conditions of the join, wherever they stand.
+    /// Checks the join conditions, from both the input clauses and `.on`.
     pub(super) fn join(&mut self, extension: ExtensionId, inputs: &[InputClause], tables: &[KnownTable]) {
         self.view.conditions = vec![None; inputs.len()];
         let mut conditions: Vec<&AstExpr> = inputs.iter().flat_map(|input| &input.on).map(|(_, on)| on).collect();
@@ -37,7 +37,7 @@ impl DraftView<'_, '_> {
         for condition in conditions {
             self.join_condition(extension, condition, None);
         }
-        // Only what is needed gets a column: rows that are alike in that are one row with a count.
+        // Create only the columns in use, so that rows that agree on them are consolidated.
         let groups = words.iter().any(|word| matches!(*word, "aggregate" | "group_by" | "distinct"));
         let replaces = words.iter().find(|word| matches!(**word, "aggregate" | "group_by" | "select" | "distinct"));
         let keeps_fields = replaces.is_none_or(|word| *word == "distinct");
@@ -48,7 +48,7 @@ impl DraftView<'_, '_> {
         }
     }
 
-    /// Sorts the parts of a condition. `own`: the input behind which it stands.
+    /// Classifies the conjuncts of a condition. `own` is the input whose clause contains it.
     fn join_condition(&mut self, extension: ExtensionId, condition: &AstExpr, own: Option<u32>) {
         let mut parts = Vec::new();
         let refusals = self.chain.expressions.refusals();
@@ -73,14 +73,15 @@ impl DraftView<'_, '_> {
         }
     }
 
-    /// The input that a value is made of, if it is one.
+    /// Returns the input that `value` reads, if it reads exactly one.
     fn only_input(&self, extension: ExtensionId, value: &Expr) -> Option<u32> {
         let sources = value.columns().into_iter().map(|column| self.chain.graph.source_of(extension, column));
         let inputs: BTreeSet<u32> = sources.filter_map(ColumnSource::row).collect();
         inputs.first().copied().filter(|_| inputs.len() == 1)
     }
 
-    /// The inputs whose keys tell joined rows apart: not those whose row follows from the others, as a customer does from an order.
+    /// Returns the inputs whose keys identify a joined row. Functionally dependent inputs, such as an order's customer,
+    /// are omitted.
     fn keyed_inputs(&self, extension: ExtensionId, tables: &[KnownTable]) -> BTreeSet<u32> {
         let all: BTreeSet<u32> = (0..).take(tables.len()).collect();
         let follows = |input: u32, known: &BTreeSet<u32>| {
@@ -104,7 +105,7 @@ impl DraftView<'_, '_> {
         keyed
     }
 
-    /// Gives joined rows the key and the fields of an input.
+    /// Adds an input's key and fields to the joined rows.
     fn take_rows(
         &mut self,
         extension: ExtensionId,
@@ -126,7 +127,7 @@ impl DraftView<'_, '_> {
             self.table.key.push(field(named(name), ty, source));
         }
         if has_key && table.is_view && prefix.is_some() && self.view.kind == JoinKind::Full {
-            // A view may have a row whose key is null, and so has the side that is missing.
+            // A view's key can be null, so a flag must distinguish it from a missing side.
             let TableField { name, value, .. } = field(named(&"missing".into()), &Type::Any, ColumnSource::Row(input));
             self.table.key.push(TableField { name, ty: Type::Bool, value: Expr::IsNull(Box::new(value)) });
         }

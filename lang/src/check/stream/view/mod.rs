@@ -1,7 +1,7 @@
 //! `view`: the tables that it reads, its steps, and the key of its rows.
 //!
-//! A view is one node. While its steps are read, the node has the layout behind the last of them, so that names are resolved as
-//! they are in a stream.
+//! A view is a single node. While its steps are checked, the node has the output layout of the latest step, so names
+//! resolve as in a stream.
 
 mod join;
 mod steps;
@@ -19,19 +19,19 @@ use crate::diagnostic::Diagnostic;
 use crate::plan::{ColumnSources, Expr, StreamId, Table, View};
 use crate::span::Span;
 
-/// Most tables of one join.
+/// The maximum number of tables in a join.
 const JOINED_TABLES: usize = 16;
 
-/// A view on its way into the plan.
+/// A view under construction.
 struct DraftView<'c, 'a> {
     chain: Chain<'c, 'a>,
     view: View,
-    /// Its rows, over the layout behind the last step.
+    /// The view's rows, in terms of the last step's output layout.
     table: Table,
     every: Option<i64>,
 }
 
-/// What the rows of an input are called.
+/// Returns the name that refers to an input's rows.
 fn alias(input: &InputClause) -> &Ident {
     input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source)
 }
@@ -72,7 +72,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// What a view begins with; one table is a join of one.
+    /// Returns a view's inputs. A single table is treated as a one-input join.
     fn view_inputs(&mut self, ast: &StreamDecl) -> Option<(JoinKind, Vec<InputClause>)> {
         let problem = match &ast.source {
             StreamSource::Step(step) if is_plain(step) => {
@@ -112,7 +112,8 @@ impl DraftView<'_, '_> {
         checked
     }
 
-    /// E0704: what is computed of a row has to be the same when the row goes.
+    /// Reports E0704 if `expr` reads the event time or type, because it must have the same value when the row is
+    /// retracted.
     fn refuse_time(&mut self, expr: &Expr, span: Span) {
         let without_keys = expr.map(&|part| matches!(part, Expr::Key(_)).then_some(Expr::Record));
         if conjuncts::reads(&without_keys).other {

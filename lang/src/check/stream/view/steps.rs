@@ -1,4 +1,4 @@
-//! The operators of a view behind its join.
+//! The operators after a view's join.
 
 use super::DraftView;
 use crate::ast::{Arg, AstOp, ChainKind, Ident};
@@ -16,7 +16,8 @@ const OPERATORS: [&str; 9] =
     ["on", "where", "select", "group_by", "aggregate", "having", "distinct", "every", "history"];
 
 impl DraftView<'_, '_> {
-    /// Reads them and completes the node: the table for its rows, and `.every`. `None`: one of them is refused.
+    /// Checks the operators and completes the node. Returns the view's table and `.every` interval, or `None` on an
+    /// error.
     pub(super) fn steps(mut self) -> Option<(Table, Option<i64>)> {
         let mut ops = self.chain.ast.ops.iter().peekable();
         while let Some(op) = ops.next() {
@@ -99,8 +100,8 @@ impl DraftView<'_, '_> {
         self.view.steps.push((ViewStep::Project(items), layout));
     }
 
-    /// Makes a layout of the fields and the key, and gives the values of its columns. A part of the key has the name of the field
-    /// that shows it, and else one that no field has.
+    /// Builds a layout from the fields and key, and returns its column expressions. A key part is named after the field
+    /// that exposes it, or else gets an unused name.
     fn replace(&mut self) -> (Vec<Expr>, LayoutId) {
         let Table { key, fields, others, .. } = &mut self.table;
         let mut columns: Vec<ColumnDef> =

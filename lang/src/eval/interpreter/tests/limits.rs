@@ -1,4 +1,4 @@
-//! Limits of an evaluation, and that none of them is the thread's stack.
+//! Tests for evaluation limits and bounded stack usage.
 
 use super::super::machine::{EvalMachine, Stacks};
 use super::super::{CALL_DEPTH, EvalBudget};
@@ -23,14 +23,14 @@ fn calls_nest_as_deep_as_the_limit() {
     let beyond = Expr::Array(vec![int(1), Expr::CallFn(0, vec![int(depth + 1)])]);
     assert_eq!(evaluator.eval(&beyond, &EmptyRecord), Value::Null);
     assert!(evaluator.limit_hit());
-    // It stays known until the next record, and the evaluator is as good as new.
+    // The flag stays set until `reset`, but the evaluator remains usable.
     assert_eq!(evaluator.eval(&Expr::CallFn(0, vec![int(depth)]), &EmptyRecord), Value::Int(depth));
     assert!(evaluator.limit_hit());
     evaluator.reset();
     assert!(!evaluator.limit_hit());
 }
 
-/// Runs with only so many steps left.
+/// Evaluates `expr` with a budget of `steps`.
 fn run_with(steps: u32, expr: &Expr) -> (Value, bool) {
     let budget = EvalBudget { steps, halted: None };
     let mut machine = EvalMachine::new(&[], &EmptyRecord, &budget, &mut Stacks::default());
@@ -47,7 +47,7 @@ fn loops_turn_as_often_as_the_limit() {
         block(Stmt::While(binary(BinOp::Lt, local(0), int(5)), vec![count()])),
         block(Stmt::For(1, int(1), vec![Stmt::For(1, int(4), vec![count(), Stmt::Continue]), count()])),
     ];
-    // The block that is applied is a step, too.
+    // Applying the block also costs a step.
     for (expr, turns) in loops.iter().zip([6, 6, 6]) {
         assert_eq!(run_with(turns, expr), (Value::Int(5), false));
         assert_eq!(run_with(turns - 1, expr), (Value::Null, true));
@@ -109,7 +109,7 @@ fn work_on_large_values_takes_steps() {
         assert!(run_with(large as u32 / 32, expr) == (Value::Null, true), "{}", format!("{expr:?}").split_at(40).0);
         assert!(!run_with(large as u32 / 8, expr).1);
     }
-    // What takes no longer for them does not.
+    // Small values and constant-time operations are free.
     let free = [replace(text(1000)), Expr::Index(items(large).into(), int(7).into())];
     assert!(free.iter().all(|expr| !run_with(0, expr).1));
 }
@@ -135,7 +135,7 @@ fn long_bodies_and_what_grows_take_steps() {
     for expr in &costly {
         assert!(run_with(300, expr) == (Value::Null, true), "{}", &format!("{expr:?}")[..40]);
     }
-    // A turn has as much work free as most bodies are.
+    // One step covers a typical loop body.
     assert_eq!(run_with(101, &turns(vec![set(0, add(int(1), int(1))); 50])), (Value::Int(1), false));
 }
 
@@ -156,7 +156,7 @@ fn what_grows_by_its_elements_is_bounded_where_it_is_seen() {
 
 #[test]
 fn the_deepest_program_needs_little_stack() {
-    // Calls as deep as they may be, each inside expressions and blocks as deep as they may be, on a long chain.
+    // Maximum call depth, with maximum expression nesting, block nesting and chain length in each call.
     let mut body = Expr::CallFn(0, vec![binary(BinOp::Sub, local(0), int(1))]);
     for _ in 0..CHAIN_LINKS {
         body = add(body, int(1));

@@ -1,4 +1,4 @@
-//! Programs for the interpreter, built as plans.
+//! Interpreter tests on directly constructed plan expressions.
 
 mod limits;
 mod random;
@@ -186,7 +186,7 @@ fn logic_is_that_of_the_operators_and_stops_early() {
             assert_eq!(eval(Expr::Or(x, y)), crate::eval::ops::or(a, b));
         }
     }
-    // The right side would run into the limit of calls.
+    // Evaluating the right operand would exceed the call depth limit.
     let endless = function(0, 0, vec![ret(Expr::CallFn(0, vec![]))]);
     let mut evaluator = Evaluator::new([endless]);
     let endless = || Expr::CallFn(0, vec![]);
@@ -246,7 +246,7 @@ fn lambdas_nest_and_are_called() {
         Expr::Apply(vec![0, 1], Body::Expr(binary(BinOp::Sub, local(0), local(1))).into(), vec![a, b])
     };
     assert_eq!(eval(apply(apply(int(10), int(3)), apply(int(5), int(1)))), Value::Int(3));
-    // `return` in a block ends the lambda, not what surrounds it.
+    // `return` in a block exits only the lambda.
     let block = Body::Block(vec![Stmt::If(vec![(bool(true), vec![ret(int(5))])], vec![]), ret(int(6))]);
     assert_eq!(eval(add(int(1), Expr::Apply(vec![], block.clone().into(), vec![]))), Value::Int(6));
     let mapped = Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[1, 2])), Expr::Lambda(vec![0], block.into())]);

@@ -1,16 +1,16 @@
-//! Random programs: the machine gives what recursion on the program gives.
+//! Compares the stack machine with the recursive reference evaluator on random programs.
 
 use super::reference::Reference;
 use super::*;
 
-/// A generator of programs; equal seeds give equal programs.
+/// A deterministic, seeded program generator.
 struct Programs {
     state: u64,
     /// Slots of the frame that may be read.
     slots: u32,
     /// Functions that may be called.
     callable: u32,
-    /// May `break` and `continue` stand here?
+    /// Whether `break` and `continue` are allowed.
     in_loop: bool,
 }
 
@@ -205,7 +205,7 @@ impl Programs {
         self.slots - 1
     }
 
-    /// A `while` that counts its turns in a slot which nothing else changes.
+    /// Generates a `while` that counts its iterations in a dedicated slot.
     fn bounded_while(&mut self, depth: u32) -> Stmt {
         let turns = Expr::Coalesce(local(COUNTER).into(), int(0).into());
         let more = binary(BinOp::Lt, turns.clone(), int(6));
@@ -227,7 +227,7 @@ impl Programs {
     }
 }
 
-/// A slot above all that the generator hands out.
+/// A slot above all generated ones.
 const COUNTER: u32 = 1_000;
 
 #[test]

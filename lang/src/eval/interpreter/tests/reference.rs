@@ -1,10 +1,10 @@
-//! The plainest evaluator that there can be: recursion on the program. It knows no limits.
+//! A simple recursive reference evaluator, without limits.
 
 use super::*;
 use crate::eval::{access, builtin, convert::convert, ops};
 use crate::value::Map;
 
-/// How a statement ends that is not its own last one.
+/// An early exit from a block.
 pub(super) enum Leave {
     Return(Value),
     Break,
@@ -187,7 +187,7 @@ impl Reference<'_> {
         Ok(Value::Null)
     }
 
-    /// One turn of a loop; false after `break`.
+    /// Runs one loop iteration. Returns `false` after `break`.
     fn turn(&mut self, body: &[Stmt]) -> Result<bool, Leave> {
         match self.block(body) {
             Ok(_) | Err(Leave::Continue) => Ok(true),

@@ -1,4 +1,4 @@
-//! Statements: what functions give and emit.
+//! Tests for statements, return values and emitted records.
 
 use super::*;
 use crate::eval::text::to_text;
@@ -8,7 +8,7 @@ fn accumulate(value: Expr) -> Stmt {
     set(1, add(local(1), value))
 }
 
-/// The sum of `value` (slot 2 is the loop's variable) over the turns of a loop over `over`.
+/// Sums `value` in a loop over `over`. The loop variable is in slot 2.
 fn sum_over(over: Expr, value: Expr) -> Value {
     let body = vec![set(1, int(0)), Stmt::For(2, over, vec![accumulate(value)]), ret(local(1))];
     call(function(1, 3, body), &[])
@@ -44,7 +44,7 @@ fn for_runs_over_arrays_maps_ranges_and_ints() {
     assert_eq!(sum_over(range(1, 4, false), local(2)), Value::Int(6));
     assert_eq!(sum_over(range(1, 4, true), local(2)), Value::Int(10));
     assert_eq!(sum_over(range(4, 1, true), local(2)), Value::Int(0));
-    // Longer than any array that a range becomes.
+    // Longer than the limit for materialized ranges.
     assert_eq!(sum_over(range(0, 100_005, false), int(1)), Value::Int(100_005));
     assert_eq!(sum_over(range(i64::MAX - 1, i64::MAX, true), int(1)), Value::Int(2));
     assert_eq!(sum_over(Expr::Call(Builtin::RangeFn, vec![int(3)]), local(2)), Value::Int(3));
