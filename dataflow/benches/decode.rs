@@ -1,7 +1,7 @@
-//! Time per event of decoding JSON lines, beside serde_json on the same bytes in the same run:
+//! Compares the per-event cost of decoding JSON lines with serde_json on the same input:
 //! `cargo bench -p rarog-dataflow --bench decode`.
 //!
-//! The lines are those of the benchmark's set `sensors` (132 bytes), the columns those of its first program.
+//! Uses the 132-byte lines of the benchmark's `sensors` data set, and the columns of its first program.
 
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
@@ -12,7 +12,7 @@ use std::fmt::Write;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-/// Bytes per chunk, as the intake cuts them.
+/// The chunk size that the intake uses.
 const CHUNK_BYTES: usize = 256 * 1024;
 const EVENTS: usize = 100_000;
 const PASSES: usize = 8;
@@ -35,7 +35,7 @@ fn random(seed: &mut u64, end: u64) -> u64 {
     (*seed >> 33) % end
 }
 
-/// Chunks of lines.
+/// Generates the input chunks.
 fn chunks() -> Vec<String> {
     let mut seed = 1;
     let mut chunks = vec![String::new()];
@@ -44,7 +44,7 @@ fn chunks() -> Vec<String> {
         let hundredths = random(&mut seed, 10_000);
         let second = seq / 1000;
         let milli = seq % 1000;
-        let chunk = chunks.last_mut().expect("there is one from the start");
+        let chunk = chunks.last_mut().expect("chunks is never empty");
         writeln!(
             chunk,
             r#"{{"type":"SensorReading","@timestamp":"2026-01-01T00:{:02}:{:02}.{milli:03}Z","ts":{},"sensor_id":"s{sensor:04}","temperature":{},"seq":{seq}}}"#,
@@ -53,7 +53,7 @@ fn chunks() -> Vec<String> {
             1_767_225_600_000 + seq,
             hundredths as f64 / 100.0,
         )
-        .expect("a String takes everything");
+        .expect("writing to a String cannot fail");
         if chunk.len() >= CHUNK_BYTES {
             chunks.push(String::new());
         }
@@ -75,14 +75,14 @@ fn plan(declared: bool, columns: &[&str]) -> Plan {
     Plan { inputs: vec![input], layouts: vec![layout], nodes: vec![node], ..Plan::default() }
 }
 
-/// Time that this thread has had a processor for, where the system tells it; else the time of day.
+/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
 fn used(started: Instant) -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
     nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
 }
 
-/// Least time per pass over all chunks, of rounds of several passes.
+/// Returns the time per pass over all chunks in the fastest round.
 fn least(chunks: &[String], mut decode: impl FnMut(&str) -> u64) -> Duration {
     (0..ROUNDS)
         .map(|_| {
@@ -104,7 +104,7 @@ fn ours(plan: Plan) -> impl FnMut(&str) -> u64 {
     move |chunk| black_box(decoder.lines(Chunk::default(), chunk.as_bytes(), &carry_chain.carry())).records
 }
 
-/// Not much work, for a profiler that counts instructions.
+/// Runs a single pass, for instruction-counting profilers.
 fn profile(chunks: &[String]) {
     let mut decode = ours(plan(true, &["temperature", "sensor_id", "seq"]));
     for chunk in chunks {

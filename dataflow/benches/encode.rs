@@ -1,6 +1,6 @@
-//! Time per row of writing results: `cargo bench -p rarog-dataflow --bench encode`.
+//! Measures the per-row cost of encoding results: `cargo bench -p rarog-dataflow --bench encode`.
 //!
-//! The rows are those of the benchmark's first program: a text, a float and an int; and the same records whole.
+//! Uses the rows of the benchmark's first program (a string, a float and an int), both as columns and as whole records.
 
 use rarog_dataflow::batch::{Chunk, Rows};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
@@ -40,14 +40,14 @@ fn rows(whole: bool) -> (Rows, Layout) {
     (rows, layout)
 }
 
-/// Time that this thread has had a processor for, where the system tells it; else the time of day.
+/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
 fn used(started: Instant) -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
     nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
 }
 
-/// Least time for all rows.
+/// Returns the time to encode all rows in the fastest round.
 fn least(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
     let mut out = Vec::new();
     (0..ROUNDS)

@@ -1,4 +1,5 @@
-//! Events per second of each input format beside JSON, on one thread: `cargo bench -p rarog-dataflow --bench formats`.
+//! Compares the single-threaded throughput of each input format with JSON:
+//! `cargo bench -p rarog-dataflow --bench formats`.
 //!
 //! Each message is one reading with a timestamp, a sensor and a temperature, decoded into columns.
 

@@ -1,4 +1,4 @@
-//! Time per row of kernels, and of the interpreter for the same expressions: `cargo bench -p rarog-dataflow --bench kernel`.
+//! Compares the per-row cost of kernels with the interpreter: `cargo bench -p rarog-dataflow --bench kernel`.
 
 use rarog_dataflow::batch::{EventTypes, Rows};
 use rarog_dataflow::column::{Column, Prim, StrColumn, from_values};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const ROWS: usize = 4096;
-/// A batch of a slow source.
+/// A typical batch size for a slow source.
 const FEW: usize = 3;
 const ROUND: Duration = Duration::from_millis(200);
 
@@ -23,8 +23,8 @@ impl RecordAccess for Row<'_> {
     }
 }
 
-/// Columns: 0 temperature 0..100, 1 humidity 0..100 (floats), 2 count (ints), 3 sensor (texts), 4 temperature with nulls,
-/// 5 ints and floats mixed.
+/// Columns: 0 temperature and 1 humidity (floats in 0..100), 2 count (ints), 3 sensor (strings), 4 temperature with
+/// nulls, 5 mixed ints and floats.
 fn batch(rows: usize) -> Rows {
     let mut state = 1u64;
     let mut next = |end: u64| {
@@ -82,7 +82,7 @@ fn fahrenheit(of: Expr) -> Expr {
     binary(BinOp::Add, binary(BinOp::Mul, of, float(1.8)), float(32.0))
 }
 
-/// Least time per row in ns over some rounds.
+/// Returns the time per row in ns in the fastest round.
 fn measure(rows: usize, mut work: impl FnMut()) -> f64 {
     let mut best = f64::INFINITY;
     for _ in 0..5 {

@@ -1,9 +1,9 @@
-//! How long a pipeline is busy with writing its states down while it stands still: `cargo bench -p rarog-dataflow --bench snapshot`, with the number
-//! of keys and the names of kinds of state if only some are wanted.
+//! Measures how long a pipeline pauses to serialize its state: `cargo bench -p rarog-dataflow --bench snapshot`.
+//! Optional arguments set the key count and select the kinds of state.
 //!
-//! Each kind has a state of so many keys, of which so many come again between two barriers; then a chunk without records passes with
-//! the barrier. `first` is the one behind which there is no other to go on from, `whole` a copy that is by itself. `record` is what a
-//! record takes before the first barrier, decoding included: so much does a pipeline that has no checkpoints.
+//! Each run fills the state and then updates a fraction of the keys between barriers, which travel in empty chunks.
+//! `first` is the initial incremental snapshot, and `whole` is a full snapshot. `record` is the per-record time before
+//! the first barrier, including decoding, which is the cost without checkpoints.
 
 use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-/// Kinds of state. Windows are so long that none fires.
+/// The kinds of state. The windows are long enough never to fire.
 const KINDS: [(&str, &str); 10] = [
     ("running", "A .partition_by(k) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)"),
     ("tumbling", "A .partition_by(k) .window(10h) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)"),
@@ -39,10 +39,10 @@ const KINDS: [(&str, &str); 10] = [
 ];
 /// Lines per chunk.
 const LINES: usize = 50_000;
-/// Records that come between two barriers, in thousandths of the keys, and how many barriers there are.
+/// Pairs of the records between barriers (per thousand keys) and the number of barriers.
 const CHANGES: [(usize, usize); 3] = [(10, 30), (100, 10), (1000, 3)];
 
-/// Time that this thread has had a processor for, where the system tells it; else the time of day.
+/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
 fn used() -> Duration {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
@@ -52,13 +52,13 @@ fn used() -> Duration {
 
 type Waker = Box<dyn Fn() + Send + Sync>;
 
-/// Gives one chunk after the other, each when the one before is through, and notes how long those with a barrier take.
+/// Supplies each chunk only after the previous one has completed, and times the barrier chunks.
 #[derive(Default)]
 struct OneByOne {
     chunks: Mutex<VecDeque<(Chunk, String)>>,
     under_way: Mutex<Option<Duration>>,
     barriers: Mutex<Vec<(Duration, usize)>>,
-    /// All chunks before the first of them.
+    /// The total time of the chunks before the first barrier.
     before: Mutex<Duration>,
     wakers: Mutex<Vec<Waker>>,
     decoder: Option<Arc<Decoder>>,
@@ -72,7 +72,7 @@ impl Intake for OneByOne {
         }
         let Some((chunk, lines)) = self.chunks.lock().pop_front() else { return PullResult::End };
         *under_way = Some(used());
-        let decoder = self.decoder.clone().expect("it was made with one");
+        let decoder = self.decoder.clone().expect("the decoder is set");
         let carry = TimeCarryChain::default().carry();
         PullResult::Chunk(Box::new(move || -> DecodedChunk { decoder.lines(chunk, lines.as_bytes(), &carry) }))
     }
@@ -87,7 +87,7 @@ struct Through(Arc<OneByOne>);
 impl Host for Through {
     fn completed(&self, completed: CompletedChunk) {
         let began = self.0.under_way.lock().take();
-        let took = used() - began.expect("it was given");
+        let took = used() - began.expect("a chunk is in flight");
         let mut barriers = self.0.barriers.lock();
         match completed.states {
             Some(states) => barriers.push((took, states.values().map(|state| state.len()).sum())),
@@ -100,7 +100,7 @@ impl Host for Through {
         }
     }
     fn dead(&self, record: DeadRecord) {
-        panic!("every record is used: {record:?}");
+        panic!("unexpected dead letter: {record:?}");
     }
     fn print(&self, _: String) {}
     fn log(&self, _: &str, _: String) {}
@@ -112,7 +112,7 @@ fn plan(kind: &str) -> Arc<Plan> {
     Arc::new(compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics)))
 }
 
-/// Chunks with a record of each of these keys, the last one with a barrier and nothing else.
+/// Appends chunks with one record per key, followed by an empty barrier chunk.
 fn round(chunks: &mut VecDeque<(Chunk, String)>, keys: impl Iterator<Item = usize>, barrier: Barrier) {
     let keys: Vec<usize> = keys.collect();
     let mut add = |lines: String, barrier: Barrier| {
@@ -122,7 +122,7 @@ fn round(chunks: &mut VecDeque<(Chunk, String)>, keys: impl Iterator<Item = usiz
     for part in keys.chunks(LINES) {
         let mut lines = String::new();
         for key in part {
-            writeln!(lines, r#"{{"type":"A","ts":1700000000000,"k":{key},"v":{}}}"#, key % 100).expect("it is a text");
+            writeln!(lines, r#"{{"type":"A","ts":1700000000000,"k":{key},"v":{}}}"#, key % 100).expect("infallible");
         }
         add(lines, Barrier::None);
     }
@@ -136,7 +136,7 @@ fn measure(name: &str, kind: &str, keys: usize) {
         round(&mut chunks, 0..keys, Barrier::Changes);
         let changed = keys * thousandths / 1000;
         for number in 0..rounds {
-            // Spread over all of them.
+            // Spread the updates over the whole key space.
             let key = |at: usize| (at * 1000 / thousandths + number) % keys;
             round(&mut chunks, (0..changed).map(key), Barrier::Changes);
         }
@@ -151,7 +151,7 @@ fn measure(name: &str, kind: &str, keys: usize) {
             clock_mode: ClockMode { sources: 1, replay: true },
             start: StartPoint::default(),
         };
-        rt::run(job, 1).expect("it comes through");
+        rt::run(job, 1).expect("the run succeeds");
         let barriers = std::mem::take(&mut *intake.barriers.lock());
         let first = barriers[0];
         let whole = barriers[rounds + 1];

@@ -1,8 +1,8 @@
-//! Where a record stands among all of the run: what windows and matches are told apart by that give their results together.
+//! A record's position in the arrival order of a run. It breaks ties between windows or matches that fire together.
 //!
-//! Most records are one each of what came from outside. Others are results, of which one record may cause many: they are
-//! numbered in the order in which they arrive. Where several peers share the rows of an operator by their keys, each gets the
-//! places of all rows, and numbers its own among them.
+//! Most records correspond to one input record. An input record can also cause many results, which are numbered in
+//! arrival order. If an operator is partitioned across peers by key, each peer receives the sort keys of all rows and
+//! numbers its own rows among them.
 
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Rows, phase};
@@ -11,43 +11,43 @@ use rarog_lang::plan::{Distribution, LookupWait, Node, NodeId, Op, Plan, ResultO
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// Where a record stands.
+/// A record's position in arrival order.
 ///
-/// Every open run and window has one, so it takes no more room than it needs.
+/// Packed, because every open run and window stores one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
 pub struct Arrival {
-    /// The record that caused it: its chunk, and its index there.
+    /// The chunk and index of the causing record.
     record: u64,
-    /// Its number among what that caused.
+    /// The index among the results of that record.
     number: u32,
 }
 
 impl Arrival {
-    /// Of a row.
+    /// Returns the arrival position of a row.
     #[inline]
     pub fn of(chunk: u64, rows: &Rows, row: usize) -> Arrival {
         let record = chunk << 24 | (rows.pos[row] >> phase::BITS).min((1 << 24) - 1);
         Arrival { record, number: rows.numbers.as_ref().map_or(0, |numbers| numbers[row]) }
     }
 
-    /// Returns the chunk and the index of the record that has caused it.
+    /// Returns the chunk and index of the causing record.
     pub fn record(self) -> (u64, u64) {
         (self.record >> 24, self.record & ((1 << 24) - 1))
     }
 
-    /// The same place behind all that come at that time: of what ends by itself.
+    /// Returns the position for a deadline expiry, which sorts after all records with the same time.
     pub fn at_deadline(self) -> Arrival {
         Arrival { record: 1 << 63 | self.record, ..self }
     }
 
-    /// The rank of a result by the first record that it is made of, and the hash of its key.
+    /// Returns the rank of a result whose first record is `self`. `key` is the hash of its key.
     pub fn rank(self, key: u64) -> ResultRank {
         ResultRank::fired(self.record, self.number, key)
     }
 }
 
-/// One number, which is that of the record alone where nothing is numbered: so it has always been written.
+/// Serialized as one integer. If `number` is 0, it equals `record`, which matches the original format.
 impl Serialize for Arrival {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u128(u128::from(self.number) << 64 | u128::from(self.record))
@@ -61,15 +61,14 @@ impl<'de> Deserialize<'de> for Arrival {
     }
 }
 
-/// Where a row stands among all that arrive with a chunk: its position, the time of what was fired, and the order among these by
-/// port and rank.
+/// A row's sort key within a chunk: its position, its time if it was fired, and then its port and rank.
 pub type ArrivalPlace = (u64, i64, u32, ResultRank);
 
-/// Which nodes number their rows.
+/// Flags the nodes that number their input rows.
 pub struct NumberedRows(Vec<bool>);
 
 impl NumberedRows {
-    /// Those that keep apart, by key or by process, what one record may cause in several.
+    /// Finds the nodes that split their input by key or process and may receive several rows caused by one record.
     pub fn of(plan: &Plan, has_ties: impl Fn(&Node) -> bool) -> NumberedRows {
         let mut several: Vec<bool> = Vec::with_capacity(plan.nodes.len());
         let mut numbered = Vec::with_capacity(plan.nodes.len());
@@ -88,7 +87,7 @@ impl NumberedRows {
         NumberedRows(numbered)
     }
 
-    /// Does this one?
+    /// Returns whether `node` numbers its rows.
     pub fn at(&self, node: NodeId) -> bool {
         self.0.get(node as usize).copied().unwrap_or_default()
     }
@@ -98,7 +97,7 @@ fn remembers_arrival(op: &Op) -> bool {
     matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. })
 }
 
-/// The places of the rows of a port.
+/// Returns the sort keys of a port's rows.
 pub fn places(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalPlace> {
     let place = |row: usize| {
         let pos = rows.pos[row];
@@ -109,7 +108,7 @@ pub fn places(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalPlac
     (0..rows.len()).map(place).collect()
 }
 
-/// Numbers the rows of all ports among those that one record caused. `all`: the places of the rows of all peers.
+/// Numbers each row among those that the same record caused. `all` holds the sort keys of all peers' rows.
 pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalPlace>>) {
     let of_port = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| places(order, port, rows));
     let own: Vec<Vec<ArrivalPlace>> = ports.iter().enumerate().map(|port| of_port(port).unwrap_or_default()).collect();

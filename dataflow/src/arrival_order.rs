@@ -1,22 +1,23 @@
-//! In which order what one record causes arrives at an operator that reads several nodes.
+//! The order in which the results of one record arrive at an operator with several inputs.
 //!
-//! Direct results go breadth first, so they arrive by the number of streams that they came through, and among equally many
-//! by where their ways parted: the stream that stands first in the text, the result that was given first. What the advance
-//! of w fires arrives by result time and, at one time, in the order of the streams in the text.
+//! Direct results propagate breadth-first, so they are ordered by the number of streams that they passed through. Ties
+//! are broken where the paths diverge, by the source order of the streams or the order of emission. Results fired by a
+//! watermark advance are ordered by result time, and then by the source order of the streams.
 //!
 //! ```text
-//!  A ─► S3 ─► S4 ─┐    ways:  A            no stream
+//!  A ─► S3 ─► S4 ─┐    paths: A            no stream
 //!  ├──► S1 ───────┼─► M       S1           one
 //!  └──────────────┘           S3 S4        two
 //! ```
-//! The ways are known when the graph is built. A row says in its rank which one it came, as the place of that way among all
-//! that lead to the merge behind which it is; the next merge knows these places and gives it one of its own. Operators on
-//! the way that make several results of a record (`.process`, windows that release records, corrections) number them, so ways are compared part by part, with the numbers between.
+//! The paths are known when the graph is built. A row's rank encodes its path as an index among all paths to the last
+//! merge that it passed, and the next merge maps that to its own index. Operators that produce several results per
+//! record (`.process`, windows that release records, corrections) number them, so paths are compared part by part,
+//! interleaved with those numbers.
 //!
 //! ```text
-//!  rank of a direct result    way up to the first numbering : number │ on to the second : number │ the rest : number
+//!  rank of a direct result    path to the first numbering : number │ to the second : number │ the rest : number
 //! ```
-//! Invariant: the rank of rows of one cause and one node is the same however many peers there are.
+//! Invariant: the ranks of rows with the same cause and node do not depend on the number of peers.
 
 use crate::arrival::NumberedRows;
 use crate::batch::Rows;
@@ -25,23 +26,23 @@ use rarog_lang::plan::{Node, NodeId, Op, Plan, ResultOrder};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// So many streams the ways to all nodes of a plan may lead through. Where there are more, direct results come in the order
-/// in which the streams stand in the text.
+/// The maximum total length of the paths to all nodes, in streams. Beyond it, direct results arrive in the source order
+/// of their streams.
 const MAX_STEPS: usize = 1 << 20;
-/// Parts of a way that a rank tells apart.
+/// The number of path parts that a rank encodes.
 const PARTS: usize = 3;
 
-/// Places of the parts of a way among those of all ways.
+/// The rank of each part of a path, among all paths.
 type PartRanks = [u32; PARTS];
 
-/// The way of direct results from a record: the order is the one in which they arrive.
+/// The path of a record's direct results. Paths sort in arrival order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct ResultPath {
-    /// The timer that it begins with: what different timers cause never mixes.
+    /// The originating timer, if any. Results of different timers never interleave.
     timer: Option<u32>,
-    /// Streams that it leads through.
+    /// The number of streams on the path.
     hops: usize,
-    /// These streams, cut behind each operator that numbers its results.
+    /// The streams, split after each operator that numbers its results.
     parts: Vec<Vec<u32>>,
 }
 
@@ -70,17 +71,17 @@ impl ResultPath {
     }
 }
 
-/// Ways to the output of a node, with the places that rows have which came them.
+/// The paths to a node's output, each with the ranks that its rows carry.
 type ResultPaths = Vec<(ResultPath, PartRanks)>;
 
 /// The order in which rows of several ports arrive.
 #[derive(Default)]
 pub struct ArrivalOrder {
-    /// By port.
+    /// Indexed by port.
     ports: Vec<PortOrder>,
-    /// Do some ports have records of one cause, here or at another operator? Then rows have to say which way they came.
+    /// Whether any operator receives rows with the same cause on several ports. If so, rows must carry their path.
     ties: bool,
-    /// Does it take more than the port to tell which of two rows comes first?
+    /// Whether the port alone is insufficient to order two rows.
     mixed: bool,
     /// Whether rows are numbered within their chunk, instead of among those that one record caused.
     pub numbers_whole_chunk: bool,
@@ -88,22 +89,21 @@ pub struct ArrivalOrder {
 
 #[derive(Default)]
 struct PortOrder {
-    /// Place among the ports for what was fired.
+    /// The port's rank for fired results.
     fired: u32,
-    /// Place among them for direct results, if it takes no more than that.
+    /// The port's rank for direct results, unless the order is `mixed`.
     direct: u32,
-    /// From places that rows come with to those among all ways to this operator.
+    /// Maps incoming path ranks to ranks among all paths to this operator.
     places: BTreeMap<PartRanks, PartRanks>,
 }
 
-/// At all operators of a plan that read several nodes.
+/// The arrival orders of all operators with several inputs.
 pub struct ArrivalOrders {
     orders: BTreeMap<NodeId, Arc<ArrivalOrder>>,
     numbered: NumberedRows,
 }
 
 impl ArrivalOrders {
-    /// Of a plan.
     pub fn new(plan: &Plan) -> ArrivalOrders {
         let several = || (0..).zip(&plan.nodes).filter(|(_, node)| node.inputs.len() > 1);
         let ties = several().any(|(_, node)| has_ties(plan, node));
@@ -122,12 +122,12 @@ impl ArrivalOrders {
         }
     }
 
-    /// Does a node ask for the numbers of its rows?
+    /// Returns whether a node needs its rows numbered.
     pub fn numbers(&self, node: NodeId) -> bool {
         self.numbered.at(node)
     }
 
-    /// At a node.
+    /// Returns the arrival order at a node.
     pub fn at(&self, node: NodeId) -> Arc<ArrivalOrder> {
         let nothing = || Arc::new(ArrivalOrder { ports: vec![PortOrder::default()], ..ArrivalOrder::default() });
         self.orders.get(&node).cloned().unwrap_or_else(nothing)
@@ -135,7 +135,7 @@ impl ArrivalOrders {
 }
 
 impl ArrivalOrder {
-    /// By the order of the text alone.
+    /// Orders the ports by source order only.
     fn of_text(plan: &Plan, node: &Node, ties: bool) -> ArrivalOrder {
         let inputs = &node.inputs;
         let mut ports: Vec<PortOrder> = inputs.iter().map(|_| PortOrder::default()).collect();
@@ -147,7 +147,7 @@ impl ArrivalOrder {
         ArrivalOrder { ports, ties, mixed: false, numbers_whole_chunk: matches!(node.op, Op::Lookup(_)) }
     }
 
-    /// Gives the ways to each port their places.
+    /// Ranks the paths to each port.
     fn place(&mut self, ways: &[&[(ResultPath, PartRanks)]]) {
         let mut all: Vec<&ResultPath> = ways.iter().copied().flatten().map(|(way, _)| way).collect();
         all.sort_unstable();
@@ -176,7 +176,7 @@ impl ArrivalOrder {
         }
     }
 
-    /// The rank with which a row of a port goes on, given the one that it came with.
+    /// Maps the incoming rank of a row on `port` to its outgoing rank.
     fn rank(&self, port: usize, pos: u64, mut rank: ResultRank) -> ResultRank {
         let port = &self.ports[port];
         if is_fired(pos) {
@@ -190,7 +190,8 @@ impl ArrivalOrder {
         rank
     }
 
-    /// Rows of a port with the ranks by which they are in order among those of all ports. `ranked`: some have ranks already.
+    /// Assigns ranks that order a port's rows among those of all ports. `ranked` is true if some rows already have
+    /// ranks.
     pub fn ranked(&self, port: usize, rows: Rows, ranked: bool) -> Rows {
         if !ranked && !self.ties {
             return rows;
@@ -199,8 +200,8 @@ impl ArrivalOrder {
         Rows { rank: Some(Arc::new(rank)), ..rows }
     }
 
-    /// For each port the place of each of its rows in one chunk: of two rows with one position and one time, the one with
-    /// the lower place comes first.
+    /// Returns a tie-breaker for each row of each port in one chunk. Among rows with equal position and time, lower
+    /// values come first.
     pub fn order(&self, ports: &[Option<&Rows>]) -> Vec<Vec<u32>> {
         let mut places: Vec<Vec<u32>> = vec![Vec::new(); ports.len()];
         if !self.mixed {
@@ -224,7 +225,7 @@ impl ArrivalOrder {
         places
     }
 
-    /// Where a row stands among those of one position and time of all ports.
+    /// Returns a row's sort key among the rows of all ports with the same position and time.
     pub fn among_ports(&self, port: usize, rows: &Rows, row: usize) -> (u32, ResultRank) {
         let pos = rows.pos[row];
         let rank = ResultRank::of(rows, row);
@@ -237,12 +238,12 @@ impl ArrivalOrder {
         }
     }
 
-    /// Returns the place of a port's records in a checkpoint that has no places.
+    /// Returns the tie-breaker for a port's records in a checkpoint that stores none.
     pub fn assumed_place(&self, port: usize) -> u32 {
         if self.mixed { port as u32 } else { self.ports[port].direct }
     }
 
-    /// Ports as their streams stand in the text.
+    /// Returns the ports in the source order of their streams.
     pub fn ports(&self) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.ports.len()).collect();
         order.sort_by_key(|&port| self.ports[port].fired);
@@ -250,7 +251,7 @@ impl ArrivalOrder {
     }
 }
 
-/// Places of parts among those of all ways.
+/// The sorted distinct parts of all paths, for computing ranks.
 struct Ranks<'w> {
     first: Vec<(Option<u32>, usize, &'w [u32])>,
     others: [Vec<&'w [u32]>; PARTS - 1],
@@ -273,7 +274,7 @@ impl<'w> Ranks<'w> {
     }
 }
 
-/// Nodes whose direct results a node passes on, or makes its own of.
+/// Returns the nodes whose direct results `node` forwards or transforms.
 fn sources<'p>(plan: &'p Plan, node: &'p Node) -> &'p [NodeId] {
     match &node.op {
         Op::Late { .. } => node.inputs.first().map_or(&[], |operator| &plan.nodes[*operator as usize].inputs),
@@ -283,12 +284,12 @@ fn sources<'p>(plan: &'p Plan, node: &'p Node) -> &'p [NodeId] {
     }
 }
 
-/// Do several ports of a node get records of one cause?
+/// Returns whether several ports of a node receive records with the same cause.
 fn has_ties(plan: &Plan, node: &Node) -> bool {
     if node.inputs.len() < 2 || matches!(node.op, Op::Lookup(_) | Op::View(_)) {
         return false;
     }
-    // Which port has led to a node; timers count as one.
+    // The port from which each node was reached. All timers count as one node.
     let mut reached: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut timed = None;
     for (port, &input) in node.inputs.iter().enumerate() {
@@ -309,7 +310,7 @@ fn has_ties(plan: &Plan, node: &Node) -> bool {
     false
 }
 
-/// The ways to the output of each node; `None` where there are too many.
+/// Returns the paths to each node's output, or `None` where there are too many.
 fn ways_to_all(plan: &Plan) -> Vec<Option<ResultPaths>> {
     let mut ways: Vec<Option<ResultPaths>> = Vec::with_capacity(plan.nodes.len());
     let mut left = MAX_STEPS;
@@ -323,7 +324,7 @@ fn ways_to_all(plan: &Plan) -> Vec<Option<ResultPaths>> {
     ways
 }
 
-/// The ways to the output of a node, given those to the nodes before it.
+/// Returns the paths to a node's output, given those to its upstream nodes.
 fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<ResultPaths> {
     let of = |input: &NodeId| known.get(*input as usize).cloned().flatten();
     let merged = |node: &Node| {
@@ -361,7 +362,7 @@ fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<Re
     })
 }
 
-/// Ways from the output of a node to where an operator of this stream takes it.
+/// Extends the paths from a node's output to an operator in `stream`.
 fn enter(ways: ResultPaths, plan: &Plan, from: NodeId, stream: u32) -> ResultPaths {
     let from = &plan.nodes[from as usize];
     if !matches!(from.op, Op::Input(_)) && from.stream == stream {

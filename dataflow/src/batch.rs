@@ -60,7 +60,8 @@ pub struct Chunk {
     /// By source, the time up to which its clock follows [`Chunk::clocks`], because a merge has shown that it has no
     /// earlier records; `i64::MIN` if it does not follow (live runs only).
     pub follows: Option<Arc<Vec<i64>>>,
-    /// Whether the messages waited at a broker. Records without a timestamp were then sent before [`Chunk::now`].
+    /// Whether the messages were queued at a broker. If so, records without a timestamp were sent before
+    /// [`Chunk::now`].
     pub has_waited: bool,
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
     /// of plans that detect absences only).
@@ -76,7 +77,7 @@ pub struct MixedSources {
     /// The source of each message.
     #[serde(skip)]
     pub of_messages: Vec<u32>,
-    /// For each record, its source and the time to which it moves that clock. The decoder fills it in.
+    /// For each record, its source and the time to which it advances that source's clock. Set by the decoder.
     pub records: Vec<(u32, i64)>,
 }
 
@@ -102,8 +103,8 @@ pub struct ChunkSender {
     /// The rank of their input unit, which orders records with equal times. The upper 16 bits count rescales, which
     /// rank units anew, so that records from before a rescale stay first.
     pub unit: u32,
-    /// An upper bound on the clocks that decide before this chunk whether its records are late. [`Chunk::records`] is
-    /// sent to other processes only for records that may be late; `None`: for all.
+    /// An upper bound on the clocks, before this chunk, that determine whether its records are late. [`Chunk::records`]
+    /// is sent to other processes only for records that may be late, or for all records if this is `None`.
     pub clock_bound: Option<i64>,
     /// For each record, the hash from which the ids of its outputs are derived, if other processes need it.
     pub causes: Option<Arc<Vec<RecordCause>>>,
@@ -142,12 +143,12 @@ impl Chunk {
         self.follows.as_deref()?.get(source as usize).copied().filter(|limit| *limit != i64::MIN)
     }
 
-    /// Returns the time of the records that waited at a broker and have no timestamp, if there can be any.
+    /// Returns the time assigned to queued records without a timestamp, if there can be any.
     pub fn waited_arrival(&self) -> Option<i64> {
         self.now.filter(|_| self.has_waited)
     }
 
-    /// Returns whether a watermark over the sources that `reads` selects must stand still. `delay` is the operator's
+    /// Returns whether a watermark over the sources that `reads` selects must be held. `delay` is the operator's
     /// [`backlog_delay`](rarog_lang::plan::Plan::backlog_delay).
     pub fn awaits_backlog(&self, delay: Option<i64>, reads: impl Fn(u32) -> bool) -> bool {
         let (Some(delay), Some(ends), Some(now)) = (delay, &self.backlog_ends, self.now) else { return false };

@@ -15,10 +15,10 @@ pub const NEVER: i64 = i64::MIN;
 /// The watermark at the end of input.
 pub const FOREVER: i64 = i64::MAX;
 
-/// Which sources a term reads.
+/// A watermark term: a set of sources and their delay.
 #[derive(Clone, Debug)]
 struct Term {
-    /// By source; a source beyond the end counts if `all`.
+    /// The source indices. Ignored if `all` is set.
     sources: Vec<u32>,
     all: bool,
     delay: i64,
@@ -36,10 +36,10 @@ pub struct Watermark {
     terms: Vec<Term>,
     /// The terms of each upstream window that reads only some of the sources; see [`Watermark::following`].
     producers: Vec<Vec<Term>>,
-    /// Clock of each source behind the last chunk.
+    /// The clock of each source after the last chunk.
     clocks: Vec<i64>,
     floor: i64,
-    /// For each source the one that it is in states that are restored; `None`: the same.
+    /// Maps each source to its index in restored state. `None` means that the indices are unchanged.
     were: Option<Arc<Vec<Option<u32>>>>,
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
@@ -86,8 +86,8 @@ impl Watermark {
         }
     }
 
-    /// Keeps this watermark from overtaking `producer` while that one advances with the wall clock because all its
-    /// sources are idle. While one of them is active, it already bounds both watermarks.
+    /// Keeps this watermark from overtaking `producer` while all the producer's sources are idle and it advances with
+    /// the wall clock. An active source already bounds both watermarks.
     pub fn following(mut self, producer: Watermark) -> Watermark {
         self.producers.push(producer.terms);
         self
@@ -121,7 +121,7 @@ impl Watermark {
         Watermark { were, ..self }
     }
 
-    /// Makes the watermark stand still while a source has a backlog; see [`Plan::backlog_delay`].
+    /// Holds the watermark while a source has a backlog; see [`Plan::backlog_delay`].
     pub fn held_by_backlogs(self, backlog_delay: Option<i64>) -> Watermark {
         Watermark { backlog_delay, ..self }
     }
@@ -287,7 +287,7 @@ fn sub(clock: i64, delay: i64) -> i64 {
 #[derive(Clone, Debug)]
 pub struct Progress<'c> {
     clocks: Cow<'c, [i64]>,
-    /// See [`Chunk::moved_behind`]; empty: behind every record.
+    /// See [`Chunk::moved_behind`]. If empty, `clocks` has an entry for every record.
     records: &'c [u32],
     base: i64,
     run_on: i64,
@@ -316,7 +316,7 @@ impl Progress<'_> {
         self.at_clock(clock.copied().unwrap_or(NEVER))
     }
 
-    /// How many of the clocks that are not those of all records stand before record `index`.
+    /// Returns the number of per-key clock entries before record `index`.
     #[inline(never)]
     fn moved_before(&self, index: usize) -> usize {
         let records = self.records.split_last().map_or(self.records, |(_, records)| records);
@@ -349,7 +349,7 @@ impl Progress<'_> {
         self.records.get(moved).map_or(moved, |record| if time <= self.floor.into() { 0 } else { *record as usize })
     }
 
-    /// Like [`Progress::reaches`], and faster if that is the record before `next`.
+    /// Like [`Progress::reaches`], with a fast path for the record just before `next`.
     #[inline]
     pub fn reaches_before(&self, time: i128, next: usize) -> usize {
         let is_reached = |index: usize| time <= self.at_clock(self.clocks[index]).into();

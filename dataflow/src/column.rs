@@ -6,7 +6,7 @@
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// Values of one machine type. `valid` is `None` when no row is null; the value of a null row is unspecified.
+/// Values of one primitive type. `valid` is `None` when no row is null; the value of a null row is unspecified.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Prim<T> {
     /// One per row.
@@ -18,7 +18,7 @@ pub struct Prim<T> {
 /// Start and length in bytes; see [`StrColumn`].
 pub type StrSpan = (u32, u32);
 
-/// Start of a null row.
+/// The span start that marks a null row.
 pub const NULL_SPAN: u32 = u32::MAX;
 /// Set in the start of a span that points into [`StrColumn::extra`].
 pub const EXTRA_BIT: u32 = 1 << 31;
@@ -50,7 +50,7 @@ impl StrColumn {
         Some(&buffer[start..start + len as usize])
     }
 
-    /// Text of a row; `None` is null.
+    /// Returns the string in a row, or `None` for null.
     #[inline]
     pub fn get(&self, row: usize) -> Option<&str> {
         let (start, len) = self.spans[row];
@@ -74,7 +74,8 @@ impl StrColumn {
         })
     }
 
-    /// Writes one text per row (`None`: null) into one buffer of `bytes` bytes; `None` if spans cannot address them.
+    /// Writes one string per row (`None` is null) into a buffer of `bytes` bytes. Returns `None` if it is too large for
+    /// spans.
     pub fn build<R>(
         bytes: usize,
         rows: impl Iterator<Item = Option<R>>,
@@ -123,7 +124,7 @@ fn is_valid(valid: &Option<Arc<Vec<bool>>>, row: usize) -> bool {
 }
 
 impl<T: Copy> Prim<T> {
-    /// Value of a row; `None` is null.
+    /// Returns the value in a row, or `None` for null.
     #[inline]
     pub fn get(&self, row: usize) -> Option<T> {
         is_valid(&self.valid, row).then(|| self.values[row])
@@ -137,7 +138,7 @@ impl<T: Copy> Prim<T> {
         }
     }
 
-    /// Appends parts; one that is of no such type is a column of nulls.
+    /// Concatenates parts. A part of another type is treated as all nulls.
     fn concat<'p>(parts: &[&'p Column], prim: impl Fn(&'p Column) -> Option<&'p Prim<T>>, filler: T) -> Prim<T>
     where
         T: 'p,
@@ -184,7 +185,6 @@ impl Column {
         self.len() == 0
     }
 
-    /// Value of a row.
     #[inline]
     pub fn get(&self, row: usize) -> Value {
         let value = match self {
@@ -272,17 +272,17 @@ fn shared_buffers(first: &StrColumn, parts: &[&Column]) -> bool {
     })
 }
 
-/// Spans of a column of texts or nulls.
+/// Returns the spans of a string or null column.
 fn spans(part: &Column) -> impl Iterator<Item = StrSpan> {
     (0..part.len()).map(move |row| if let Column::Str(texts) = part { texts.spans[row] } else { (NULL_SPAN, 0) })
 }
 
-/// Rows of a column of texts or nulls.
+/// Returns the values of a string or null column.
 fn texts(part: &Column) -> impl Iterator<Item = Option<&str>> + Clone {
     (0..part.len()).map(move |row| if let Column::Str(texts) = part { texts.get(row) } else { None })
 }
 
-/// The kind of physical column that a value asks for; nulls fit all.
+/// Returns the physical column type that a value needs, or `None` for null, which fits any.
 fn kind(value: &Value) -> Option<u8> {
     Some(match value {
         Value::Null => return None,

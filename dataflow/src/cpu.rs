@@ -13,14 +13,14 @@ pub fn prefetch<T: ?Sized>(value: &T) {
     prefetch_at(std::ptr::from_ref(value).cast());
 }
 
-/// The same for all cache lines of a value.
+/// Prefetches all cache lines of a value.
 #[inline(always)]
 pub fn prefetch_all<T>(value: &T) {
     let offsets = (0..size_of::<T>()).step_by(CACHE_LINE).chain([size_of::<T>().saturating_sub(1)]);
     offsets.for_each(|offset| prefetch_at(std::ptr::from_ref(value).cast::<i8>().wrapping_add(offset)));
 }
 
-/// The same for the reference counts of a shared value, which precede it.
+/// Prefetches the reference counts of an `Arc`, which precede its value.
 #[inline(always)]
 pub fn prefetch_shared<T: ?Sized>(value: &Arc<T>) {
     prefetch_at(Arc::as_ptr(value).cast::<i8>().wrapping_sub(2 * size_of::<usize>()));

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Records that functions may emit for one chunk, if a single call does not emit more.
 const EMITTED_PER_CHUNK: usize = 16 * 1024;
-/// So many records a call may emit without anybody counting.
+/// Functions that emit at most this many records per call are not limited.
 const FEW: u64 = 64;
-/// Records of a chunk at the most: the next calls may emit much more than the last ones.
+/// The maximum number of records in a chunk, because the next calls may emit far more than the last ones.
 const MOST_RECORDS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub struct EmissionPace {
     is_limited: bool,
     /// Shortest interval of a timer, ns.
     interval: Option<i64>,
-    /// The most that one call has emitted lately.
+    /// The decaying maximum of the records emitted per call.
     most: AtomicUsize,
 }
 

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::R
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// What times are counted from.
+/// The reference instant for timestamps.
 static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A state is weighed at most for this share of the time.
+/// Measuring state takes at most one part in this many of the time.
 const WEIGHING_SHARE: u32 = 100;
 
 /// Cumulative metrics of one operator.
@@ -101,9 +101,9 @@ pub struct Gauges {
     pub view_limits: ViewLimits,
     pub hot_keys: HotKeys,
     nodes: Vec<Gauge>,
-    /// By input of the plan.
+    /// The node of each plan input.
     inputs: Vec<Option<NodeId>>,
-    /// How often somebody has asked for the size of states.
+    /// The number of state size requests so far.
     asked: AtomicU64,
     /// One for each thread.
     turns: RwLock<Vec<Arc<ThreadTurn>>>,
@@ -158,7 +158,7 @@ impl Gauges {
         observers.iter().filter(|observer| !observer.is_done()).flat_map(|observer| observer.nodes()).copied().collect()
     }
 
-    /// Tells the observers of rows that they will not see.
+    /// Notifies the observers of dropped rows.
     pub fn miss(&self, node: NodeId, rows: u64) {
         for observer in self.observers.read().iter() {
             observer.miss(node, rows);
@@ -181,7 +181,7 @@ impl Gauges {
         gauge.is_weighed.fetch_or(now.state_bytes.is_some(), Relaxed);
     }
 
-    /// Does somebody look?
+    /// Returns whether any observer is registered.
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched.load(Relaxed)
     }
@@ -201,7 +201,7 @@ impl Gauges {
         }
     }
 
-    /// A chunk was decoded, which took so long: that is shared among its inputs by their rows.
+    /// Records a decoded chunk. The decoding time is divided among its inputs in proportion to their rows.
     pub(crate) fn decoded(&self, chunk: &Chunk, inputs: &[Option<Rows>], took: Duration) {
         let count = |rows: &Option<Rows>| rows.as_ref().map_or(0, Rows::len) as u64;
         let total = inputs.iter().map(count).sum::<u64>().max(1);
@@ -240,7 +240,7 @@ impl Gauges {
         self.nodes[node as usize].taken.fetch_add(rows, Relaxed);
     }
 
-    /// A node has taken so many rows and given these.
+    /// Records the input count, output and timing of a node for one chunk.
     pub(crate) fn passed(&self, node: NodeId, chunk: &Chunk, taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };
         gauge.chunks.fetch_add(1, Relaxed);
@@ -256,7 +256,7 @@ impl Gauges {
 /// The operator that a thread is running.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadTurn {
-    /// When it received its input, in ns since [`FIRST`]; 0: it is done.
+    /// When it received its input, in ns since [`START`], or 0 if the thread is idle.
     began: AtomicU64,
     node: AtomicU32,
 }
@@ -310,14 +310,14 @@ impl Stopwatch {
     }
 }
 
-/// What a barrier has told about the size of a state is new enough for so long.
+/// How long a state size from a snapshot stays fresh.
 const KNOWN_FOR: Duration = Duration::from_secs(2);
 
 /// Measures the state size of one operator on one peer, on request.
 #[derive(Default)]
 pub struct StateSizeMeter {
     asked: u64,
-    /// What this peer has added to the weight of the node.
+    /// This peer's contribution to the node's state size.
     told: u64,
     rests_until: Option<Instant>,
 }

@@ -8,7 +8,7 @@ use rarog_lang::plan::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One row in so many is sampled. It is prime, so that periodic input does not show only some of its keys.
+/// The sampling interval in rows. It is prime, to avoid aliasing with periodic input.
 pub const SAMPLING_STRIDE: usize = 61;
 const COUNTERS: usize = 32;
 /// Counts are halved at this total, so that recent rows weigh most.

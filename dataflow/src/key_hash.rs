@@ -1,4 +1,4 @@
-//! Hashes of keys. Threads, runs and stored checkpoints go by them: they say where the state of a key lies.
+//! Key hashing. Hashes locate keyed state, so they must be stable across threads, runs and checkpoints.
 
 use rarog_lang::eval::order::hash_key;
 use rarog_lang::value::Value;
@@ -33,21 +33,21 @@ pub fn null_hash() -> u64 {
     *HASH
 }
 
-/// The hash of a key of one value more.
+/// Extends a key hash by one more value.
 #[inline]
 pub fn combined(hash: u64, value: u64) -> u64 {
     hash.rotate_left(5) ^ value
 }
 
-/// The hash of a key of these values, as rows that have it do.
+/// Hashes a key, consistently with the hashes of key columns.
 pub fn hash_values(key: &[Value]) -> u64 {
     key.iter().fold(0, |hash: u64, value| combined(hash, hash_value(value)))
 }
 
-/// Another seed, for what is to be independent of the hash by which keys are found.
+/// The seed of the secondary hash, which is independent of the lookup hash.
 const CHECK: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(0x0063_6865_636b);
 
-/// A second hash of a key: equal keys have the same.
+/// Returns the secondary hash of a key.
 pub fn check_values(key: &[Value]) -> u64 {
     let mut hasher = CHECK.build_hasher();
     for value in key {
@@ -56,14 +56,14 @@ pub fn check_values(key: &[Value]) -> u64 {
     hasher.finish()
 }
 
-/// The same for a packed key.
+/// Returns the secondary hash of a packed key.
 pub fn check_bytes(key: &[u8]) -> u64 {
     let mut hasher = CHECK.build_hasher();
     hasher.write(key);
     hasher.finish()
 }
 
-/// A number that is another one if keys are hashed in another way.
+/// Returns a fingerprint that changes if the hash function does.
 pub fn hash_check() -> u64 {
     let key = [Value::Str("rarog".into()), Value::Int(7), Value::Float(0.5), Value::Null];
     hash_values(&key)

@@ -10,13 +10,13 @@ const NUMBER: u64 = (1 << NUMBER_BITS) - 1;
 /// The sort key of a result among those with the same cause and time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResultRank {
-    /// Of a direct result: the parts of the way that it came, each with the number of the result at its end
-    /// ([`crate::arrival_order`]). Of what was fired: by which inputs of merges it came (the last merge in the highest byte),
-    /// the record with which its window began (`chunk << 24 | index`), and the number of that one among what the record caused.
+    /// For a direct result: the segments of its path, each followed by its result number ([`crate::arrival_order`]).
+    /// For a fired result: the merge inputs that it came through (the last merge in the highest byte), the first record
+    /// of its window (`chunk << 24 | index`), and that row's number among those derived from the record.
     pub parts: [u64; 3],
-    /// Hash of the key of what was fired.
+    /// The key hash of a fired result.
     pub key: u64,
-    /// Its numbers among the results of results.
+    /// Its result number at each level of nesting.
     numbers: NestedNumbers,
 }
 
@@ -56,14 +56,14 @@ impl ResultRank {
 
     /// Returns a value that distinguishes windows that fire at the same time.
     pub fn fingerprint(&self, instance: u64) -> u64 {
-        /// An odd number whose products scatter.
+        /// An odd multiplier that mixes bits.
         const MIX: u64 = 0x9E37_79B9_7F4A_7C15;
         let parts = self.parts.into_iter().chain([self.key, self.numbers.0]);
         parts.fold(instance, |all, part| all.wrapping_mul(MIX).rotate_left(32) ^ part)
     }
 }
 
-/// Numbers, the outermost first, each in one, two or four bytes that are in the order of the numbers; 0 behind the last.
+/// A zero-padded list of numbers, outermost first, in an order-preserving encoding of one, two or four bytes each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct NestedNumbers(u64);
 
@@ -73,7 +73,7 @@ const TWO_BYTES: u64 = 0x7F;
 const FOUR_BYTES: u64 = TWO_BYTES + (1 << 14);
 
 impl NestedNumbers {
-    /// Adds the innermost one. What does not fit any more is told apart as far as there is room.
+    /// Appends the innermost number. If it does not fit, it is added to the low bits as a best effort.
     fn push(&mut self, number: u64) {
         let (bits, code) = match number {
             0..TWO_BYTES => (8, number + 1),

@@ -209,22 +209,22 @@ pub struct RunState {
     pub host: Arc<dyn Host>,
     pub counters: Arc<Counters>,
     pub(crate) layout: PeerLayout,
-    /// In which order rows arrive where several nodes are read.
+    /// The arrival order of rows at nodes with several inputs.
     pub(crate) arrivals: OnceLock<ArrivalOrders>,
     /// First failure of an operator; the run ends with it.
     failure: Mutex<Option<RunError>>,
-    /// It has failed, or nobody wants it to go on: evaluations end.
+    /// Set on failure or cancellation, which stops evaluations.
     failed: Arc<AtomicBool>,
     through: AtomicBool,
-    /// Counted up when this pipeline fails or comes through.
+    /// Incremented when this pipeline fails or finishes.
     changes: Arc<AtomicU64>,
     /// Where the run begins.
     pub(crate) start: StartPoint,
-    /// What operators have written behind barriers, by chunk and node; each of its peers has a part.
+    /// The operator snapshots taken at barriers, by chunk.
     snapshots: Mutex<BTreeMap<u64, PendingSnapshot>>,
-    /// Chunks under way.
+    /// The number of chunks in flight.
     under_way: AtomicU64,
-    /// Wake the sources when a chunk is through.
+    /// Callbacks that wake the sources when a chunk completes.
     wakers: Mutex<Vec<SourceWaker>>,
 }
 
@@ -249,12 +249,12 @@ impl SnapshotPause {
     }
 }
 
-/// What operators have written behind one barrier.
+/// The operator snapshots for one barrier.
 #[derive(Default)]
 struct PendingSnapshot {
-    /// By node, a part of each peer.
+    /// For each node, one part per peer.
     parts: BTreeMap<NodeId, Vec<SnapshotWriter>>,
-    /// By peer, how long that took.
+    /// The serialization time of each peer.
     took: BTreeMap<usize, Duration>,
 }
 
@@ -289,7 +289,6 @@ impl StartPoint {
 }
 
 impl RunState {
-    /// State of a new run.
     pub(crate) fn new(
         plan: Arc<Plan>,
         host: Arc<dyn Host>,
@@ -319,7 +318,7 @@ impl RunState {
         RunState { layout, ..self }
     }
 
-    /// An operator has written down its state behind a chunk, at one of its peers.
+    /// Stores one peer's snapshot of an operator, taken after a chunk.
     pub(crate) fn put_snapshot(&self, chunk: u64, node: NodeId, snapshot: SnapshotWriter, peer: usize, took: Duration) {
         let mut snapshots = self.snapshots.lock();
         let pending = snapshots.entry(chunk).or_default();
@@ -327,8 +326,8 @@ impl RunState {
         *pending.took.entry(peer).or_default() += took;
     }
 
-    /// The states behind a chunk that is through: then every operator has applied it. And how long it took to write
-    /// them down.
+    /// Takes the snapshots for a completed chunk, which every operator has applied. Also returns the serialization
+    /// pause.
     pub(crate) fn take_states(&self, chunk: u64) -> (OperatorStates, SnapshotPause) {
         let pending = self.snapshots.lock().remove(&chunk);
         let PendingSnapshot { parts, took } = pending.unwrap_or_default();
@@ -339,52 +338,51 @@ impl RunState {
         (states, SnapshotPause { lasted, was_of_most: written * 2 >= all })
     }
 
-    /// Windows that were open when an operator ended.
+    /// Counts the windows that were open when an operator ended.
     pub(crate) fn discarded(&self, open: u64) {
         self.counters.discarded.fetch_add(open, Ordering::Relaxed);
     }
 
-    /// May another chunk be cut? If so it counts as under way.
+    /// Reserves a credit for another chunk. Returns false if `limit` chunks are already in flight.
     pub(crate) fn take_credit(&self, limit: u64) -> bool {
         let more = |under_way: u64| (under_way < limit).then_some(under_way + 1);
         self.under_way.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
     }
 
-    /// A chunk is through, or there was none to cut.
+    /// Returns a credit, because its chunk has completed or no data was available.
     pub(crate) fn return_credit(&self) {
         self.under_way.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// A chunk is through: the sources may go on.
+    /// Returns the credit of a completed chunk and wakes the sources.
     pub(crate) fn chunk_through(&self) {
         self.return_credit();
         self.wake_sources();
     }
 
-    /// Wakes those that wait for credits or answers.
+    /// Wakes the operators that wait for credits or responses.
     pub(crate) fn wake_sources(&self) {
         for wake in self.wakers.lock().iter() {
             wake();
         }
     }
 
-    /// Calls this when a chunk is through.
+    /// Registers a callback for completed chunks.
     pub(crate) fn on_credit(&self, wake: SourceWaker) {
         self.wakers.lock().push(wake);
     }
 
-    /// Everything that came in has reached the collector, and nothing follows.
+    /// Marks the run as finished: the input has ended, and all of it has reached the collector.
     pub(crate) fn come_through(&self) {
         self.through.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Has it?
     pub(crate) fn is_through(&self) -> bool {
         self.through.load(Ordering::Acquire)
     }
 
-    /// Runs a part of the graph. A panic in it fails this pipeline and leaves its neighbours on the thread alone.
+    /// Runs a part of the graph. A panic fails this pipeline without affecting others on the thread.
     pub(crate) fn guard<R>(&self, what: impl FnOnce() -> String, part: impl FnOnce() -> R) -> Option<R> {
         match catch_unwind(AssertUnwindSafe(|| ThreadOwner::of(&self.counters.gauges).run(part))) {
             Ok(result) => Some(result),
@@ -406,12 +404,12 @@ impl RunState {
         }
     }
 
-    /// Is set when nothing of what is under way counts any more.
+    /// Returns the flag that is set on failure or cancellation.
     pub(crate) fn halted(&self) -> Arc<AtomicBool> {
         self.failed.clone()
     }
 
-    /// A record is unusable. Of a run that is given up nothing is told: its records come again.
+    /// Reports a dead letter, unless the run has failed or was cancelled, in which case its records are redelivered.
     pub(crate) fn dead(&self, record: DeadRecord) {
         if !self.failed() {
             self.host.dead(record);
@@ -436,7 +434,7 @@ impl RunState {
         self.wake_sources();
     }
 
-    /// How a run ended of which nothing goes on.
+    /// Returns the result of a run that has stopped.
     pub(crate) fn ended(&self) -> Result<(), RunError> {
         match self.failure.lock().clone() {
             Some(error) => Err(error),

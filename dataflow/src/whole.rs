@@ -54,7 +54,7 @@ pub struct RawRow {
 /// [`RawRow::type_key`] of an object whose fields are nested in its `data` member.
 pub const IN_DATA: u8 = 3;
 
-/// The key that gave the type, as [`RawRow::type_key`] says.
+/// Returns the name of the key for a [`RawRow::type_key`] code.
 pub(crate) fn type_key(code: u8) -> Option<&'static str> {
     match code {
         1 => Some("event_type"),

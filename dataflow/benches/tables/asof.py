@@ -1,4 +1,4 @@
-"""Seconds and answer of DuckDB's ASOF join of two JSON files, on one thread and with both in memory."""
+"""Prints the time and result of a single-threaded, in-memory DuckDB ASOF join of two JSON files."""
 
 import sys
 import time

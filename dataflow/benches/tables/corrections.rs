@@ -1,6 +1,6 @@
-//! Windows that late events correct: the window operator beside differential's `count`.
+//! Compares late-event corrections in the window operator with differential's `count`.
 //!
-//! Every event is a correction. Differential runs as it would for any program, as a view, less what the table below that takes.
+//! Every event is a correction. Differential runs as an ordinary view, and the time of its base table is subtracted.
 
 use crate::pipeline::{Pipeline, thread};
 use crate::{scattered, timed};
@@ -10,7 +10,8 @@ const FIRST_MS: usize = 1_700_000_000_000;
 
 const AGGREGATE: &str = ".aggregate(n: count(), total: sum(v))";
 
-/// The seconds for events in two windows that have fired; each has to give an output.
+/// Returns the seconds taken to process events for two windows that have already fired. Each event must produce an
+/// output.
 fn seconds(program: &str) -> f64 {
     let thread = thread();
     let mut pipeline =

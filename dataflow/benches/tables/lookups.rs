@@ -1,4 +1,4 @@
-//! Readings of random devices, of which those count that are above the limit of their device.
+//! Lookup benchmark: counts the readings from random devices that exceed their device's limit.
 
 use crate::pipeline::{Pipeline, thread};
 use crate::{CHUNK, scattered, timed};
@@ -14,10 +14,10 @@ use timely::progress::Antichain;
 
 const ROWS: usize = 1_000_000;
 const EVENTS: usize = 4_000_000;
-/// The fastest of so many rounds counts.
+/// The fastest round is reported.
 const ROUNDS: usize = 3;
 
-/// For keys of this type.
+/// Returns the program for this key type.
 pub fn program(key: &str) -> String {
     format!(
         "event Device {{ id: {key}, site: str, limit: int }}
@@ -31,12 +31,12 @@ pub fn name(device: usize) -> String {
     format!("device-{device:07}")
 }
 
-/// Site and limit.
+/// Returns a device's site and limit.
 fn row(device: usize) -> (String, usize) {
     (format!("site-{}", device % 1000), 85 + device % 10)
 }
 
-/// Each row has a time of its own, before all readings.
+/// Each row has a distinct timestamp, earlier than all readings.
 pub fn device_line(id: impl Debug, device: usize) -> String {
     let (site, limit) = row(device);
     format!(r#"{{"type":"Device","ts":{},"id":{id:?},"site":"{site}","limit":{limit}}}"#, 1_700_000_000_000 + device)
@@ -63,7 +63,7 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
         self.readings.iter().zip(1_700_001_000_000..).map(line)
     }
 
-    /// With a table in which no row has a past, and then with one in which some have.
+    /// Measures a table without past versions, and then one in which some rows have them.
     fn rarog(&self, ty: &str) -> [(f64, usize); 2] {
         let thread = thread();
         let mut pipeline = Pipeline::start(&thread, 0, &program(ty));
@@ -86,7 +86,7 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
         })
     }
 
-    /// At its best: one batch, rows as types of Rust, and the keys of a chunk in order.
+    /// Measures an arrangement in its best case: one batch, native Rust rows, and sorted keys within each chunk.
     fn arrangement(&self) -> (f64, usize) {
         let key = self.key;
         let readings = self.readings.clone();
@@ -111,7 +111,7 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
         })
     }
 
-    /// `None`: Python has no DuckDB.
+    /// Returns `None` if the DuckDB Python module is not installed.
     fn duckdb(&self) -> Option<(f64, usize)> {
         let paths = ["devices", "readings"].map(|name| format!("{}/{name}.jsonl", env!("CARGO_TARGET_TMPDIR")));
         for (path, lines) in paths.iter().zip([self.device_lines().collect::<Vec<_>>(), self.reading_lines().collect()])

@@ -1,5 +1,5 @@
-//! Tables and views, each beside what else could do their work: `cargo bench -p rarog-dataflow --bench tables`, with the names of
-//! parts if only some are wanted. All that are compared have to give the same answer. Events are decoded before the time is taken.
+//! Compares tables and views with alternatives: `cargo bench -p rarog-dataflow --bench tables`. Optional arguments
+//! select the parts to run. All implementations must return the same result. Events are decoded before timing starts.
 
 mod corrections;
 mod lookups;
@@ -9,11 +9,11 @@ mod views;
 
 use std::time::Instant;
 
-/// That of the binary.
+/// The same allocator as in the rarog binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Records of a chunk, as in live runs.
+/// Records per chunk, as in live runs.
 const CHUNK: usize = 8192;
 
 const PARTS: [(&str, fn()); 4] = [
@@ -23,12 +23,12 @@ const PARTS: [(&str, fn()); 4] = [
     ("corrections", corrections::measure),
 ];
 
-/// A number below a bound that looks random.
+/// Returns a pseudo-random number below `bound`.
 fn scattered(number: usize, bound: usize) -> usize {
     (rarog_lang::hash::hash128(&number.to_le_bytes()).0 % bound as u64) as usize
 }
 
-/// The seconds that something takes, and its answer.
+/// Runs `work` and returns the elapsed seconds and its result.
 fn timed<T>(work: impl FnOnce() -> T) -> (f64, T) {
     let began = Instant::now();
     let answer = work();

@@ -1,4 +1,4 @@
-//! Resident memory of pipelines that have the same table, each case in a process of its own.
+//! Measures the resident memory of pipelines with the same table. Each case runs in its own process.
 
 use crate::CHUNK;
 use crate::lookups::{device_line, name, program};
@@ -6,14 +6,14 @@ use crate::pipeline::{Pipeline, thread};
 use std::process::Command;
 
 const ROWS: usize = 100_000;
-/// The first argument of such a process.
+/// The first argument of a child process.
 pub const CHILD: &str = "resident";
 
 fn resident_mb() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
     let kb =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<f64>().ok());
-    kb.expect("it is told") * 1024.0 / 1e6
+    kb.expect("VmRSS is present") * 1024.0 / 1e6
 }
 
 pub fn child([pipelines, groups]: [usize; 2]) {

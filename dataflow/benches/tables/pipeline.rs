@@ -1,4 +1,4 @@
-//! A running pipeline that is given chunks and waited for.
+//! A harness that feeds chunks to a running pipeline and waits for the results.
 
 use crate::CHUNK;
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ type Waker = Box<dyn Fn() + Send + Sync>;
 struct Ends {
     queue: Mutex<VecDeque<PullResult>>,
     wakers: Mutex<Vec<Waker>>,
-    /// For each chunk how many outputs it has caused.
+    /// Sends the output count of each chunk.
     outputs: Sender<usize>,
 }
 
@@ -35,10 +35,10 @@ impl Intake for Ends {
 
 impl Host for Ends {
     fn completed(&self, completed: CompletedChunk) {
-        self.outputs.send(completed.outputs.iter().map(|output| output.rows.len()).sum()).expect("it is waited for");
+        self.outputs.send(completed.outputs.iter().map(|output| output.rows.len()).sum()).expect("receiver is alive");
     }
     fn dead(&self, record: DeadRecord) {
-        panic!("every record is used: {record:?}");
+        panic!("unexpected dead letter: {record:?}");
     }
     fn print(&self, _: String) {}
     fn log(&self, _: &str, _: String) {}
@@ -80,7 +80,7 @@ impl Pipeline {
         }
     }
 
-    /// The next chunks, of JSON lines.
+    /// Decodes JSON lines into the next chunks.
     pub fn decode(&mut self, lines: impl Iterator<Item = String>) -> Vec<DecodedChunk> {
         let mut lines = lines.peekable();
         let mut chunks = Vec::new();
@@ -96,14 +96,14 @@ impl Pipeline {
         chunks
     }
 
-    /// Waits until they are through; the number of outputs.
+    /// Processes the chunks and returns the number of outputs.
     pub fn run(&self, chunks: Vec<DecodedChunk>) -> usize {
         let count = chunks.len();
         self.give(chunks.into_iter().map(|chunk| PullResult::Chunk(Box::new(move || chunk))));
         self.outputs.iter().take(count).sum()
     }
 
-    /// Both.
+    /// Decodes and processes the lines.
     pub fn feed(&mut self, lines: impl Iterator<Item = String>) -> usize {
         let chunks = self.decode(lines);
         self.run(chunks)

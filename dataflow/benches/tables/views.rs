@@ -1,4 +1,4 @@
-//! A view over three tables, while orders get other amounts and devices.
+//! Measures a view over three tables while the amounts and devices of orders are updated.
 
 use crate::pipeline::{Pipeline, thread};
 use crate::{scattered, timed};
@@ -8,7 +8,7 @@ const ORDERS: usize = 200_000;
 const DEVICES: usize = 100_000;
 const SITES: usize = 1000;
 const REGIONS: usize = 100;
-/// So many changes come one by one.
+/// The number of changes that are sent individually, to measure latency.
 const SINGLE: usize = 20_000;
 
 const PROGRAM: &str = "event Order { id: int, device: int, amount: int }
@@ -43,7 +43,7 @@ pub fn measure() {
         let chunks = pipeline.decode(orders(ORDERS..2 * ORDERS));
         let (seconds, changes) = timed(|| pipeline.run(chunks));
         assert!((ORDERS..=2 * ORDERS).contains(&changes), "each changes one region or two");
-        // From the text of the change to the output, there and back between two threads.
+        // Latency from JSON input to output, including the round trip between two threads.
         let single = |line| timed(|| assert!(pipeline.feed([line].into_iter()) > 0)).0 * 1e6;
         let mut micros: Vec<f64> = orders(2 * ORDERS..2 * ORDERS + SINGLE).map(single).collect();
         micros.sort_by(f64::total_cmp);

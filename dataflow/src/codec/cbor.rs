@@ -135,7 +135,7 @@ impl<'p> CborReader<'p, '_> {
             (_, Type::Null | Type::Undefined | Type::Simple) => self.read(Decoder::skip).map(|()| self.out.null()),
             (_, Type::Break | Type::Unknown(_)) => Err(self.invalid("this byte starts no value")),
             (tag, ty @ (Type::F16 | Type::F32 | Type::F64)) => self.float(ty).map(|float| match tag {
-                // A double has no more digits than microseconds at present-day times.
+                // A double has only microsecond precision for present-day times.
                 Some(TAG_EPOCH) if float.abs() < 1e12 => self.out.time((float * 1e6).round() as i128 * 1000),
                 _ => self.out.float(float),
             }),

@@ -24,7 +24,7 @@ impl FormatDetector {
         let payload = crate::decode::decompressed(payload).ok()?;
         self.decoders.iter().find_map(|(codec, decoder)| {
             let out = decoded(&**decoder, topic, &payload)?;
-            // Only a stateful codec depends on the topic, which then identifies it.
+            // Only stateful codecs check the topic, so a successful decode identifies them.
             (codec.info.is_stateful || is_convincing(&out)).then(|| (*codec, out.records().map(Vec::from).collect()))
         })
     }

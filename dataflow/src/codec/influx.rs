@@ -1,6 +1,6 @@
 //! InfluxDB line protocol: `measurement,tag=a field=1.5,count=7i 1767225600000000000`.
 //!
-//! Invariant: no value that is written ends its tag, field or line, in any version of InfluxDB.
+//! Invariant: an encoded value never terminates its tag, field or line early, in any version of InfluxDB.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
 use crate::decode::Reason;
@@ -29,7 +29,7 @@ pub(super) static CODEC: Codec = Codec {
 struct InfluxDecoder;
 
 impl PayloadDecoder for InfluxDecoder {
-    /// A malformed line is rejected by itself.
+    /// A malformed line is rejected without affecting the others.
     fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
         let not_text = |error: std::str::Utf8Error| Rejection {
             reason: Reason::BadText,
@@ -151,7 +151,7 @@ impl<'t> LineReader<'t> {
         if self.eat(b'=') { Ok(name == "timestamp") } else { Err(LineError::Expected(what)) }
     }
 
-    /// Parses the text up to the next separator, and stays before it if that fails.
+    /// Parses the text up to the next separator. Does not advance on failure.
     fn word<T>(&mut self, parse: impl FnOnce(&str) -> Option<T>, what: &'static str) -> Result<T, LineError> {
         let rest = &self.text[self.at..];
         let length = rest.bytes().position(|byte| byte == b',' || byte.is_ascii_whitespace()).unwrap_or(rest.len());
@@ -225,7 +225,7 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
     Ok(())
 }
 
-/// Versions of InfluxDB disagree on a backslash before a delimiter, so such names are refused.
+/// InfluxDB versions disagree on a backslash before a delimiter, so such names are rejected.
 fn write_name(out: &mut Vec<u8>, name: &str, escaped: &[u8]) -> Result<(), EncodeError> {
     let is_ambiguous = |pair: &[u8]| pair[0] == b'\\' && OF_NAME.contains(&pair[1]);
     if name.is_empty() || name.ends_with('\\') || name.as_bytes().windows(2).any(is_ambiguous) {

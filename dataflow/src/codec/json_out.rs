@@ -1,4 +1,4 @@
-//! The JSON objects that a decoder makes of one payload.
+//! A buffer for the JSON objects decoded from one payload.
 
 use super::Reply;
 use crate::decode::{JSON_DEPTH, Reason};
@@ -39,7 +39,7 @@ pub(crate) struct DecodedPayload {
     ends: Vec<usize>,
     depth: u32,
     limit_bytes: usize,
-    /// Unusable parts, each as a payload of its own.
+    /// The rejected parts of the payload, each with its bytes.
     pub rejected: Vec<(Rejection, Vec<u8>)>,
     /// Each distinct warning is logged once in a run.
     pub warnings: Vec<String>,
@@ -108,7 +108,7 @@ impl DecodedPayload {
         write_json_string(&mut self.json, text);
     }
 
-    /// Appends a value that is valid JSON as it is displayed.
+    /// Appends a value whose `Display` output is valid JSON.
     pub fn literal(&mut self, value: impl Display) {
         self.separate();
         write!(self.json, "{value}").expect("writing to memory does not fail");

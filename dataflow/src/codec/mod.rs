@@ -63,7 +63,7 @@ fn schema_bytes(settings: &CodecUse) -> Result<Vec<u8>, &'static str> {
         .ok_or("schema must be a path in quotes, or \"data:;base64,…\"")
 }
 
-/// Returns whether every output has this member, so that a schema need not.
+/// Returns whether `member` is an envelope field, which every output has and a schema may omit.
 fn is_envelope(member: &str) -> bool {
     matches!(member, "event_type" | "timestamp")
 }
@@ -83,7 +83,7 @@ pub struct Codec {
     pub(crate) encoder: Option<CodecEncoder>,
 }
 
-/// The description of a stateless codec for `.from` alone that takes no parameters.
+/// Describes a stateless, decode-only codec without parameters.
 const fn info(name: &'static str, framing: Framing) -> CodecInfo {
     CodecInfo {
         name,
@@ -106,7 +106,7 @@ impl Codec {
 /// The first payload in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// It has this many bytes.
+    /// The payload's length in bytes.
     Complete(usize),
     Incomplete,
     Invalid,
@@ -116,7 +116,7 @@ pub(crate) trait PayloadDecoder: Debug + Send + Sync {
     /// Appends the records of a payload. After an error, the caller discards them and rejects the whole payload.
     fn decode(&self, payload: &[u8], topic: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection>;
 
-    /// Adds what it has learned from earlier messages to a checkpoint.
+    /// Saves the decoder's state to a checkpoint.
     fn save(&self, _state: &mut CodecState) {}
 
     fn restore(&self, _state: &CodecState) {}
@@ -126,12 +126,12 @@ pub(crate) trait PayloadDecoder: Debug + Send + Sync {
 pub(crate) struct CodecEncoder {
     /// The media type.
     pub content_type: &'static str,
-    /// Whether several payloads can be joined by line breaks, and sent again without effect.
+    /// Whether several payloads can be joined by line breaks and resent idempotently.
     pub is_batchable: bool,
     pub encode: fn(&CodecUse, &OutputValue<'_>, &mut Vec<u8>) -> Result<(), EncodeError>,
 }
 
-/// What an output is to contain.
+/// The contents of an output to encode.
 pub(crate) struct OutputValue<'v> {
     pub event: &'v Arc<str>,
     /// The event time in ns.
@@ -157,7 +157,7 @@ impl OutputValue<'_> {
 #[error("{0}")]
 pub struct EncodeError(pub(crate) String);
 
-/// What decoders have learned from earlier messages. Checkpoints store it.
+/// The checkpointed state of stateful decoders.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CodecState {
     #[serde(default)]

@@ -104,7 +104,7 @@ impl PayloadDecoder for MsgpackDecoder {
 
 struct MsgpackReader<'p, 'o> {
     rest: &'p [u8],
-    /// Of the payload.
+    /// The payload's total length.
     length: usize,
     /// The offset of the last item.
     at: usize,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The package of the well-known types.
 const WELL_KNOWN: &str = "google.protobuf";
-/// Message types that an error lists.
+/// The maximum number of message types listed in an error.
 const SHOWN_TYPES: usize = 20;
 
 pub(super) static CODEC: Codec = Codec {
@@ -156,7 +156,7 @@ fn key_text(key: &MapKey) -> String {
     }
 }
 
-/// Timestamps, durations, wrappers and `Struct` become the values that they stand for.
+/// Unwraps timestamps, durations, wrappers and `Struct` to plain JSON values.
 fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
     let descriptor = message.descriptor();
     let ns = || {

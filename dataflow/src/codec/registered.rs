@@ -1,4 +1,4 @@
-//! The schemas of a registry, which convert the body of a framed payload to JSON and back.
+//! Schemas from a schema registry, which convert the body of a framed payload to and from JSON.
 
 use super::avro::AvroSchema;
 use super::protobuf::write_message;
@@ -68,7 +68,7 @@ impl RegistrySchema {
         Ok(out.records().next().unwrap_or_default().to_vec())
     }
 
-    /// Appends the body for JSON. Protobuf uses the first message of the schema.
+    /// Encodes `json` and appends it as a body. Protobuf uses the schema's first message type.
     pub fn write_body(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         match &self.0 {
             SchemaKind::Json => out.extend_from_slice(json),

@@ -1,4 +1,4 @@
-//! What users should know of how their fields are read: said once for each field, wherever it comes to light.
+//! Warnings about how input fields are decoded. Each is reported once per field.
 
 use super::tables::{InputTable, KeyId};
 use crate::column::Column;
@@ -8,10 +8,10 @@ use rarog_lang::value::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// From here on integers are floats.
+/// Integers of at least this magnitude are parsed as floats.
 const BEYOND_INT: f64 = 9_223_372_036_854_775_808.0;
 
-/// A member of a field that may in truth be a field with a dot in its name.
+/// A member access that may have been meant as a field with a dot in its name.
 #[derive(Debug)]
 pub(super) struct DottedName {
     pub field: KeyId,
@@ -20,7 +20,7 @@ pub(super) struct DottedName {
     pub name: String,
 }
 
-/// What is to be said, and what was.
+/// The warnings seen so far, and those not yet reported.
 #[derive(Debug, Default)]
 pub(super) struct Advice {
     texts: Mutex<(BTreeSet<String>, Vec<String>)>,
@@ -37,7 +37,7 @@ impl Advice {
         }
     }
 
-    /// What has not been said yet.
+    /// Takes the warnings that have not been reported yet.
     pub fn take(&self) -> Vec<String> {
         if !self.has_new.swap(false, Ordering::AcqRel) {
             return Vec::new();
@@ -45,7 +45,7 @@ impl Advice {
         std::mem::take(&mut self.texts.lock().1)
     }
 
-    /// A key `Mem.total` came, and the program reads a field `Mem`, which did not.
+    /// Warns that a record has a key like `Mem.total`, while the program reads the absent field `Mem`.
     #[cold]
     pub fn dotted(&self, table: &InputTable, name: &str) {
         let event = &table.event;
@@ -54,7 +54,7 @@ impl Advice {
         ));
     }
 
-    /// Looks for integers that became floats in a column by which records are kept apart.
+    /// Warns if a key column contains integers that overflowed to floats.
     pub fn check_key(&self, table: &InputTable, name: &str, column: &Column) {
         let is_beyond = |float: f64| float.abs() >= BEYOND_INT;
         let found = match column {
@@ -72,7 +72,7 @@ impl Advice {
     }
 }
 
-/// The columns of a layout by which operators keep records apart.
+/// Returns the columns of a layout that operators use as keys.
 pub(super) fn key_columns(plan: &Plan, layout: u32) -> Vec<u32> {
     let mut columns = BTreeSet::new();
     let mut take = |input: Option<&u32>, value: &Expr| {

@@ -1,4 +1,4 @@
-//! Columns while a chunk is being read: values are appended row by row, and taken back if the record turns out unusable.
+//! Column builders. Values are appended row by row, and rolled back if the record is rejected.
 
 use super::recipe::Action;
 use super::string::unescape;
@@ -11,14 +11,14 @@ use rarog_lang::eval::written_time::TimeReader;
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// The texts of a chunk: what it says as it came, and what had to be unescaped.
+/// The string buffers of a chunk: the raw input and the unescaped strings.
 pub(super) struct ChunkTexts<'t> {
     pub text: &'t str,
     pub extra: String,
 }
 
 impl ChunkTexts<'_> {
-    /// A text as a span, unescaped first if need be.
+    /// Returns the span of a string token, unescaping it if necessary.
     #[inline(always)]
     fn span(&mut self, token: JsonToken) -> StrSpan {
         if token.kind == JsonKind::Escaped { self.unescaped(token) } else { token.span() }
@@ -32,21 +32,21 @@ impl ChunkTexts<'_> {
         (start as u32 | EXTRA_BIT, (self.extra.len() - start) as u32)
     }
 
-    /// A text that does not stand in the chunk, as a span.
+    /// Stores a string that is not part of the chunk and returns its span.
     pub fn added(&mut self, text: &str) -> StrSpan {
         let start = self.extra.len();
         self.extra.push_str(text);
         (start as u32 | EXTRA_BIT, text.len() as u32)
     }
 
-    /// What stands in a token's span.
+    /// Returns the raw text of a token.
     #[inline(always)]
     pub fn raw(&self, token: JsonToken) -> &str {
         let (from, len) = token.span();
         &self.text[from as usize..(from + len) as usize]
     }
 
-    /// A text, unescaped.
+    /// Calls `read` with the unescaped string.
     pub fn with_text<R>(&self, token: JsonToken, read: impl FnOnce(&str) -> R) -> R {
         if token.kind != JsonKind::Escaped {
             return read(self.raw(token));
@@ -71,7 +71,7 @@ impl ChunkTexts<'_> {
     }
 }
 
-/// Values of one machine type; `valid` is empty as long as there is no null.
+/// Values of one primitive type. `valid` stays empty until the first null.
 pub(super) struct Scalars<T> {
     values: Vec<T>,
     valid: Vec<bool>,
@@ -123,7 +123,7 @@ impl<T: Copy + Default> Scalars<T> {
 
 /// A column that is being filled.
 pub(super) enum ColumnBuilder {
-    /// A field of any type of which nothing but nulls has come.
+    /// An `any` field that has only had nulls so far.
     Nulls(usize),
     Bool(Scalars<bool>),
     Int(Scalars<i64>),
@@ -149,7 +149,6 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends null.
     pub fn push_null(&mut self) {
         match self {
             ColumnBuilder::Nulls(count) => *count += 1,
@@ -170,7 +169,7 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends an int; `None`: it is another column.
+    /// Appends an int. Returns `None` if the column has another type.
     #[inline(always)]
     pub fn push_int(&mut self, int: i64) -> Option<()> {
         let ColumnBuilder::Int(scalars) = self else { return None };
@@ -178,7 +177,7 @@ impl ColumnBuilder {
         Some(())
     }
 
-    /// Appends a float; `None`: it is another column.
+    /// Appends a float. Returns `None` if the column has another type.
     #[inline(always)]
     pub fn push_float(&mut self, float: f64) -> Option<()> {
         let ColumnBuilder::Float(scalars) = self else { return None };
@@ -186,7 +185,7 @@ impl ColumnBuilder {
         Some(())
     }
 
-    /// Appends a time; `None`: it is another column.
+    /// Appends a timestamp. Returns `None` if the column has another type.
     #[inline(always)]
     pub fn push_time(&mut self, ns: i64) -> Option<()> {
         let ColumnBuilder::Time(scalars) = self else { return None };
@@ -194,7 +193,7 @@ impl ColumnBuilder {
         Some(())
     }
 
-    /// Appends a text without escapes; `None`: it is another column.
+    /// Appends a string without escapes. Returns `None` if the column has another type.
     #[inline(always)]
     pub fn push_span(&mut self, span: StrSpan) -> Option<()> {
         let ColumnBuilder::Str(spans) = self else { return None };
@@ -202,7 +201,6 @@ impl ColumnBuilder {
         Some(())
     }
 
-    /// Takes back what is behind this many rows.
     pub fn truncate(&mut self, rows: usize) {
         match self {
             ColumnBuilder::Nulls(count) => *count = rows.min(*count),
@@ -216,7 +214,7 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends a token of a field of any type.
+    /// Appends a token to the column of an `any` field.
     #[inline]
     pub fn push_any(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>) {
         match (&mut *self, token.kind) {
@@ -235,7 +233,7 @@ impl ColumnBuilder {
         }
     }
 
-    /// Becomes a column that takes values of this kind, too.
+    /// Widens the column so that it also accepts values of this kind.
     #[cold]
     fn widen(&mut self, kind: JsonKind, texts: &ChunkTexts<'_>) {
         let rows = texts.text.len() / 128;
@@ -298,7 +296,7 @@ impl ChunkTexts<'_> {
     }
 }
 
-/// A token as a declared type has it.
+/// Converts a token to a declared `int`.
 #[inline(always)]
 fn int(token: JsonToken) -> Option<i64> {
     match token.kind {
@@ -321,7 +319,7 @@ fn bool(token: JsonToken) -> Option<bool> {
     matches!(token.kind, JsonKind::False | JsonKind::True).then_some(token.kind == JsonKind::True)
 }
 
-/// The time that a number or text is.
+/// Parses a number or string token as a timestamp.
 #[inline(always)]
 pub(super) fn time_of(token: JsonToken, texts: &ChunkTexts<'_>, times: &TimeReader) -> Option<i64> {
     match token.kind {
@@ -336,7 +334,7 @@ fn duration(token: JsonToken, texts: &ChunkTexts<'_>) -> Option<i64> {
     if token.is_text() { texts.with_text(token, parse_duration) } else { None }
 }
 
-/// Appends a token to the column of a declared field; `None`: a misfit.
+/// Appends a token to the column of a declared field. Returns `None` on a type mismatch.
 #[inline(always)]
 pub(super) fn push(
     build: &mut ColumnBuilder,
@@ -349,7 +347,7 @@ pub(super) fn push(
     push_plain(build, action, ty, token, texts, times).or_else(|| push_written(build, ty, token, texts, times))
 }
 
-/// Appends what is written in another way than its type, such as a number in a text; `None`: a misfit.
+/// Appends a token that needs coercion, such as a number in a string. Returns `None` on a type mismatch.
 #[cold]
 fn push_written(
     build: &mut ColumnBuilder,
@@ -373,7 +371,7 @@ fn push_written(
     Some(())
 }
 
-/// Appends a token that is written as its type is; `None`: it is not, and nothing has changed.
+/// Appends a token that needs no coercion. Otherwise returns `None` and leaves the column unchanged.
 #[inline(always)]
 fn push_plain(
     build: &mut ColumnBuilder,
@@ -398,7 +396,7 @@ fn push_plain(
     Some(())
 }
 
-/// Does a token fit a declared type?
+/// Returns whether a token is valid for a declared type.
 #[inline(always)]
 pub(super) fn fits(action: Action, ty: &Type, token: JsonToken, texts: &ChunkTexts<'_>, times: &TimeReader) -> bool {
     if token.kind == JsonKind::Null {

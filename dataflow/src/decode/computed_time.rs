@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct TimeExpression {
-    /// The fields that it reads as columns.
+    /// The fields that the expression reads as columns.
     pub fields: Vec<(KeyId, Type)>,
     pub value: Expr,
     pub functions: Arc<[Function]>,

@@ -37,18 +37,18 @@ struct ChunkTimes<'c> {
 pub struct Decoder {
     pub(super) tables: InputTables,
     readings: Arc<TopicReadings>,
-    /// Lines of a file that stands in the place of all sources.
+    /// The decoding rules for a file that replaces all sources.
     all_lines: TopicReading,
-    /// One pool per way of ending a record: what is learned in one does not hold in the other.
+    /// One pool per record terminator, because templates learned with one are invalid with the other.
     lines: ScannerPool,
     messages: ScannerPool,
 }
 
-/// What threads that are not decoding have left for those that will.
+/// Idle scanners, shared by the decoding threads.
 #[derive(Default)]
 struct ScannerPool(Mutex<Vec<PooledScanner>>);
 
-/// What is kept from chunk to chunk.
+/// Scanner state that is reused across chunks.
 #[derive(Default)]
 struct PooledScanner {
     scanner: Scanner,
@@ -68,12 +68,12 @@ impl ScannerPool {
     }
 }
 
-/// A line or message that cannot be used.
+/// A rejected line or message.
 #[derive(Debug)]
 pub(super) struct InvalidRecord {
-    /// Its index among those that were decoded.
+    /// The index of the line or message in the chunk.
     pub index: usize,
-    /// Its first byte and the one behind its last.
+    /// The half-open byte range.
     pub span: (usize, usize),
     pub decode_error: Box<DecodeError>,
 }
@@ -83,7 +83,7 @@ impl InvalidRecord {
         InvalidRecord { index, span, decode_error: Box::new(DecodeError::new(reason, detail)) }
     }
 
-    /// Says what is wrong if it is not UTF-8, and then came like this.
+    /// Reports invalid UTF-8 in the error detail. `invalid` holds the original bytes in that case.
     fn explained(mut self, invalid: Option<&Vec<u8>>) -> InvalidRecord {
         let error = invalid.and_then(|raw| std::str::from_utf8(raw).err());
         if let (Reason::BadJson, Some(error)) = (self.decode_error.reason, error) {
@@ -92,7 +92,7 @@ impl InvalidRecord {
         self
     }
 
-    /// `invalid`: how it came, if that is not UTF-8.
+    /// `invalid` holds the original bytes if they are not UTF-8.
     fn into_dead(self, chunk: u64, text: &[u8], invalid: Option<&Vec<u8>>) -> DeadRecord {
         let raw = invalid.map_or(text, Vec::as_slice);
         let InvalidRecord { index, span, decode_error } = self.explained(invalid);
@@ -108,11 +108,11 @@ impl InvalidRecord {
     }
 }
 
-/// Parts of a text that were not UTF-8, by their first byte.
+/// The original bytes of lines or messages with invalid UTF-8, by start offset.
 type InvalidUtf8 = HashMap<usize, Vec<u8>>;
 
-/// The bytes as text. Parts (lines, messages) that are not UTF-8 are handed back, and have control characters for their
-/// non-ASCII bytes in the text: nothing in it can be a record then.
+/// Converts bytes to a string. Lines or messages with invalid UTF-8 are returned separately. In the string, their
+/// non-ASCII bytes are replaced by control characters, so that they fail to parse.
 pub(super) fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<str>, InvalidUtf8) {
     if let Ok(text) = simdutf8::basic::from_utf8(bytes) {
         return (shared(text), InvalidUtf8::new());
@@ -369,7 +369,7 @@ impl Decoder {
         CsvLayout::clone(layout).fitted(&self.tables).missing(&self.tables.inputs[input as usize])
     }
 
-    /// The columns of a text as the inputs declare them.
+    /// Applies the inputs' declarations to the CSV layout, if any.
     pub(super) fn fitted(&self, syntax: &TextSyntax) -> TextSyntax {
         match syntax {
             TextSyntax::Csv(layout) => {
@@ -380,7 +380,7 @@ impl Decoder {
         }
     }
 
-    /// Decodes what has become lines of JSON.
+    /// Decodes input that was translated to JSON lines.
     fn translated(
         &self,
         reading: &TopicReading,
@@ -427,7 +427,7 @@ impl Decoder {
         self.take_apart(chunk, &numbered.collect::<Vec<_>>(), ChunkTimes { default_time: arrival, carry: None }, dead)
     }
 
-    /// Lines that are JSON objects one by one; the chunk comes back if some are messages that have to be taken apart.
+    /// Decodes lines that each hold one JSON object. Returns the chunk as the error if some lines need splitting first.
     fn objects(
         &self,
         chunk: Chunk,
@@ -460,8 +460,8 @@ impl Decoder {
         Ok(conclude(chunk, builder, &place, text, letters, scanner, &self.lines))
     }
 
-    /// Messages, or lines that are read like them, by their indices and the event times that stand beside them. `dead` is
-    /// given the part of the message that cannot be used, if it is not all of it.
+    /// Splits and decodes messages, or lines treated as messages. `dead` receives the rejected part of a message, or
+    /// `None` if all of it is rejected.
     fn take_apart<'m>(
         &self,
         chunk: Chunk,
@@ -519,7 +519,7 @@ impl Decoder {
     }
 }
 
-/// Gives records without a time that of the last one before them, and says the last one's to the next chunk.
+/// Fills missing timestamps from the preceding record, and passes the last timestamp to the next chunk.
 fn pass_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     if let Some(time) = builder.last_time() {
         carry.pass(time);
@@ -532,7 +532,7 @@ fn pass_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     }
 }
 
-/// `place`: where the record is that begins at this byte, as its dead letter would say it.
+/// `place` returns the location, in the form of a dead letter, of the record that starts at a byte offset.
 fn conclude(
     mut chunk: Chunk,
     builder: RowBuilder<'_>,

@@ -1,23 +1,23 @@
-//! The entries of an object that has been validated before, one after the other, without building values.
+//! Iterates over the entries of an already validated JSON object, without building values.
 
 use super::string::string;
 use super::token::{JsonToken, behind, blank, value};
 
-/// Entries of an object: keys as they stand there, and tokens whose spans are places in its text.
+/// An iterator over raw keys and value tokens, whose spans point into the object's text.
 pub(crate) struct Entries<'t> {
     text: &'t str,
     rest: &'t [u8],
     plain: bool,
 }
 
-/// The entries of the object that the text is.
+/// Returns the entries of the JSON object in `text`.
 pub(crate) fn entries(text: &str) -> Entries<'_> {
     let rest = behind(blank::<false>(text.as_bytes()), 1);
     Entries { text, rest: blank::<false>(rest), plain: true }
 }
 
 impl Entries<'_> {
-    /// Was everything as expected so far, and no key escaped?
+    /// Returns whether all entries so far were well-formed and had no escapes in their keys.
     pub fn is_plain(&self) -> bool {
         self.plain
     }

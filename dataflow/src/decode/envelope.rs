@@ -1,4 +1,4 @@
-//! What a message has beside its topic and payload.
+//! Message metadata other than the topic and payload.
 
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;

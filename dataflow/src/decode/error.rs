@@ -1,17 +1,17 @@
 //! Rejected records and the reasons for rejection (docs/dead-letters.md).
 
-/// Why a line or message is no record.
+/// Why a line or message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reason {
     /// Not JSON, or nested deeper than the limit.
     BadJson,
-    /// JSON, but no object.
+    /// Valid JSON, but not an object.
     NotObject,
-    /// Not text, where text is asked for.
+    /// Not valid text, although the format requires it.
     BadText,
-    /// The field that is to be taken apart is no array.
+    /// The field to unnest is not an array.
     NoArray,
-    /// Nothing says which type it has.
+    /// The event type cannot be determined.
     NoType,
     /// Not a line of the `.evt` format.
     BadLine,
@@ -19,7 +19,7 @@ pub(crate) enum Reason {
     BadPayload,
     /// A Sparkplug metric whose alias no birth message has defined.
     UnknownAlias,
-    /// The time field is there and cannot be read.
+    /// The time field is present but cannot be parsed.
     BadEventTime,
     /// A declared field has a value of another type.
     BadField,

@@ -1,4 +1,4 @@
-//! The event time of a record: which field tells it, and what is said of a field that does not.
+//! Extracts the event time of a record, and reports missing or invalid timestamps.
 
 use super::column_builder::time_of;
 use super::decoder::Decoder;
@@ -15,17 +15,17 @@ use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
 use rarog_lang::value::{Type, Value};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The remedy for a time field that is not the time of its record.
+/// The hint for a time field that is not the event time.
 const BY_ARRIVAL: &str = "If it is a business date, use the arrival time: .from(…, timestamp: null)";
 
-/// A field that tells the time of a record, or should.
+/// A field that should hold the event time.
 struct TimeField<'r> {
     name: &'r str,
-    /// Its value.
+    /// The field's value.
     json: &'r str,
 }
 
-/// Something to say of a record that is used all the same.
+/// A warning about a record that is still accepted.
 pub(super) struct Remark {
     /// The first byte of the record.
     pub start: usize,
@@ -33,7 +33,7 @@ pub(super) struct Remark {
 }
 
 impl<'t> RowBuilder<'t> {
-    /// The event time; `None`: that of the last record of the chunk before.
+    /// Returns the event time, or `None` if it is inherited from the last record of the previous chunk.
     #[inline(always)]
     pub(super) fn time(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
         let ScannedRecord { recipe, tokens, .. } = record;
@@ -77,7 +77,7 @@ impl<'t> RowBuilder<'t> {
         }))
     }
 
-    /// The time that a token tells. What most records have is read at once.
+    /// Parses a token as a timestamp, with a fast path for the common formats.
     #[inline(always)]
     fn told_time(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
         let usual = match token.kind {
@@ -93,7 +93,7 @@ impl<'t> RowBuilder<'t> {
         time_of(token, &self.texts, self.tables.times(recipe.input))
     }
 
-    /// The field that the program names for the time, if the record has it.
+    /// Returns the declared time field, if the record has it.
     #[cold]
     fn declared_time(&self, record: ScannedRecord<'_>) -> Option<TimeField<'t>> {
         let text = self.texts.text;
@@ -107,7 +107,7 @@ impl<'t> RowBuilder<'t> {
         (json != "null").then_some(TimeField { name, json })
     }
 
-    /// The fields that tell the time if the program names none, the first that counts first.
+    /// Returns the default time fields in order of precedence.
     fn usual_times<'r>(&self, record: ScannedRecord<'r>) -> impl Iterator<Item = TimeField<'t>> + use<'r, 't> {
         let text = self.texts.text;
         let fields = record.recipe.times.iter().map(move |(index, key)| TimeField {
@@ -121,7 +121,7 @@ impl<'t> RowBuilder<'t> {
         record.recipe.input.map(|input| &self.tables.inputs[input as usize])
     }
 
-    /// Why a field tells no time.
+    /// Describes why a field is not a valid timestamp.
     fn complaint(&self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> String {
         let event = self.table(record).map_or("", |table| &table.event);
         let times = self.tables.times(record.recipe.input);
@@ -185,8 +185,8 @@ impl<'t> RowBuilder<'t> {
         Ok(())
     }
 
-    /// A record has none of the usual fields for the time, or none that can be read. The latter must not pass for a record
-    /// without a time where results depend on it, unless the program says that the field is something else.
+    /// Handles a record without a valid default time field. An unparsable one is an error if results depend on time,
+    /// unless the field is declared with another type.
     #[cold]
     fn miss_time(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let is_taken = self.reading.is_none_or(|reading| reading.fate(record.recipe.input) == RecordFate::Taken);
@@ -215,7 +215,7 @@ impl<'t> RowBuilder<'t> {
         Ok(())
     }
 
-    /// A record has none of the fields that tell the time, and its event has one for it.
+    /// Warns once if a record has no timestamp although its event declares a time field.
     #[inline(always)]
     fn note_untimed(&mut self, record: ScannedRecord<'_>) {
         let is_said = |table: &InputTable| !table.needs_time || table.said.untimed.load(Ordering::Relaxed);
@@ -235,13 +235,13 @@ impl<'t> RowBuilder<'t> {
         self.remarks.extend(said_once(&table.said.untimed, table, record, text));
     }
 
-    /// Live: a record is from before 2000.
+    /// Warns in a live run about a timestamp before 2000.
     #[cold]
     pub(super) fn doubt_time(&mut self, record: ScannedRecord<'_>, time: i64) {
         let Some(table) = self.table(record) else { return };
         let times = self.tables.times(record.recipe.input);
         let told = |field: &TimeField<'_>| read_time(field.json, times) == Ok(time);
-        // Else its line says the time, and that is meant.
+        // Otherwise the time is the line's explicit offset, which is intended.
         let Some(field) = self.declared_time(record).or_else(|| self.usual_times(record).find(told)).filter(told)
         else {
             return;
@@ -262,8 +262,8 @@ impl<'t> RowBuilder<'t> {
 }
 
 impl Decoder {
-    /// Does a record that has this as `@timestamp`, `timestamp` or `ts` tell its time, or is it refused because it does not? Else
-    /// it has the time of its arrival.
+    /// Returns whether this value of `@timestamp`, `timestamp` or `ts` sets the event time or gets the record rejected.
+    /// Otherwise the record gets its arrival time.
     pub fn heeds_time(&self, json: &str) -> bool {
         let inputs = || {
             self.tables
@@ -281,7 +281,7 @@ impl Decoder {
     }
 }
 
-/// Says something of an event type that streams read, once in a run.
+/// Creates a warning once per run for an event type that streams read.
 fn said_once(
     said: &AtomicBool,
     table: &InputTable,

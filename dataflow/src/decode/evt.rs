@@ -7,7 +7,7 @@
 //! Login("u1", true)
 //! {"event_type":"A","data":{"i":1}}
 //! ```
-//! Lines become JSON lines, which the one decoder for JSON takes from there.
+//! Lines are translated to JSON lines and passed to the JSON decoder.
 
 use super::decoder::InvalidRecord;
 use super::error::Reason;
@@ -16,8 +16,8 @@ use super::translation::{TranslatedLine, Translation};
 use super::{JSON_DEPTH, MESSAGE_BYTES};
 use rarog_lang::evt::{JsonEvent, LineContent, content, write_event};
 
-/// Translates lines; `batch` is the offset of the last BATCH above them, ns; `invalid` says which are not UTF-8, `declares_data` which
-/// events have a field `data`.
+/// Translates lines. `batch` is the offset in ns of the last preceding BATCH. `invalid` identifies lines that are not
+/// UTF-8, and `declares_data` events that have a field `data`.
 pub(super) fn translate(
     text: &str,
     mut batch: i64,
@@ -71,7 +71,7 @@ pub(super) fn translate(
     to
 }
 
-/// Lets the fields of an event stand beside its type if one of them is called `data`, as the object would be that they are in.
+/// Flattens the `data` wrapper if the event declares a field named `data`, which would conflict with it.
 fn without_envelope(text: &mut String, start: usize, declares_data: impl Fn(&str) -> bool) {
     const TYPE: &str = "{\"event_type\":\"";
     const DATA: &str = "\",\"data\":{";
@@ -85,9 +85,9 @@ fn without_envelope(text: &mut String, start: usize, declares_data: impl Fn(&str
     }
 }
 
-/// The offset of the last BATCH line in these lines, ns; `before` if there is none.
+/// Returns the offset in ns of the last BATCH line, or `before` if there is none.
 pub fn batch_offset_behind(lines: &[u8], before: i64) -> i64 {
-    // Most chunks have none, which is found out several times faster in this direction.
+    // Most chunks have none, and a forward search detects that several times faster.
     if memchr::memmem::find(lines, b"BATCH").is_none() {
         return before;
     }
@@ -200,12 +200,12 @@ mod tests {
 
     #[test]
     fn texts_that_begin_like_arrays_are_read_once() {
-        // Each of them could be an array with all that follow in it, until the line ends without a bracket.
+        // Each bracket could open an array that contains the rest, until the line ends without closing it.
         let line = |count: usize| format!("E({}[1, 2", "[x}, ".repeat(count));
         let texts: String = (0..40).map(|number| format!(r#""field_{number}":"[x}}","#)).collect();
         let expected = format!(r#"{{"event_type":"E","data":{{{texts}"field_40":"[1, 2"}}}}"#);
         assert_eq!(json(&line(40)), Some(expected));
-        assert_eq!(json(&line(100_000)), None, "that would be too many arrays inside of each other");
+        assert_eq!(json(&line(100_000)), None, "exceeds the nesting limit");
     }
 
     #[test]
@@ -229,6 +229,6 @@ mod tests {
             assert_eq!(batch_offset_behind(text.as_bytes(), 9), expected, "{text}");
         }
         let long = format!("BATCH 5\n# {}\n", "BATCH ".repeat(1 << 17));
-        assert_eq!(batch_offset_behind(long.as_bytes(), 9), 5 * NS_PER_MS, "a line is looked at once");
+        assert_eq!(batch_offset_behind(long.as_bytes(), 9), 5 * NS_PER_MS, "each line is scanned once");
     }
 }

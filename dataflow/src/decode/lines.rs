@@ -1,4 +1,4 @@
-//! A buffer of JSON lines, record by record.
+//! Decodes a buffer of JSON lines.
 
 use super::decoder::InvalidRecord;
 use super::error::{DecodeError, Reason};
@@ -10,7 +10,7 @@ use super::template::FollowedRecord;
 use super::token::{blank, document, first};
 use super::{JSON_DEPTH, MESSAGE_BYTES};
 
-/// Some of the lines are messages that have to be taken apart first.
+/// Some lines are messages that must be split first.
 pub(super) struct HasMessages;
 
 /// A scanned record and the byte offset at which it starts.
@@ -20,7 +20,7 @@ pub(super) struct LocatedObject {
     pub record: ScannedObject,
 }
 
-/// Decodes every line; `offset` has the event time that stands beside a line. Gives back what cannot be used.
+/// Decodes every line and returns the rejected ones. `offset` returns the explicit event time of a line.
 pub(super) fn each_line(
     scanner: &mut Scanner,
     text: &str,
@@ -75,7 +75,7 @@ pub(super) fn each_line(
     Ok(refused)
 }
 
-/// First byte of each line and the one behind its last.
+/// Returns the half-open byte range of each line.
 pub(super) fn line_spans(bytes: &[u8]) -> Vec<(usize, usize)> {
     let mut spans = Vec::new();
     let mut start = 0;
@@ -87,13 +87,13 @@ pub(super) fn line_spans(bytes: &[u8]) -> Vec<(usize, usize)> {
     spans
 }
 
-/// The line break behind `start`, or the end.
+/// Returns the offset of the next line break from `start`, or the length of `bytes`.
 pub(super) fn end_of_line(bytes: &[u8], start: usize) -> usize {
     memchr::memchr(b'\n', &bytes[start..]).map_or(bytes.len(), |length| start + length)
 }
 
-/// Takes a record that begins at `start` and follows a template; gives where its line or message ends, which is `end` if
-/// that is known.
+/// Decodes the record at `start` if it matches a template. Returns the end offset of its line or message, which must
+/// equal `end` if that is given.
 #[inline(always)]
 pub(super) fn follow<const LINES: bool>(
     scanner: &mut Scanner,
@@ -132,15 +132,15 @@ pub(super) fn follow<const LINES: bool>(
                 return Some(stop);
             }
         }
-        // Whatever it is, the scanner finds it out.
+        // No match: roll back. The scanner is the fallback.
         builder.take_back(input);
     }
     None
 }
 
-/// Takes a record that has been scanned. Of messages the size was looked at before topics gave them fields.
+/// Appends a scanned record. Message sizes were already checked, before topic fields were added.
 ///
-/// Most records follow a template: what they take is faster without this beside it.
+/// Not inlined, which keeps the common template path fast.
 #[inline(never)]
 pub(super) fn take<const LINES: bool>(
     scanner: &mut Scanner,
@@ -179,7 +179,7 @@ fn too_large(bytes: usize) -> Box<DecodeError> {
     decode_error(Reason::TooLarge, format!("{bytes} bytes; the limit is {MESSAGE_BYTES}"))
 }
 
-/// Why a line or message that the scanner did not take cannot be used.
+/// Returns the error for a line or message that the scanner rejected.
 #[cold]
 pub(super) fn invalid<const LINES: bool>(bytes: &[u8], start: usize, end: usize) -> Box<DecodeError> {
     if end - start > MESSAGE_BYTES {
@@ -195,12 +195,12 @@ pub(super) fn invalid<const LINES: bool>(bytes: &[u8], start: usize, end: usize)
     decode_error(Reason::BadJson, why_not_json(&bytes[start..end]))
 }
 
-/// What is wrong with a document, in words.
+/// Describes why a document is invalid JSON.
 fn why_not_json(bytes: &[u8]) -> String {
     if depth(bytes) > JSON_DEPTH as usize {
         return format!("nested deeper than {JSON_DEPTH}");
     }
-    // Structure first: the second reader looks into the escapes of texts, too.
+    // Check the structure first. The second parse also validates string escapes.
     if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(bytes) {
         let before = bytes[..error.column().saturating_sub(1).min(bytes.len())].trim_ascii_end();
         let closes = bytes.get(error.column().saturating_sub(1)).is_some_and(|byte| matches!(byte, b'}' | b']'));
@@ -216,7 +216,7 @@ fn why_not_json(bytes: &[u8]) -> String {
     }
 }
 
-/// How deep brackets nest, those in texts aside.
+/// Returns the maximum nesting depth, ignoring brackets in strings.
 fn depth(bytes: &[u8]) -> usize {
     let mut open = 0_usize;
     let mut deepest = 0;

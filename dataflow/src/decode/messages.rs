@@ -17,7 +17,7 @@ use super::tables::InputTables;
 use super::transcode::Transcoding;
 use rarog_lang::eval::text::write_json_string;
 
-/// Stands behind each record: JSON has it nowhere, so that no record runs into the next.
+/// Terminates each record. It is invalid anywhere in JSON, so no record can run into the next.
 const BEHIND: u8 = 0;
 
 /// A message as received.
@@ -35,7 +35,7 @@ impl<'m> IncomingMessage<'m> {
     }
 }
 
-/// A message with its index and the event time that stands beside it, ns.
+/// A message with its index and its explicit event time in ns.
 pub(super) type PlacedMessage<'m> = (usize, IncomingMessage<'m>, Option<i64>);
 
 /// The index of a message in its chunk, and the event time that came with it, if any.
@@ -50,11 +50,11 @@ pub(super) struct MessagePlace {
 pub(super) struct RecordBuffer<'m> {
     pub bytes: Vec<u8>,
     pub records: Vec<BufferedRecord<'m>>,
-    /// Messages that could not be taken apart, in order; each with the unusable part, unless that is all of it.
+    /// Messages that could not be split, in order, each with the rejected part unless that is the whole message.
     pub refused: Vec<(InvalidRecord, Option<Vec<u8>>)>,
     pub notes: DecodeNotes,
     pub transcoding: Transcoding,
-    /// That of the message that is being added.
+    /// The envelope of the message being added.
     pub envelope: Option<&'m dyn BrokerEnvelope>,
 }
 
@@ -62,10 +62,10 @@ pub(super) struct RecordBuffer<'m> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BufferedRecord<'m> {
     pub span: (usize, usize),
-    /// Index of the message or line that it is of.
+    /// The index of the originating message or line.
     pub message: usize,
     pub reading: &'m FormReading,
-    /// Event time that stands beside a line, ns.
+    /// The explicit event time of a line, in ns.
     pub offset: Option<i64>,
     pub part: MessagePart,
     pub envelope: Option<&'m dyn BrokerEnvelope>,
@@ -77,16 +77,16 @@ pub(super) enum MessagePart {
     Whole,
     /// An element of an array.
     Element,
-    /// An element of the array that is taken apart; what it has of itself begins at this byte of the record.
+    /// An element of the unnested array. Its own members start at this byte offset in the record.
     Each {
         own_begins: usize,
-        /// Is it an object, whose members are those of the record?
+        /// Whether the element is an object, whose members are merged into the record.
         is_object: bool,
     },
 }
 
 impl BufferedRecord<'_> {
-    /// The part of its message that the record is, as a message of its own; `None`: it is all of it.
+    /// Returns this record as a standalone message, or `None` if it is the whole message.
     pub fn part_of_message(&self, text: &str) -> Option<Vec<u8>> {
         let part = self.part_as_json(text)?;
         Some(if self.reading.codec.is_some() { super::transcode::marked(&part) } else { part })
@@ -116,7 +116,6 @@ impl BufferedRecord<'_> {
 }
 
 impl<'m> RecordBuffer<'m> {
-    /// Room for these messages.
     pub fn with_room(messages: &[PlacedMessage<'m>]) -> RecordBuffer<'m> {
         let sizes = messages.iter().map(|(_, message, _)| message.payload.len() + 1);
         let (bytes, count) = sizes.fold((0, 0), |(bytes, count), size| (bytes + size, count + 1));
@@ -135,7 +134,7 @@ impl<'m> RecordBuffer<'m> {
         }
     }
 
-    /// Adds the text that `write` appends, with the fields that the topic gives.
+    /// Adds the text that `write` appends, plus the fields derived from the topic.
     pub fn push(
         &mut self,
         place: MessagePlace,
@@ -155,7 +154,7 @@ impl<'m> RecordBuffer<'m> {
     }
 }
 
-/// Adds members to the object that begins at `start`; what is no object stays what it is.
+/// Adds members to the object at `start`. Other values are left unchanged.
 fn add_members(bytes: &mut Vec<u8>, start: usize, members: &str) {
     let end = start + bytes[start..].trim_ascii_end().len();
     if bytes[start..].trim_ascii_start().first() != Some(&b'{') || bytes[start..end].last() != Some(&b'}') {
@@ -169,7 +168,7 @@ fn add_members(bytes: &mut Vec<u8>, start: usize, members: &str) {
     bytes.push(b'}');
 }
 
-/// Decodes every record; gives back what cannot be used, and for each record that was taken the message that it is of.
+/// Decodes every record. Returns the rejected records, and the message index of each accepted one.
 pub(super) fn each_record<'m>(
     scanner: &mut Scanner,
     text: &str,

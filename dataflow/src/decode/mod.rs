@@ -74,7 +74,7 @@ pub const JSON_DEPTH: u32 = 64;
 pub const MAX_AHEAD_NS: i64 = 60 * 1_000_000_000;
 /// Maximum size of a chunk's text, because spans have 31 bits.
 pub const CHUNK_BYTES: usize = 1 << 30;
-/// Live: times before 2000 are perhaps seconds that were taken for milliseconds.
+/// In a live run, timestamps before 2000 may be seconds misread as milliseconds.
 const EARLY_BEFORE_NS: i64 = 946_684_800 * 1_000_000_000;
 
 #[cfg(test)]

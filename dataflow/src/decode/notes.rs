@@ -1,4 +1,4 @@
-//! What the decoder reports about input that it has accepted.
+//! Decoder statistics and replies for accepted input.
 
 use crate::codec::Reply;
 

@@ -1,15 +1,15 @@
-//! JSON numbers: the grammar and the value in one pass, eight digits at a time.
+//! Validates and parses JSON numbers in one pass, eight digits at a time.
 //!
-//! An integer that fits i64 is an int, everything else a float rounded to nearest; what no float reaches is
-//! [`Number::Beyond`], which the language shows as null. Nothing is read behind the first byte that is no part of the
-//! number, and `None` means that the grammar is violated.
+//! An integer that fits i64 is an int, and anything else a float rounded to nearest. Values outside the float range are
+//! [`Number::Overflow`], which the language treats as null. Parsing stops at the first byte that is not part of the
+//! number. `None` means a syntax error.
 
 /// A number's value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     Int(i64),
     Float(f64),
-    /// Larger than every float.
+    /// Outside the float range.
     Beyond,
 }
 
@@ -21,7 +21,7 @@ const EXACT: [f64; 23] = [
     1e21, 1e22,
 ];
 
-/// The first eight bytes, those behind the end as 0.
+/// Loads the first eight bytes, padded with zeros.
 #[inline(always)]
 fn word(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
@@ -35,7 +35,7 @@ fn short_word(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
-/// Marks the bytes of a word that are no digits; exact up to the first one that is above `~`.
+/// Marks the non-digit bytes of a word. Exact up to the first byte above `~`.
 #[inline(always)]
 fn others(word: u64) -> u64 {
     let digits = word ^ ZEROS;
@@ -46,7 +46,7 @@ fn others(word: u64) -> u64 {
 /// Value of the first `count` bytes of a word, which are 1 to 8 digits.
 #[inline(always)]
 fn value_of(word: u64, count: u32) -> u64 {
-    // The first digit is the lowest byte; the missing ones in front of it become zeros.
+    // The first digit is the lowest byte. Shifting pads with leading zeros.
     let eight = (word ^ ZEROS) << (64 - 8 * count);
     let pairs = (eight.wrapping_mul(10)).wrapping_add(eight >> 8) & 0x00FF_00FF_00FF_00FF;
     let fours = (pairs.wrapping_mul(100)).wrapping_add(pairs >> 16) & 0x0000_FFFF_0000_FFFF;
@@ -62,8 +62,7 @@ fn digits_of(word: u64) -> (usize, u64) {
     }
 }
 
-/// Digits at the start, behind those of `before`: how many, and the value of all of them (without those that a u64 does
-/// not hold).
+/// Accumulates the leading digits onto `before`. Returns their count and the value, which wraps on overflow.
 #[inline(always)]
 fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
     let mut total = before;
@@ -79,7 +78,7 @@ fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
     }
 }
 
-/// The number at the start (with a digit or `-`) and its length.
+/// Parses the leading number, which starts with a digit or `-`. Returns it with its length.
 #[inline(always)]
 pub(super) fn number(bytes: &[u8]) -> Option<(Number, usize)> {
     let word = word(bytes);
@@ -106,7 +105,7 @@ pub(super) fn number(bytes: &[u8]) -> Option<(Number, usize)> {
     }
 }
 
-/// An int of 8 to 15 digits, which times are; `None`: it is something else.
+/// The fast path for integers of 8 to 15 digits, such as timestamps. Returns `None` for anything else.
 #[inline(always)]
 fn sixteen(bytes: &[u8], word: u64, count: u32) -> Option<(Number, usize)> {
     let second = u64::from_le_bytes(*bytes.get(8..)?.first_chunk()?);

@@ -1,36 +1,37 @@
-//! Sequences of keys as producers write them, learned while reading: a tree whose edges are the bytes between two values
-//! (separator, key, colon, whitespace), so that a key that came before in this place costs one comparison.
+//! A trie of the key sequences seen in the input. Its edges are the bytes between two values (separator, key, colon,
+//! whitespace), so a key that was seen at the same position before costs one comparison.
 //!
 //! ```text
 //! {"type": ── ,"ts": ── ,"sensor_id": ── ,"seq": ── }
 //!                   └── ,"user": ── }
 //! ```
-//! Only bytes that were valid JSON when they were learned are in the tree, so that what matches needs no second look.
+//! The trie holds only validated JSON, so matching bytes need no further validation.
 
 use super::recipe::Recipe;
 use super::string::{string, unescape};
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, PAYLOAD, TOPIC, TYPE};
 use super::token::{behind, blank, first};
 
-/// The root, and at the same time "no node".
+/// The root, which doubles as the "no node" sentinel.
 pub(super) const ROOT: u32 = 0;
 /// Bytes that are compared as words.
 const HEAD: usize = 16;
-/// The tree is forgotten at the next record when it has more nodes and recipes than this.
+/// The trie is cleared before the next record once it has more nodes and recipes than this.
 const NODES_LIMIT: usize = 4096;
 
-/// What stands behind the bytes of a node.
+/// The element that follows the bytes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PathElement {
-    /// A value; of this key.
+    /// The value of this key.
     Value(KeyId),
-    /// The value of `data`. If it is an object, the walk goes on at the next node in number, its [`PathElement::Open`].
+    /// The value of `data`. If it is an object, the walk continues at the next node by index, its
+    /// [`PathElement::Open`].
     Data,
     /// The same bytes before an object, which holds the fields; the bracket belongs to the next node.
     Open,
     /// The object with the fields has ended.
     Close,
-    /// The record has ended: number of its [`PathEnd`].
+    /// The end of the record, with the index of its [`PathEnd`].
     End(u32),
 }
 
@@ -39,7 +40,7 @@ pub(super) enum PathElement {
 pub(super) struct PathNode {
     head: u128,
     mask: u128,
-    /// How many bytes it has; those behind the head are in `Paths::tails` from `tail` on.
+    /// The length in bytes. Bytes after the head are in `Paths::tails`, starting at `tail`.
     pub len: u32,
     tail: u32,
     child: u32,
@@ -48,18 +49,18 @@ pub(super) struct PathNode {
     pub what: PathElement,
 }
 
-/// A token of a sequence: its key, and the token of the `data` object that it stands in.
+/// A token of a sequence: its key, and the token of the enclosing `data` object.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PathToken {
     pub key: KeyId,
     pub inside: Option<u32>,
-    /// Is it a `data` that is an object?
+    /// Whether this is a `data` member whose value is an object.
     pub opens: bool,
 }
 
 /// A sequence with its bytes.
 pub(super) struct Path {
-    /// What each node is, and its bytes.
+    /// The element and bytes of each node.
     pub nodes: Vec<(PathElement, Vec<u8>)>,
     /// As in [`PathEnd`].
     pub event_type: Option<u32>,
@@ -67,27 +68,27 @@ pub(super) struct Path {
     pub kind: Option<u32>,
 }
 
-/// What is known of records that took this way to their last byte.
+/// A leaf of the trie, which describes the records with this key sequence.
 #[derive(Debug)]
 pub(super) struct PathEnd {
     node: u32,
-    /// Last token of `event_type` beside `data`.
+    /// The last top-level `event_type` token.
     pub event_type: Option<u32>,
-    /// Last token of `type` beside `data`.
+    /// The last top-level `type` token.
     pub kind: Option<u32>,
-    /// Do records say by which message they came?
+    /// Whether the records are recorded messages, with a topic or payload member.
     pub recorded: bool,
-    /// One per input and key of the type that came this way; the one that was used last comes first.
+    /// One per input and type key seen with this sequence, most recently used first.
     pub recipes: Vec<Recipe>,
 }
 
-/// The tree.
+/// The trie.
 #[derive(Debug)]
 pub(super) struct Paths {
     nodes: Vec<PathNode>,
     tails: Vec<u8>,
     ends: Vec<PathEnd>,
-    /// Recipes made.
+    /// The total number of recipes.
     recipes: usize,
 }
 
@@ -99,7 +100,7 @@ impl Default for Paths {
     }
 }
 
-/// The first bytes, those behind the end as 0.
+/// Loads the first bytes, padded with zeros.
 #[inline(always)]
 fn head(rest: &[u8]) -> u128 {
     match rest.first_chunk::<HEAD>() {
@@ -113,7 +114,7 @@ fn short_head(rest: &[u8]) -> u128 {
     rest.iter().rev().fold(0, |head, byte| head << 8 | u128::from(*byte))
 }
 
-/// The tree as it is now.
+/// A read-only view of the trie.
 #[derive(Clone, Copy)]
 pub(super) struct PathsView<'p> {
     nodes: &'p [PathNode],
@@ -144,7 +145,7 @@ impl<'p> PathsView<'p> {
 }
 
 impl Paths {
-    /// Forgets everything if there is too much of it, and says whether it did. Only between records.
+    /// Clears the trie if it exceeds its limit, and returns whether it did. Call only between records.
     #[inline(always)]
     pub fn bound(&mut self) -> bool {
         let full = self.nodes.len() + self.recipes > NODES_LIMIT;
@@ -154,14 +155,13 @@ impl Paths {
         full
     }
 
-    /// What is known.
     #[inline(always)]
     pub fn known(&self) -> PathsView<'_> {
         PathsView { nodes: &self.nodes, tails: &self.tails }
     }
 
-    /// Reads what `rest` begins with behind `here` and makes a node of it; false: it is not valid. `opening`: the bracket
-    /// of an object comes first; `inside`: this object is in `data`.
+    /// Parses the start of `rest` and adds it as a child of `here`. Returns false on invalid JSON. With `opening`, an
+    /// opening brace comes first. With `inside`, the object is the value of `data`.
     #[cold]
     pub fn learn<const LINES: bool>(
         &mut self,
@@ -216,7 +216,7 @@ impl Paths {
         }
     }
 
-    /// Behind its siblings, so that what came first is tried first.
+    /// Adds a node after its siblings, so that older nodes are tried first.
     fn append_child(&mut self, here: u32, at: u32) {
         let mut last = self.nodes[here as usize].child;
         if last == ROOT {
@@ -272,7 +272,6 @@ impl Paths {
         Path { nodes: nodes.collect(), event_type, kind }
     }
 
-    /// An end by its number.
     #[inline(always)]
     pub fn end(&self, end: u32) -> &PathEnd {
         &self.ends[end as usize]
@@ -283,7 +282,7 @@ impl Paths {
         self.ends[end as usize].recipes.first_mut()
     }
 
-    /// The recipe of an end for an input, made if there is none yet, and put first.
+    /// Returns the recipe of a leaf for an input, creating it if necessary, and moves it to the front.
     #[inline(always)]
     pub fn recipe(&mut self, end: u32, input: Option<u32>, type_key: u8, tables: &InputTables) -> &Recipe {
         let first = self.ends[end as usize].recipes.first();
@@ -307,7 +306,7 @@ impl Paths {
     }
 }
 
-/// The key at the start, and what is behind its colon and the whitespace that follows.
+/// Parses the leading key. Returns it with the input after the colon and any whitespace.
 fn key<'t, const LINES: bool>(rest: &'t [u8], tables: &InputTables) -> Option<(KeyId, &'t [u8])> {
     let inside = rest.strip_prefix(b"\"")?;
     let (length, escaped) = string(inside)?;

@@ -1,6 +1,6 @@
-//! What a message holds, taken apart into JSON objects: texts and bytes become objects, arrays their elements.
+//! Splits message payloads into JSON objects. Text and bytes are wrapped in objects, and arrays yield their elements.
 //!
-//! What cannot be taken apart stays as it is, so that the decoder says what is wrong with it.
+//! Malformed payloads are passed through unchanged, so that the decoder reports the error.
 
 use super::MESSAGE_BYTES;
 use super::csv::number::is_code;
@@ -20,17 +20,17 @@ use serde_json::value::RawValue;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// All records of one message together may take so many times its bytes.
+/// The maximum total size of a message's records, as a multiple of the message size.
 const TAKEN_APART_TIMES: usize = 64;
-/// So much they may take always.
+/// The lower bound of that limit.
 const TAKEN_APART_LEAST_BYTES: usize = 64 * 1024;
-/// More than this they may never take.
+/// The upper bound of that limit.
 const TAKEN_APART_MOST_BYTES: usize = 16 * MESSAGE_BYTES;
 
-/// The members of an object, with their values as they stand there.
+/// The members of an object, with raw values.
 type Members<'t> = IndexMap<String, &'t RawValue>;
 
-/// Adds the records that a message is, read in one way.
+/// Adds the records of a message under one set of decoding rules.
 pub(super) fn take_apart<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
@@ -49,7 +49,6 @@ pub(super) fn take_apart<'m>(
     }
 }
 
-/// Why a message cannot be taken apart.
 pub(super) type Refusal = (Reason, String);
 
 fn take_special<'m>(
@@ -87,7 +86,7 @@ fn take_special<'m>(
         return Ok(());
     }
     let payload = unpacked(payload).map_err(|why| (Reason::TooLarge, why))?;
-    // Lines that say no topic are records that have been taken apart already, if they are objects.
+    // JSON objects on lines without a topic are already records.
     let is_record = || reading.topic.is_none() && payload.trim_ascii_start().first() == Some(&b'{');
     match &reading.form.format {
         MessageFormat::Text if !is_record() => {
@@ -98,7 +97,7 @@ fn take_special<'m>(
                 .push(place, reading, MessagePart::Whole, |bytes| value_object(bytes, |out| scalar(out, text.trim())));
             Ok(())
         }
-        // No row begins like an object, and what is sent again is one.
+        // No CSV row starts with a brace, but replayed records do.
         MessageFormat::Csv(names) if payload.trim_ascii_start().first() != Some(&b'{') => {
             rows(buffer, place, &payload, reading, names)
         }
@@ -106,7 +105,7 @@ fn take_special<'m>(
     }
 }
 
-/// Adds a record for each row of a table.
+/// Adds a record for each CSV row.
 fn rows<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
@@ -142,7 +141,7 @@ fn rows<'m>(
     Ok(())
 }
 
-/// Where the row ends that begins here, with its line break.
+/// Returns the end of the row that starts at `begin`, including the line break.
 fn row_end(text: &str, begin: usize, delimiter: u8) -> usize {
     match RowScanner::new(delimiter).scan(&text.as_bytes()[begin..]) {
         RowScan::End(length) => begin + length,
@@ -165,7 +164,7 @@ fn quoted(out: &mut String, write: impl FnOnce(&mut String)) {
     out.push('"');
 }
 
-/// A number, a bool or a text in quotes as JSON has them; any other text as a text.
+/// Copies a JSON number, bool or string verbatim, and writes anything else as a string.
 fn scalar(out: &mut String, text: &str) {
     let is_text = || text.starts_with('"') && serde_json::from_str::<String>(text).is_ok();
     let is_number = number(text.as_bytes()).is_some_and(|(_, length)| length == text.len()) && !is_code(text);
@@ -205,7 +204,7 @@ fn objects<'m>(
     }
 }
 
-/// Adds one object, or a record for each element of the array that it is to be taken apart by.
+/// Adds one object, or one record per element of its `each:` array.
 pub(super) fn object<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
@@ -220,7 +219,7 @@ pub(super) fn object<'m>(
         as_it_is(buffer);
         return Ok(());
     };
-    // What is not valid, or no object, the decoder explains.
+    // The decoder reports invalid JSON and non-objects.
     let (whole, rest);
     whole = text;
     let Ok(mut outer) = serde_json::from_str::<Members<'_>>(text) else {
@@ -244,11 +243,11 @@ pub(super) fn object<'m>(
         return Ok(());
     }
     if of_type.is_some() {
-        // It says what the message is, and nothing of its elements.
+        // This `type` describes the message, not its elements.
         outer.shift_remove("type");
     }
     let is_there = |members: &Members<'_>, key: &str| members.contains_key(key);
-    // A name with dots leads into objects, unless a field is called so.
+    // A dotted name is a path into nested objects, unless a field has exactly that name.
     let path = |members: &Members<'_>| {
         if is_there(members, each) { vec![&**each] } else { each.split('.').collect::<Vec<&str>>() }
     };
@@ -265,7 +264,7 @@ pub(super) fn object<'m>(
         [name] => outer.shift_remove(name),
         _ => match outer.get(path[0]).and_then(|value| without(value, &path[1..])) {
             Some((array, others)) => {
-                rest = RawValue::from_string(others).expect("an object without a member is one");
+                rest = RawValue::from_string(others).expect("removing a member leaves valid JSON");
                 outer.insert(path[0].into(), &rest);
                 Some(array)
             }
@@ -281,7 +280,7 @@ pub(super) fn object<'m>(
     for element in elements {
         let own = serde_json::from_str::<Members<'_>>(element.get()).ok();
         let tells_time = own.as_ref().is_some_and(|own| TIME_NAMES.iter().any(|name| own.contains_key(*name)));
-        // An element that tells its time has none of the message's, unless the event declares that one.
+        // An element's own timestamp hides the message's, unless the event declares that field.
         let hides = |key: &str| {
             tells_time && TIME_NAMES.contains(&key) && !reading.declared_times.iter().any(|name| **name == *key)
         };
@@ -291,7 +290,7 @@ pub(super) fn object<'m>(
         let own_begins = text.len() + 1;
         let own_members = match &own {
             Some(own) => members(own.iter()),
-            // What is no object goes by the name of the array, and as all that has no name.
+            // A non-object element is available under the array's name and as `value`.
             None => {
                 let names: &[&str] =
                     if last == "value" || is_there(&outer, "value") { &[last] } else { &[last, "value"] };
@@ -323,7 +322,7 @@ fn unwrap_row<'t>(object: &mut Members<'t>) -> Option<Members<'t>> {
     Some(envelope)
 }
 
-/// The value to which a path leads in an object, and the object without it.
+/// Returns the value at `path`, and the object without it.
 fn without<'t>(object: &'t RawValue, path: &[&str]) -> Option<(&'t RawValue, String)> {
     let mut own: Members<'t> = serde_json::from_str(object.get()).ok()?;
     let (first, behind) = path.split_first()?;
@@ -349,7 +348,7 @@ fn members<'t>(members: impl Iterator<Item = (&'t String, &'t &'t RawValue)>) ->
     text
 }
 
-/// Each element carries what stands around the array: little can become much.
+/// Each element repeats the members around the array, so a small message can expand a lot.
 fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), Refusal> {
     let limit = size_limit(message.len());
     if buffer.bytes.len() - start > limit {
@@ -359,7 +358,7 @@ fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Resul
     }
 }
 
-/// The size that all records of a message of this size may have together.
+/// Returns the limit on the total size of a message's records.
 pub(super) fn size_limit(message_bytes: usize) -> usize {
     (TAKEN_APART_TIMES * message_bytes).clamp(TAKEN_APART_LEAST_BYTES, TAKEN_APART_MOST_BYTES)
 }

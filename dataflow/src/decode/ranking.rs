@@ -1,27 +1,25 @@
-//! In which order templates are tried, and how many of them for one record.
+//! Decides which templates are tried for a record, and in what order.
 //!
-//! A producer of many kinds of records is read at a bounded cost per record: the templates that records follow come to the front,
-//! and of those behind them one more is tried, each time the next, so that what becomes frequent is found.
+//! The cost per record stays bounded even with many record shapes. Templates that match move to the front. One of the
+//! others is also tried, round-robin, so that newly frequent shapes are discovered.
 
 /// Templates at the front that every record is tried against.
 const FRONT: usize = 4;
 
-/// Ranks of templates.
 #[derive(Debug, Default)]
 pub(super) struct TemplateRanking {
     /// Index of the template by rank.
     ranks: Vec<u8>,
-    /// Which one behind the front was tried last.
+    /// The round-robin cursor over the templates outside the front.
     turn: usize,
 }
 
 impl TemplateRanking {
-    /// Another template, behind all others.
+    /// Adds a template with the lowest rank.
     pub fn push(&mut self) {
         self.ranks.push(self.ranks.len() as u8);
     }
 
-    /// There are no templates any more.
     pub fn clear(&mut self) {
         self.ranks.clear();
     }
@@ -43,7 +41,7 @@ impl TemplateRanking {
         self.ranks[rank].into()
     }
 
-    /// A record has followed the template of this rank: it moves forward, from behind the front into it.
+    /// Promotes the template at this rank after a match. A template outside the front moves into it.
     #[inline(always)]
     pub fn followed(&mut self, rank: usize) {
         if rank > 0 {
@@ -64,7 +62,7 @@ mod tests {
         order
     }
 
-    /// The template is tried for one of the next records.
+    /// Returns whether the template is tried within the next few records.
     fn finds(order: &mut TemplateRanking, template: usize) -> bool {
         (0..32).any(|_| {
             let hit = order.tries().find(|rank| order.at(*rank) == template);

@@ -22,23 +22,23 @@ use std::sync::Arc;
 /// Index of an input of the plan; `None`: a type that is neither read nor declared.
 type InputPlace = Option<u32>;
 
-/// What a record is whose `event_type` and `type` tell nothing.
+/// How to classify a record that has no usable `event_type` or `type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct UntypedRecord {
-    /// The input that it belongs to; `None`: nothing says it.
+    /// The record's input, or `None` if it cannot be determined.
     pub input: Option<InputPlace>,
-    /// Is `type` a field, unless it names an event type that the program knows?
+    /// Whether `type` is an ordinary field unless it names one of the program's event types.
     pub type_is_field: bool,
 }
 
-/// What becomes of a record of one type.
+/// How records of one event type are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordFate {
-    /// It is a record of its type.
+    /// The record is accepted.
     Taken,
-    /// Those who read its type subscribe to other topics.
+    /// The streams that read this type subscribe to other topics.
     Unread,
-    /// Another reading of the message has it.
+    /// Another [`FormReading`] of the same message handles the record.
     Elsewhere,
 }
 
@@ -49,12 +49,12 @@ pub(super) struct ActiveCodec {
     pub decoder: Arc<dyn PayloadDecoder>,
 }
 
-/// Messages of one topic, read in one way.
+/// The decoding rules for one topic and one message form.
 #[derive(Debug)]
 pub(super) struct FormReading {
     pub topic: Option<Arc<str>>,
     pub retained: bool,
-    /// Did they come by a source, of which something is known, and not from a file in the place of all?
+    /// Whether the messages come from a declared source, rather than a file that replaces all sources.
     pub is_of_source: bool,
     pub form: MessageForm,
     /// The codec of the form, if it has one.
@@ -63,44 +63,43 @@ pub(super) struct FormReading {
     pub by_arrival: bool,
     pub declared_cells: Arc<DeclaredCells>,
     pub untyped: UntypedRecord,
-    /// Names of times that its events declare, and do not look for in vain.
+    /// The default time fields that these events declare explicitly.
     pub declared_times: Vec<Arc<str>>,
-    /// The fields that the topic gives, as members of an object.
+    /// The fields captured from the topic, as JSON object members.
     pub fields: String,
-    /// Does a table read them, for which an empty one removes a row?
+    /// Whether a table reads the messages, so that an empty payload deletes a row.
     pub has_table: bool,
     /// The key fields of those tables that have a single one.
     pub table_keys: Vec<(Arc<str>, Type)>,
-    /// Subscriptions that read them so.
+    /// The subscriptions that use these rules.
     subscriptions: Vec<u32>,
-    /// Event types that these stand on, or that the topic tells.
+    /// The event types of these subscriptions, or derived from the topic.
     events: Vec<Arc<str>>,
     untyped_event: Option<Arc<str>>,
-    /// By input.
+    /// Indexed by input.
     fates: Box<[RecordFate]>,
-    /// Of a type that the program does not know.
+    /// The disposition of event types that the program does not know.
     fate_of_unknown: RecordFate,
-    /// Event types that it knows.
+    /// All event types of the program.
     known: Arc<[Arc<str>]>,
 }
 
 impl FormReading {
-    /// Is it an event type of the program?
+    /// Returns whether the program has this event type.
     pub fn knows(&self, event: &str) -> bool {
         self.known.iter().any(|known| **known == *event)
     }
 
-    /// What becomes of a record of an input.
     pub fn fate(&self, input: InputPlace) -> RecordFate {
         input.map_or(self.fate_of_unknown, |input| self.fates[input as usize])
     }
 
-    /// Does a subscription read them so?
+    /// Returns whether a subscription uses these rules.
     pub fn is_subscribed(&self, subscription: u32) -> bool {
         self.subscriptions.contains(&subscription)
     }
 
-    /// Is a record of this type one that a `.from` wants in this form?
+    /// Returns whether a `.from` reads this event type in this form.
     pub fn stands_on(&self, event: &str) -> bool {
         self.events.iter().any(|of| **of == *event)
     }
@@ -135,7 +134,7 @@ impl TopicReading {
         self.0.iter().filter_map(|of| Some(of.codec.as_ref()?.codec))
     }
 
-    /// The only way to read them, if they are JSON objects one by one.
+    /// Returns the only form, if each message is one plain JSON object.
     pub(super) fn of_objects(&self) -> Option<&FormReading> {
         match &self.0[..] {
             [only] if only.form == MessageForm::default() && only.fields.is_empty() => Some(only),
@@ -144,7 +143,7 @@ impl TopicReading {
     }
 }
 
-/// What is known of an input.
+/// The properties of an input that affect decoding.
 #[derive(Debug)]
 struct KnownEvent {
     event: Arc<str>,
@@ -159,7 +158,7 @@ struct KnownEvent {
 pub struct TopicReadings {
     subscriptions: Vec<Subscription>,
     known: Vec<KnownEvent>,
-    /// What a record is if nothing says it.
+    /// The default event type.
     untyped: Option<Arc<str>>,
     /// The fields of each event that is read.
     columns: Vec<Vec<Arc<str>>>,
@@ -205,7 +204,7 @@ impl TopicReadings {
         self.codecs.iter().any(|(settings, _)| settings.is_stateful)
     }
 
-    /// Returns what the codecs have learned from the messages decoded so far.
+    /// Returns the codec state after the messages decoded so far.
     pub fn save(&self) -> CodecState {
         let mut state = CodecState::default();
         for (_, active) in &self.codecs {
@@ -224,7 +223,7 @@ impl TopicReadings {
         &self.declared_cells
     }
 
-    /// Returns what the program says about the CSV columns of a text that is read by these rules.
+    /// Returns the CSV columns that the program expects under these rules.
     pub fn columns(&self, reading: &TopicReading) -> WantedColumns {
         let replaces_sources = reading.0.iter().any(|form| !form.is_of_source);
         let is_meant = |of: &&Subscription| {
@@ -291,7 +290,7 @@ impl TopicReadings {
             .iter()
             .map(|known| if known.event == *event { RecordFate::Taken } else { RecordFate::Unread })
             .collect();
-        // Registries have a column of this name more often than not.
+        // Reference tables often have a column named `type`.
         reading.untyped.type_is_field = true;
         TopicReading(Box::new([reading]))
     }
@@ -314,7 +313,7 @@ impl TopicReadings {
             }
         }
         if numbered.is_empty() {
-            // No `.from` of the program is meant.
+            // No `.from` in the program matches.
             let is_known = |event: &Arc<str>| !self.subscriptions.is_empty() || self.input(event).is_some();
             let of_topic = topic.and_then(|topic| last_part(topic, TopicSyntax::Mqtt)).filter(is_known);
             let event = of_topic.or_else(|| self.untyped.clone());
@@ -335,7 +334,7 @@ impl TopicReadings {
         TopicReading(forms.into())
     }
 
-    /// What a message without a type is for a subscription.
+    /// Returns the event types that a subscription assigns to an untyped message.
     fn untyped_events(
         &self,
         of: &Subscription,
@@ -348,7 +347,7 @@ impl TopicReadings {
             UntypedMessage::OnlyEvent => vec![self.only_event(wanted)],
             UntypedMessage::LastPart => vec![of_topic],
             UntypedMessage::OwnEvent => {
-                // Streams that read the type which the topic tells, by whatever way, go on doing so.
+                // Streams that read the topic-derived type from any source still receive the message.
                 let named = of.topic.as_ref().is_some_and(|pattern| pattern.names().next().is_some());
                 let is_read = |event: &Arc<str>| {
                     let known = self.known.iter().find(|known| known.event == *event);
@@ -360,7 +359,7 @@ impl TopicReadings {
         }
     }
 
-    /// The event type that these subscriptions stand on, if it is one, else the only one that the program reads.
+    /// Returns the event type that these subscriptions share, or else the only one that the program reads.
     fn only_event(&self, wanted: &[Numbered<'_>]) -> Option<Arc<str>> {
         let mut events = wanted.iter().map(|(_, of)| &of.event);
         let first = events.next();
@@ -433,7 +432,7 @@ impl FormReading {
     }
 }
 
-/// What becomes of a record of a type that the program knows.
+/// Returns the disposition of a known event type.
 fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbered<'_>]) -> RecordFate {
     let stands_on = |form: &FormReading| form.stands_on(&known.event);
     let elsewhere = if forms.iter().any(stands_on) { !stands_on(&forms[place]) } else { place > 0 };
@@ -487,7 +486,7 @@ fn wanted_columns(plan: &Plan) -> Vec<Vec<Arc<str>>> {
     (0..).zip(&plan.inputs).filter(|(id, _)| is_read(*id)).map(|(_, input)| fields(input)).collect()
 }
 
-/// The event type that a topic tells: its last part, unless that is empty.
+/// Derives an event type from the last topic level, unless that is empty.
 fn last_part(topic: &str, syntax: TopicSyntax) -> Option<Arc<str>> {
     topic.rsplit(syntax.marks().0).next().filter(|part| !part.is_empty()).map(Arc::from)
 }

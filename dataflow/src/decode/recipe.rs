@@ -1,11 +1,11 @@
-//! Recipes: which token of a known sequence of keys goes into which column of an input, worked out once per sequence.
+//! A recipe maps the tokens of a known key sequence to the columns of an input. It is computed once per sequence.
 
 use super::paths::PathToken;
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, ROW, TIMES, TYPE};
 use super::value::holds_times;
 use rarog_lang::value::Type;
 
-/// What is done with a token.
+/// How a token is converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Any value.
@@ -33,7 +33,7 @@ pub(super) struct RecipeStep {
     pub column: u32,
 }
 
-/// Column of what is not read.
+/// The column index of fields that are not read.
 pub(super) const NO_COLUMN: u32 = u32::MAX;
 
 /// How records of one input and one sequence of keys become rows.
@@ -41,28 +41,28 @@ pub(super) const NO_COLUMN: u32 = u32::MAX;
 pub(super) struct Recipe {
     /// `None`: a type that is neither read nor declared.
     pub input: Option<u32>,
-    /// Which key gave the type: 0 none, 1 `event_type`, 2 `type`.
+    /// The key that holds the event type: 0 for none, 1 for `event_type`, 2 for `type`.
     pub type_key: u8,
     pub steps: Box<[RecipeStep]>,
     /// Columns that are null.
     pub missing: Box<[u32]>,
     /// The declared time field.
     pub time: Option<u32>,
-    /// Are times written in RFC 3339, or numbers of milliseconds?
+    /// Whether timestamps use the default formats: RFC 3339 or milliseconds.
     pub has_usual_times: bool,
-    /// The object that the declared time field is in, if it is no field of the record itself.
+    /// The object that contains the declared time field, if that is nested.
     pub nested_time: Option<u32>,
     /// The fields that a computed time reads.
     pub time_arguments: Box<[Option<u32>]>,
-    /// What may tell the time else, in order, with their keys.
+    /// The fallback time fields with their keys, in order of precedence.
     pub times: Box<[(u32, KeyId)]>,
     /// The token of the object that holds the fields; `None`: the record itself.
     pub object: Option<u32>,
-    /// Belong members beside this object to the record as well, because its event declares them?
+    /// Whether members outside that object also belong to the record, because the event declares them.
     pub with_outer: bool,
-    /// The key that is no field of the record, because it gave its type; as `type_key`.
+    /// The key that is omitted from the record because it holds the event type. Encoded like `type_key`.
     pub left_out: u8,
-    /// Has a template been made of it, or found impossible?
+    /// Whether a template has been built, or cannot be built.
     pub templated: bool,
 }
 
@@ -90,7 +90,7 @@ impl Recipe {
         let declares_data = declares_data && !tokens.iter().any(|token| token.key == ROW && token.inside.is_none());
         let data = (0..).zip(tokens).filter(|(_, token)| token.key == DATA && token.inside.is_none()).last();
         let envelope = data.filter(|(_, token)| token.opens).map(|(index, _)| index);
-        // Of a double key the last counts.
+        // For duplicate keys, the last one wins.
         let mut inner = vec![None; tables.key_count()];
         let mut outer = vec![None; tables.key_count()];
         for (index, token) in (0_u32..).zip(tokens).filter(|(_, token)| token.key != OTHER) {
@@ -123,7 +123,7 @@ impl Recipe {
                 tables.advice.dotted(table, &name.name);
             }
         }
-        // Where `data` is a field like the others, its members only stand for what is not there.
+        // If `data` is an ordinary field, its members only fill in missing fields.
         let first = |(inner, outer): (&Option<u32>, &Option<u32>)| {
             if declares_data { outer.or(*inner) } else { inner.or(*outer) }
         };
@@ -160,7 +160,7 @@ impl Recipe {
             }
             let column = field.column.filter(|_| table.read);
             match (token, column) {
-                // Finding out the time checks the field that tells it.
+                // Extracting the event time already validates this field.
                 (Some(_), None) if table.time == Some(index) && field.ty == Type::Time => {}
                 (Some(token), column) if column.is_some() || field.ty != Type::Any => {
                     let column = column.unwrap_or(NO_COLUMN);

@@ -62,7 +62,7 @@ impl RecordKey {
         read_as(json, &self.ty, &self.times).unwrap_or_default()
     }
 
-    /// The field of an object: within its `data`, else beside that.
+    /// Finds the field in the object's `data`, or else at the top level.
     fn find<'t>(&self, object: &'t [u8], looks_within: bool) -> Option<&'t RawValue> {
         let mut json = serde_json::Deserializer::from_slice(object);
         let MemberSearch { beside, within, .. } =
@@ -72,7 +72,7 @@ impl RecordKey {
     }
 }
 
-/// Looks for a member, and for `data`. The last one of a name counts.
+/// Searches for a member and for `data`. For duplicate keys, the last one wins.
 struct MemberSearch<'f, 't> {
     field: &'f str,
     beside: Option<&'t RawValue>,

@@ -1,7 +1,7 @@
-//! Lines that are messages: they say by which topic they came, or have to be taken apart like messages.
+//! Lines that are decoded as messages, because they name a topic or need splitting.
 //!
 //! ```text
-//! {"@topic":"tele/kitchen/SENSOR","@retained":true,"temperature":21.5}     a JSON object that came
+//! {"@topic":"tele/kitchen/SENSOR","@retained":true,"temperature":21.5}     a JSON object payload
 //! {"@topic":"esphome/kitchen/state","@payload":"21.5"}                     anything else
 //! ```
 
@@ -16,22 +16,21 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Keys of a line that say by which message it came; they are no fields.
+/// The metadata keys of a recorded message. They are not fields.
 const KEYS: [&str; 4] = ["@topic", "@retained", "@payload", "@payload_hex"];
 const ENVELOPE: &str = "@envelope";
 
-/// Lines with the messages that they are.
+/// Lines parsed as messages.
 pub(super) struct RecordedLines<'t> {
-    /// By line: what it holds, and the place of its reading; `None`: nothing is on it.
+    /// The payload and rules index of each line, or `None` for a blank line.
     lines: Vec<Option<(Cow<'t, [u8]>, usize)>>,
-    /// Behind the reading of lines that say no topic.
+    /// The rules for index 1 and up. Index 0 is for lines without a topic.
     readings: Vec<TopicReading>,
     /// Keyed by line index.
     envelopes: HashMap<usize, RecordedEnvelope>,
 }
 
 impl<'t> RecordedLines<'t> {
-    /// These lines; `own` has lines that say nothing.
     pub fn new(lines: impl Iterator<Item = &'t [u8]>, readings: &TopicReadings) -> RecordedLines<'t> {
         let mut recorded = RecordedLines { lines: Vec::new(), readings: Vec::new(), envelopes: HashMap::new() };
         let mut known: HashMap<(Arc<str>, bool), usize> = HashMap::default();
@@ -54,7 +53,7 @@ impl<'t> RecordedLines<'t> {
         recorded
     }
 
-    /// The messages, with the index of the line that each is on.
+    /// Returns the messages with their line indices. `own` applies to lines without a topic.
     pub fn messages<'m>(&'m self, own: &'m TopicReading) -> impl Iterator<Item = (usize, IncomingMessage<'m>)> {
         self.lines.iter().enumerate().filter_map(move |(index, line)| {
             let (payload, place) = line.as_ref()?;
@@ -67,7 +66,7 @@ impl<'t> RecordedLines<'t> {
 
 /// A record of a text in any format; see [`Decoder::translate`](super::Decoder::translate).
 pub enum TranslatedRecord {
-    /// `offset` is the event time beside it, in ns.
+    /// `offset` is the line's explicit event time, in ns.
     Line {
         bytes: Vec<u8>,
         offset: Option<i64>,
@@ -75,7 +74,7 @@ pub enum TranslatedRecord {
     Rejected(DeadRecord),
 }
 
-/// What a line says of the message that it was.
+/// A message parsed from a line of a recording.
 #[derive(Default)]
 pub struct RecordedMessage {
     pub topic: Option<Arc<str>>,
@@ -118,7 +117,7 @@ impl RecordedMessage {
     }
 }
 
-/// Bytes in hexadecimal digits.
+/// Decodes a hexadecimal string.
 fn bytes(hex: &str) -> Option<Vec<u8>> {
     let digits: Vec<u32> = hex.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
     let byte = |pair: &[u32]| (pair[0] * 16 + pair[1]) as u8;

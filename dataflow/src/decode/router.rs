@@ -31,7 +31,7 @@ fn replica_of_hash(hash: u64, replicas: u16) -> u16 {
     peer(bin(hash), replicas.max(1).into()) as u16
 }
 
-/// Where the rows of an input have the key.
+/// The location of the key in an input's rows.
 struct RoutedInput {
     /// `None` if every replica needs all rows.
     key: Option<usize>,
@@ -116,7 +116,7 @@ impl RecordRouter {
         }
         chunk.records = is_own.iter().filter(|is_own| **is_own).count() as u64;
         if !has_unread {
-            // One replica counts, and answers, for all.
+            // Only one replica counts and sends replies, on behalf of all.
             chunk.no_reader = 0;
             chunk.notes = DecodeNotes { clocks: chunk.notes.clocks, ..DecodeNotes::default() };
         }

@@ -1,6 +1,6 @@
-//! Records of a chunk becoming rows of the plan's inputs, with their times and clocks.
+//! Builds input rows, with their event times and clocks, from the records of a chunk.
 //!
-//! Invariant: a record that is refused leaves nothing behind, neither in a column nor in the clock.
+//! Invariant: a rejected record changes neither the columns nor the clock.
 
 use super::column_builder::{ChunkTexts, ColumnBuilder, fits, push};
 use super::envelope::BrokerEnvelope;
@@ -21,15 +21,15 @@ use rarog_lang::plan::MessageProperty;
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// Characters of a value that does not fit its type, in the message about it.
+/// The maximum number of characters of a value in an error message.
 const VALUE_SHOWN: usize = 40;
 
 /// The time of a record that has none of its own.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DefaultTime {
-    /// This one, ns.
+    /// A fixed time, in ns.
     At(i64),
-    /// The time of the record before; `None`: it is in the chunk before this one.
+    /// The time of the previous record, or `None` if that is in the previous chunk.
     Before(Option<i64>),
 }
 
@@ -42,10 +42,10 @@ struct InputRows {
     whole: Vec<RawRow>,
 }
 
-/// The topic of a record, and where it stands.
+/// The topic and span of a record.
 type UnreadPlace = (Option<Arc<str>>, (usize, usize));
 
-/// What a chunk has given so far.
+/// Accumulates the rows of a chunk.
 pub(super) struct RowBuilder<'t> {
     pub(super) tables: &'t InputTables,
     pub texts: ChunkTexts<'t>,
@@ -53,27 +53,27 @@ pub(super) struct RowBuilder<'t> {
     /// Expected rows by input.
     expected: &'t [usize],
     clocks: Vec<i64>,
-    /// Where each record stands, if that is asked for.
+    /// The span of each record, if requested.
     places: Vec<RawRow>,
     clock: i64,
     /// Whether the clock starts afresh with each record of a message.
     pub(super) is_mixed: bool,
     pub(super) arrival: DefaultTime,
-    /// How the message is read that the next record is of; `None`: it is of none.
+    /// The decoding rules of the current message, or `None` if the record is not from a message.
     pub(super) reading: Option<&'t FormReading>,
     envelope: Option<&'t dyn BrokerEnvelope>,
-    /// The arrival time of messages without a time of their broker.
+    /// The arrival time of messages without a broker timestamp.
     chunk_arrival: DefaultTime,
-    /// The topic that was put into the texts last, and where.
+    /// The topic most recently added to `texts`, with its span.
     topic: Option<(Arc<str>, StrSpan)>,
-    /// Leading records whose time is that of the last record of the chunk before.
+    /// The number of leading records that inherit their time from the previous chunk.
     untimed: usize,
-    /// Live: no time is beyond this, ns.
+    /// The latest acceptable event time in a live run, in ns.
     latest: i64,
     /// Live: times before this are suspicious, ns.
     earliest: i64,
     no_reader: u64,
-    /// The first record of a message that nobody reads.
+    /// The first record that no stream reads.
     unread: Option<UnreadPlace>,
     pub(super) remarks: Vec<Remark>,
 }
@@ -88,21 +88,20 @@ pub(super) struct ChunkRows {
     pub remarks: Vec<Remark>,
 }
 
-/// A record as the scanner gives it.
 #[derive(Clone, Copy)]
 pub(super) struct ScannedRecord<'r> {
     pub recipe: &'r Recipe,
     pub tokens: &'r [JsonToken],
-    /// Its first byte and the one behind its last.
+    /// The half-open byte range.
     pub span: (usize, usize),
     /// `@offset` or BATCH, ns.
     pub offset: Option<i64>,
-    /// The event time that a field of it tells, if that has been read.
+    /// The event time from a time field, if it has been parsed already.
     pub told: Option<i64>,
 }
 
 impl<'t> RowBuilder<'t> {
-    /// An empty chunk. `now`: the wall clock of a live one.
+    /// Creates an empty builder. `now` is the wall clock time in a live run.
     pub fn new(
         tables: &'t InputTables,
         text: &'t str,
@@ -133,7 +132,7 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// The next records are of a message that is read like this.
+    /// Sets the decoding rules for the following records.
     pub fn came_by(&mut self, reading: &'t FormReading) {
         self.reading = Some(reading);
         if self.is_mixed {
@@ -141,7 +140,7 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// The next records are of a message with this envelope.
+    /// Sets the envelope for the following records.
     #[inline(always)]
     pub fn came_in(&mut self, envelope: Option<&'t dyn BrokerEnvelope>) {
         if std::mem::replace(&mut self.envelope, envelope).or(envelope).is_some()
@@ -152,17 +151,16 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// What it knows of the inputs.
     pub fn tables(&self) -> &'t InputTables {
         self.tables
     }
 
-    /// How many records were taken.
+    /// Returns the number of accepted records.
     pub fn records(&self) -> usize {
         self.clocks.len()
     }
 
-    /// Takes a record.
+    /// Appends a record, rolling back on error.
     #[inline(always)]
     pub fn take(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let taken = self.try_take(record);
@@ -174,7 +172,7 @@ impl<'t> RowBuilder<'t> {
         taken
     }
 
-    /// Takes a record whose values a template has read.
+    /// Appends a record whose values a template has already read.
     #[inline(always)]
     pub fn take_followed(&mut self, record: ScannedRecord<'_>, rest: RestOfRecord) -> bool {
         let time = record.told.filter(|time| (self.earliest..=self.latest).contains(time));
@@ -186,7 +184,7 @@ impl<'t> RowBuilder<'t> {
                 taken.pos.push((self.clocks.len() as u64) << phase::BITS | phase::DIRECT);
                 taken.time.push(time);
                 if whole {
-                    // Templates are for records whose fields are their own.
+                    // Templates only cover records with top-level fields.
                     taken.whole.push(place(record));
                 }
             }
@@ -209,7 +207,7 @@ impl<'t> RowBuilder<'t> {
         self.take(record).is_ok()
     }
 
-    /// Columns that a record of an input may be put into before it is taken.
+    /// Returns an input's columns, so that a template can fill them before the record is accepted.
     #[inline(always)]
     pub fn columns(&mut self, input: Option<u32>) -> (&mut [ColumnBuilder], &mut ChunkTexts<'t>) {
         let Some(input) = input else { return (&mut [], &mut self.texts) };
@@ -220,7 +218,7 @@ impl<'t> RowBuilder<'t> {
         (&mut taken.columns, &mut self.texts)
     }
 
-    /// Takes back what has been put into columns for a record that is not taken.
+    /// Removes the column values of a record that was not accepted.
     #[cold]
     pub fn take_back(&mut self, input: Option<u32>) {
         if let Some(input) = input {
@@ -243,7 +241,7 @@ impl<'t> RowBuilder<'t> {
         Ok(())
     }
 
-    /// A record that the stream of its topic does not read.
+    /// Skips a record that no stream on its topic reads.
     #[inline(never)]
     fn pass_over(&mut self, record: ScannedRecord<'_>, fate: RecordFate) -> Result<(), Box<DecodeError>> {
         if fate != RecordFate::Elsewhere {
@@ -272,7 +270,7 @@ impl<'t> RowBuilder<'t> {
         if is_version { self.latest - MAX_AHEAD_NS } else { self.latest }
     }
 
-    /// A record counts: its time, and where it stands.
+    /// Advances the clock and stores the span of an accepted record.
     #[inline(always)]
     fn move_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
         match time {
@@ -338,7 +336,7 @@ impl<'t> RowBuilder<'t> {
         Ok(())
     }
 
-    /// Nobody reads a record.
+    /// Counts a record that no stream reads.
     #[inline(never)]
     fn unread(&mut self, span: (usize, usize)) {
         self.no_reader += 1;
@@ -347,7 +345,7 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// What is known of the message that a record came in.
+    /// Appends the metadata columns for the current message.
     #[inline(never)]
     fn push_properties(&mut self, input: usize) {
         let table = &self.tables.inputs[input];
@@ -389,7 +387,7 @@ impl<'t> RowBuilder<'t> {
         decode_error(Reason::BadField, detail)
     }
 
-    /// Time of the last record, as far as it is known without the chunk before.
+    /// Returns the time of the last record, unless it depends on the previous chunk.
     pub fn last_time(&self) -> Option<i64> {
         match self.arrival {
             DefaultTime::At(now) => Some(now),
@@ -397,12 +395,12 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// Does the chunk begin with records that have the time of the last one before it?
+    /// Returns whether the chunk starts with records that inherit their time from the previous chunk.
     pub fn is_untimed(&self) -> bool {
         self.untimed > 0
     }
 
-    /// Gives the leading records without a time this one.
+    /// Assigns this time to the leading records that have none.
     pub fn date(&mut self, time: i64) {
         for clock in &mut self.clocks {
             *clock = time.max(*clock);
@@ -464,7 +462,7 @@ fn push_of_envelope(
     }
 }
 
-/// Where a record stands, with an object in its `data` that holds the fields.
+/// Returns the span of a record, and notes whether its fields are nested in `data`.
 #[inline(always)]
 fn place(record: ScannedRecord<'_>) -> RawRow {
     let start = record.span.0 as u32;
@@ -473,7 +471,7 @@ fn place(record: ScannedRecord<'_>) -> RawRow {
     RawRow { start, len: end - start, input: record.recipe.input.unwrap_or(u32::MAX), type_key }
 }
 
-/// A value in a message about it. Between its values a record may have line breaks, but what is said of it is one line.
+/// Shortens a value for an error message, replacing line breaks so that the message stays on one line.
 #[cold]
 pub(super) fn shown(json: &str) -> String {
     let printable = |c: char| if c.is_control() { ' ' } else { c };
@@ -490,7 +488,7 @@ pub(super) fn decode_error(reason: Reason, detail: impl Into<String>) -> Box<Dec
 }
 
 impl InputRows {
-    /// Makes room; once per chunk and input.
+    /// Allocates the columns, once per chunk and input.
     #[cold]
     fn prepare(&mut self, table: &InputTable, rows: usize) {
         if !table.read || !self.columns.is_empty() {
@@ -504,7 +502,7 @@ impl InputRows {
         self.columns = table.columns.iter().map(|ty| ColumnBuilder::new(ty, rows)).collect();
     }
 
-    /// Takes back what the record that is being refused has put into columns.
+    /// Removes the column values of a rejected record.
     #[cold]
     fn truncate(&mut self) {
         let rows = self.pos.len();

@@ -9,33 +9,32 @@ use super::tables::InputTables;
 use super::template::RecordTemplate;
 use super::token::{JsonKind, JsonToken, behind, blank, first, value};
 
-/// What is kept between chunks: learned sequences and buffers.
+/// State that persists across chunks: learned key sequences and buffers.
 #[derive(Default)]
 pub(super) struct Scanner {
     pub paths: Paths,
-    /// Those of the record that was read last; what is behind them is left from others.
+    /// The tokens of the last scanned record, followed by stale ones.
     pub tokens: Vec<JsonToken>,
-    /// What the records look like that came so far.
+    /// Templates for the record shapes seen so far.
     pub templates: Vec<RecordTemplate>,
-    /// How they are tried.
+    /// The order in which the templates are tried.
     pub order: TemplateRanking,
 }
 
-/// Templates kept at the most.
 const TEMPLATES_LIMIT: usize = 32;
 
 /// A record that is valid JSON and an object.
 #[derive(Clone, Copy)]
 pub(super) struct ScannedObject {
-    /// How its keys ended: see [`Paths::end`].
+    /// The leaf of the key sequence; see [`Paths::end`].
     pub end: u32,
-    /// Behind its closing bracket.
+    /// The offset after the closing brace.
     pub closed: usize,
-    /// Behind the whitespace that follows.
+    /// The offset after any trailing whitespace.
     pub after: usize,
 }
 
-/// Where a record is being read.
+/// The scan position within a record.
 struct ScanCursor<'t> {
     rest: &'t [u8],
     /// Length of the whole text.
@@ -52,18 +51,17 @@ struct ScanCursor<'t> {
 
 /// Why a walk has stopped.
 enum ScanStop {
-    /// Something new is ahead.
+    /// The next key is not in the trie.
     Unknown,
     /// There is no room for another token.
     Full,
-    /// Not valid.
     Invalid,
-    /// The record has ended: number of its end.
+    /// The record ended at the leaf with this index.
     Ended(u32),
 }
 
 impl ScanCursor<'_> {
-    /// Follows what is known.
+    /// Walks the trie as far as it matches.
     #[inline(always)]
     fn walk<const LINES: bool>(&mut self, known: PathsView<'_>, tokens: &mut [JsonToken]) -> ScanStop {
         let mut rest = self.rest;
@@ -73,7 +71,7 @@ impl ScanCursor<'_> {
             let Some((at, node)) = known.find(here, rest) else { break ScanStop::Unknown };
             let mut ahead = behind(rest, node.len as usize);
             if first(ahead) <= b' ' && matches!(node.what, PathElement::Value(_) | PathElement::Data) {
-                // The same key came with less whitespace behind it before.
+                // The key was learned with less trailing whitespace.
                 ahead = blank::<LINES>(ahead);
             }
             match node.what {
@@ -116,7 +114,7 @@ impl ScanCursor<'_> {
 }
 
 impl Scanner {
-    /// Reads the object that `rest`, the end of a text of `total` bytes, begins with; `None`: there is none that is valid.
+    /// Scans the object at the start of `rest`, a suffix of a text of `total` bytes. Returns `None` if it is invalid.
     #[inline(never)]
     pub fn record<const LINES: bool>(
         &mut self,
@@ -153,7 +151,7 @@ impl Scanner {
 }
 
 impl Scanner {
-    /// Makes a template of the record that has just been taken by the last recipe of its end, if there is none yet.
+    /// Builds a template for the record just accepted, unless the leaf's last recipe already has one.
     #[inline(always)]
     pub fn template(&mut self, end: u32, text: &str, tables: &InputTables) {
         if self.templates.len() < TEMPLATES_LIMIT && self.paths.last_recipe(end).is_some_and(|recipe| !recipe.templated)
@@ -173,8 +171,8 @@ impl Scanner {
         }
     }
 
-    /// The input of the record whose tokens are here (`None`: no stream reads its type, nor is it declared) and the key
-    /// that gave its type; `None`: nothing gives it one.
+    /// Returns the input of the scanned record and the key that holds its type, or `None` if it has no type. The input
+    /// is `None` if the type is neither read nor declared.
     #[inline(always)]
     pub fn input(
         &self,

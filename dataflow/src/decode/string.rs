@@ -1,11 +1,11 @@
-//! JSON strings: where they end, whether they are valid, and what escaped ones say.
+//! Scans, validates and unescapes JSON strings.
 //!
-//! The buffer has been checked to be UTF-8 before, so that only escapes and control characters are looked at here.
+//! The buffer is already known to be UTF-8, so only escapes and control characters are checked here.
 
 use crate::cpu::find_special;
 
-/// Number of ordinary characters at the start, a few less at the end of the text. A string of nothing else ends behind them
-/// if a quote comes next.
+/// Returns the number of bytes before the first quote, backslash or control character. It may stop short near the end
+/// of the input.
 #[inline(always)]
 pub(super) fn plain(rest: &[u8]) -> usize {
     let mut ahead = rest;
@@ -18,15 +18,15 @@ pub(super) fn plain(rest: &[u8]) -> usize {
     rest.len() - ahead.len()
 }
 
-/// Length of the string that `rest` begins behind the opening quote of, and whether anything in it is escaped; `None` if it
-/// is not valid or does not end.
+/// Scans a string whose opening quote precedes `rest`. Returns its length and whether it has escapes, or `None` if it
+/// is invalid or unterminated.
 #[inline(always)]
 pub(super) fn string(rest: &[u8]) -> Option<(usize, bool)> {
     let length = plain(rest);
     if rest.get(length) == Some(&b'"') { Some((length, false)) } else { escaped(rest, length) }
 }
 
-/// The same from `pos` on, byte by byte.
+/// The slow path of [`string`], which continues byte by byte from `pos`.
 #[cold]
 fn escaped(rest: &[u8], mut pos: usize) -> Option<(usize, bool)> {
     let mut any = false;
@@ -43,7 +43,7 @@ fn escaped(rest: &[u8], mut pos: usize) -> Option<(usize, bool)> {
     }
 }
 
-/// What the escape at `pos` says and where it ends.
+/// Decodes the escape at `pos`. Returns the character and the end offset.
 fn escape(bytes: &[u8], pos: usize) -> Option<(char, usize)> {
     let simple = match bytes.get(pos + 1)? {
         b'"' => '"',
@@ -81,7 +81,7 @@ fn hex(bytes: &[u8], pos: usize) -> Option<u32> {
     digits.iter().try_fold(0, |value, digit| Some(value * 16 + char::from(*digit).to_digit(16)?))
 }
 
-/// Appends what the inside of a valid string (`text`, without quotes) says.
+/// Appends the unescaped contents of a valid string. `text` excludes the quotes.
 pub(super) fn unescape(text: &str, out: &mut String) {
     let bytes = text.as_bytes();
     let mut pos = 0;

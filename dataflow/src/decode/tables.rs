@@ -1,4 +1,4 @@
-//! What the plan says about its inputs, laid out for the decoder: numbered keys, types to inputs, fields to columns.
+//! The decoder's lookup tables for a plan: key ids, inputs by event type, and columns by field.
 
 use super::advice::{Advice, DottedName, key_columns};
 use super::computed_time::TimeExpression;
@@ -11,9 +11,9 @@ use rarog_lang::value::Type;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// Number of a key that means something to the plan; [`OTHER`] for the rest.
+/// The id of a key that the plan uses, or [`OTHER`].
 pub(super) type KeyId = u32;
-/// A key that nothing asks for.
+/// Any key that the plan does not use.
 pub(super) const OTHER: KeyId = u32::MAX;
 /// `event_type`
 pub(super) const EVENT_TYPE: KeyId = 0;
@@ -21,17 +21,17 @@ pub(super) const EVENT_TYPE: KeyId = 0;
 pub(super) const TYPE: KeyId = 1;
 /// `data`
 pub(super) const DATA: KeyId = 2;
-/// `@timestamp`, `timestamp`, `ts`, in the order in which they are asked.
+/// `@timestamp`, `timestamp` and `ts`, in order of precedence.
 pub(super) const TIMES: [KeyId; 3] = [3, 4, 5];
-/// `@topic`: a line says by which topic it came.
+/// `@topic`: the topic of a recorded message.
 pub(super) const TOPIC: KeyId = 6;
-/// `@payload`: a line has a message that is no JSON object.
+/// `@payload`: a recorded payload that is not a JSON object.
 pub(super) const PAYLOAD: KeyId = 7;
 /// See [`ROW_MEMBER`].
 pub(super) const ROW: KeyId = 8;
 pub(super) const NAMED: [&str; 9] =
     ["event_type", "type", "data", "@timestamp", "timestamp", "ts", "@topic", "@payload", ROW_MEMBER];
-/// Names of fields that tell the time if none is declared to.
+/// The default time fields, used if none is declared.
 pub(super) const TIME_NAMES: [&str; 3] = [NAMED[3], NAMED[4], NAMED[5]];
 
 /// A field that an input declares or reads.
@@ -48,56 +48,55 @@ pub(super) struct InputField {
 #[derive(Debug)]
 pub(super) struct InputTable {
     pub event: Arc<str>,
-    /// Does a stream read it?
+    /// Whether a stream reads this input.
     pub read: bool,
-    /// Does anything need its records whole?
+    /// Whether any operator needs the whole records.
     pub whole: bool,
     /// The declared time field, as an index into `fields`.
     pub time: Option<u32>,
     pub time_name: Option<Arc<str>>,
-    /// If that is a path such as `meta.at`: the key of the outer object, and what leads on from there.
+    /// For a nested time field such as `meta.at`: the key of the outer object, and the remaining path.
     pub nested_time: Option<(KeyId, Box<[Arc<str>]>)>,
     pub computed_time: Option<TimeExpression>,
     /// `timestamp: null`
     pub by_arrival: bool,
     /// See [`Plan::is_time_only_a_version`].
     pub is_time_only_a_version: bool,
-    /// Does anything go by the time of its records?
+    /// Whether results depend on this input's event times.
     pub needs_time: bool,
-    /// Do streams go by a clock for each of its devices?
+    /// Whether streams use per-key clocks for this input.
     pub has_own_clocks: bool,
-    /// What has been said of its times.
     pub said: SaidOfTimes,
-    /// Declared ones that have a type to check, and those that are read.
+    /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
     /// Types of its columns.
     pub columns: Vec<Type>,
-    /// Columns that tell something of the message.
+    /// The columns that hold message metadata.
     pub properties: Vec<(u32, MessageProperty)>,
-    /// Names that may be those of fields with a dot.
+    /// Member accesses that could be meant as dotted field names.
     pub dotted: Vec<DottedName>,
-    /// Undeclared columns by which records are kept apart.
+    /// Undeclared columns that are used as keys.
     pub key_columns: Vec<u32>,
     /// Keys of all its declared fields, if its records are needed whole.
     pub declared_keys: Vec<KeyId>,
-    /// Is `type` a field of it, also where it tells the type?
+    /// Whether `type` is a field, even when it also holds the event type.
     pub declares_type: bool,
-    /// Is `data` a field of it, also if it is an object?
+    /// Whether `data` is a field, even when it is an object.
     pub declares_data: bool,
 }
 
-/// What is left to do with a record whose values are read.
+/// The work that remains after a template has read a record's values.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RestOfRecord {
-    /// Whatever its recipe says.
+    /// Run the remaining steps of the recipe.
     Steps,
-    /// It is a row of this input, which may need to know where the record itself stands.
+    /// Append a row to this input. With `whole`, also store the record's span.
     Row { input: u32, whole: bool },
-    /// Nobody reads it: it is counted.
+    /// Only count the record, because no stream reads it.
     Unread,
 }
 
-/// What is said of an event type once in a run.
+/// The once-per-run timestamp warnings that have been reported for an event type.
 #[derive(Debug, Default)]
 pub(super) struct SaidOfTimes {
     pub early: AtomicBool,
@@ -113,9 +112,9 @@ pub(super) struct InputTables {
     pub declared: DeclaredInputs,
     /// Reads the times of events that are neither read nor declared.
     unknown_times: TimeReader,
-    /// What users should know of how their fields are read.
+    /// Warnings about how fields are decoded.
     pub advice: Advice,
-    /// Does a chunk say where each of its records stands, so that a late one is found whole?
+    /// Whether chunks store the span of every record, so that late records can be reported in full.
     pub places: bool,
     pub instructions: InstructionSet,
     keys: HashMap<Arc<str>, KeyId, foldhash::fast::RandomState>,
@@ -137,7 +136,7 @@ impl InputTables {
             .collect();
         let events = (0..).zip(&plan.inputs).map(|(id, input)| (input.event.clone(), id)).collect();
         let declared_input = |(id, input): (InputId, &Input)| {
-            // The checker has refused notations that nothing can be read by.
+            // The checker has already rejected invalid time formats.
             let times = TimeReader::try_from(input.times.clone()).unwrap_or_default();
             let times = times.with_open_ends(plan.feeds_table(id));
             DeclaredFields { fields: declared_fields(plan, input).unwrap_or_default(), times }
@@ -162,13 +161,13 @@ impl InputTables {
         }
     }
 
-    /// What reads the times of an input.
+    /// Returns the timestamp parser of an input.
     #[inline(always)]
     pub fn times(&self, input: Option<u32>) -> &TimeReader {
         input.map_or(&self.unknown_times, |input| &self.declared[input as usize].times)
     }
 
-    /// What is left to do with a record of an input that has put all its values into columns.
+    /// Returns the remaining work for a record whose values are all in columns.
     pub fn rest_of(&self, input: Option<u32>) -> RestOfRecord {
         match input.map(|input| (input, &self.inputs[input as usize])).filter(|(_, table)| table.read) {
             None => RestOfRecord::Unread,
@@ -177,12 +176,11 @@ impl InputTables {
         }
     }
 
-    /// Number of a key.
+    /// Returns the id of a key.
     pub fn key(&self, name: &str) -> KeyId {
         self.keys.get(name).copied().unwrap_or(OTHER)
     }
 
-    /// How many keys have numbers.
     pub fn key_count(&self) -> usize {
         self.keys.len()
     }
@@ -193,7 +191,7 @@ impl InputTables {
     }
 }
 
-/// The fields that belong to every record of an input: declared ones, or those that topics give.
+/// Returns the fields that every record of an input has: the declared ones, or else those captured from topics.
 fn declared_fields(plan: &Plan, input: &Input) -> Option<Vec<(Arc<str>, Type)>> {
     let of_topics = || {
         let own = plan.subscriptions.iter().filter(|of| of.event == input.event).filter_map(|of| of.topic.as_ref());

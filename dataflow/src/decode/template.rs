@@ -1,11 +1,11 @@
-//! Templates: what all records of one kind from one producer have in common, byte for byte, and where their values go.
+//! A template holds the bytes that all records of one shape share, and the destination of each value.
 //!
 //! ```text
 //! {"type":"SensorReading","@timestamp":"  text  ","ts":  number  ,"sensor_id":"  text  ","seq":  number  }
 //!              constant                   skip  constant  token       constant     column  …
 //! ```
-//! A record that follows a template needs no look at keys and no tokens. One that does not is left to the scanner, which
-//! knows all of JSON; so a template may give up whenever something is out of the ordinary.
+//! A record that matches a template needs no key lookups and no tokens. Other records fall back to the scanner, which
+//! handles all of JSON, so a template may bail out on anything unusual.
 
 use super::column_builder::{ChunkTexts, ColumnBuilder};
 use super::number::{Number, number};
@@ -17,11 +17,11 @@ use super::token::{JsonKind, JsonToken, value};
 use rarog_lang::eval::time::parse_rfc3339;
 use rarog_lang::eval::written_time::TimeReader;
 
-/// Bytes that are compared at once.
+/// The number of bytes per comparison.
 const BLOCK: usize = 16;
-/// Longer templates are not made.
+/// The maximum number of steps in a template.
 const STEPS_LIMIT: usize = 64;
-/// Constant bytes of a template at the most.
+/// The maximum number of constant bytes in a template.
 const CONSTANT_LIMIT: usize = 2048;
 
 #[derive(Debug)]
@@ -29,26 +29,26 @@ struct ConstantBytes {
     head: u128,
     mask: u128,
     length: usize,
-    /// What does not fit the head, block by block.
+    /// The remaining blocks, each with its mask.
     tail: Box<[(u128, u128)]>,
 }
 
-/// What is done with a value.
+/// How a template handles a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValueAction {
-    /// Text that nobody reads.
+    /// An unused string.
     SkipText,
-    /// A number that nobody reads.
+    /// An unused number.
     SkipNumber,
-    /// A whole number that nobody reads.
+    /// An unused integer.
     SkipInt,
-    /// Any value that nobody reads.
+    /// An unused value of any type.
     Skip,
     /// A token for the recipe.
     Token(u32),
-    /// The event time as a number in the usual notation: a token, and into this column, if it is one.
+    /// A numeric event time in the default format. Stored as a token, and in this column unless it is `NO_COLUMN`.
     TimeNumber(u32, u32),
-    /// The event time as a text in the usual notation: a token.
+    /// A string event time in the default format. Stored as a token.
     TimeText(u32),
     /// Text, into this column.
     Text(u32),
@@ -60,11 +60,11 @@ enum ValueAction {
     Number(u32),
 }
 
-/// A value and the constant bytes behind it.
+/// A value and the constant bytes after it.
 #[derive(Debug)]
 struct TemplateStep {
     take: ValueAction,
-    /// Open brackets around the value.
+    /// The nesting depth of the value.
     depth: u32,
     behind: ConstantBytes,
 }
@@ -73,17 +73,16 @@ struct TemplateStep {
 pub(super) struct RecordTemplate {
     begin: ConstantBytes,
     steps: Box<[TemplateStep]>,
-    /// How the rest is done, if there are steps to do.
+    /// The recipe steps that the template does not cover.
     pub recipe: Recipe,
-    /// Tokens that the recipe counts on.
+    /// The number of tokens that the recipe needs.
     tokens: usize,
-    /// What is left to do when the values are there.
+    /// The work that remains after the values are read.
     pub rest: RestOfRecord,
 }
 
-/// What a template has found in a record.
 pub(super) struct FollowedRecord<'t> {
-    /// What is behind its closing bracket.
+    /// The input after the closing brace.
     pub behind: &'t [u8],
     /// The event time, if a step has read it.
     pub time: Option<i64>,
@@ -100,7 +99,7 @@ impl ConstantBytes {
         ConstantBytes { head, mask, length: bytes.len(), tail: blocks.collect() }
     }
 
-    /// What is behind these bytes, if `rest` begins with them.
+    /// Strips these bytes from the start of `rest`, if they match.
     #[inline(always)]
     fn strip<'t>(&self, rest: &'t [u8]) -> Option<&'t [u8]> {
         let head = u128::from_le_bytes(*rest.first_chunk::<BLOCK>()?);
@@ -126,7 +125,7 @@ impl ConstantBytes {
 }
 
 impl RecordTemplate {
-    /// The template of a record that the scanner has read, if it is an ordinary one: its path, tokens and recipe.
+    /// Builds a template from the path, tokens and recipe of a scanned record, unless its shape is unsupported.
     #[cold]
     pub fn of(
         path: &Path,
@@ -139,13 +138,13 @@ impl RecordTemplate {
             1 => Some(path.event_type?),
             2 if path.event_type.is_none() => Some(path.kind?),
             0 if path.event_type.is_none() && path.kind.is_none() => None,
-            // A text in the other key would give another type.
+            // A string in the other key would change the event type.
             _ => return None,
         };
         if type_token.is_some_and(|token| recipe.steps.iter().any(|step| step.token == token)) {
             return None;
         }
-        // An object in `data` that is a field itself is no way to fields.
+        // Templates do not descend into a `data` object that is itself a field.
         if recipe.object.is_none() && path.nodes.iter().any(|(what, _)| *what == PathElement::Open) {
             return None;
         }
@@ -164,7 +163,7 @@ impl RecordTemplate {
             constant.extend_from_slice(bytes);
             match what {
                 PathElement::Open => (at, depth) = (at + 1, 2),
-                // An object in its place would hold the fields.
+                // In another record this could be an object that holds the fields.
                 PathElement::Data => return None,
                 PathElement::Close => depth = 1,
                 PathElement::End(_) => {}
@@ -197,14 +196,14 @@ impl RecordTemplate {
         (length <= CONSTANT_LIMIT).then_some(RecordTemplate { begin, steps, recipe: left, tokens, rest })
     }
 
-    /// What is behind the first constant bytes of a record that may follow the template.
+    /// Matches the template's constant prefix and returns the rest of the input.
     #[inline(always)]
     pub fn begin<'t>(&self, rest: &'t [u8]) -> Option<&'t [u8]> {
         self.begin.strip(rest)
     }
 
-    /// Reads a record behind [`RecordTemplate::begin`]: values go into columns and tokens. `None`: it does not follow the
-    /// template, and columns may have values too many.
+    /// Reads a record into columns and tokens, after [`RecordTemplate::begin`]. Returns `None` on a mismatch, which may
+    /// leave extra values in the columns.
     #[inline(always)]
     pub fn read<'t, const LINES: bool>(
         &self,
@@ -281,7 +280,7 @@ impl RecordTemplate {
     }
 }
 
-/// The constant text that gives the type, with its quotes.
+/// Returns the event type string, including its quotes.
 fn type_text(token: JsonToken, text: &str) -> Option<Vec<u8>> {
     let (start, length) = token.span();
     let inside = &text.as_bytes()[start as usize..(start + length) as usize];
@@ -289,7 +288,7 @@ fn type_text(token: JsonToken, text: &str) -> Option<Vec<u8>> {
 }
 
 impl Recipe {
-    /// The token that tells the event time of all records that follow a template, because it counts before all others.
+    /// Returns the token that holds the event time in every matching record, because it has the highest precedence.
     fn settle_time(&mut self, tokens: &[JsonToken]) -> Option<u32> {
         let teller = self.time.or(self.times.first().map(|(teller, _)| *teller))?;
         let mut steps = self.steps.iter().filter(|step| step.token == teller);
@@ -305,7 +304,7 @@ impl Recipe {
         Some(teller)
     }
 
-    /// What a template does with a token of this kind; steps that it takes over are gone from the recipe.
+    /// Chooses the template's action for a token, and removes the steps that it replaces from the recipe.
     fn take(&mut self, token: u32, kind: JsonKind, is_teller: bool) -> ValueAction {
         let tells_time = [self.time, self.nested_time].contains(&Some(token))
             || self.times.iter().any(|(teller, _)| *teller == token);

@@ -111,7 +111,7 @@ impl TimeCarry {
         self.before.wait()
     }
 
-    /// Time of the last record of this chunk, ns.
+    /// Publishes the time of this chunk's last record, in ns.
     pub(super) fn pass(&self, time: i64) {
         self.after.put(time);
     }

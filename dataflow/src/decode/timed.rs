@@ -1,4 +1,4 @@
-//! Records of several files in one chunk: finds the event time by which each is merged, and translates the mixture.
+//! Chunks that merge several files: extracts the event times to merge by, and translates the mixed formats.
 
 use super::decoder::Decoder;
 use super::evt::{self, batch_offset_behind};
@@ -14,7 +14,7 @@ use rarog_lang::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A record as it is in its file.
+/// A raw file record with its event time.
 #[derive(Debug)]
 pub struct TimedRecord {
     /// Its event time in ns. A record that has none, or is invalid, has the time of the previous one.
@@ -102,7 +102,7 @@ impl RecordTimer {
 }
 
 impl Decoder {
-    /// Translates records that follow each other without a gap.
+    /// Translates contiguous records.
     pub(super) fn translate_mixed<'r>(
         &self,
         records: impl Iterator<Item = (&'r RecordSource, &'r [u8])>,

@@ -1,16 +1,15 @@
-//! Tokens: the values of a record's keys as the scanner met them, and how a value is validated.
+//! JSON tokens and value validation.
 //!
-//! Validation is exactly JSON's, with a limit on nesting. In a buffer of lines a line break ends the record; in a buffer
-//! of messages each is followed by a byte that JSON has nowhere.
+//! Validation follows the JSON grammar exactly, with a nesting limit. In a buffer of lines, a line break ends the
+//! record. In a buffer of messages, each is terminated by a byte that is invalid in JSON.
 
 use super::JSON_DEPTH;
 use super::number::{Number, number};
 use super::string::string;
 
-/// What a token is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JsonKind {
-    /// `null`, and numbers beyond every float.
+    /// `null`, and numbers outside the float range.
     Null,
     False,
     True,
@@ -24,7 +23,7 @@ pub(crate) enum JsonKind {
     Nested,
 }
 
-/// A value: a number's bits and first byte, or the span of a text (without quotes) or of a nested value.
+/// A JSON value: a number's bits and start offset, or the span of a string (without quotes) or nested value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JsonToken {
     bits: u64,
@@ -45,13 +44,13 @@ impl JsonToken {
         JsonToken { bits: start as u64 | (length as u64) << 32, start: start as u32, kind }
     }
 
-    /// A whole number that stands there.
+    /// Creates an integer token at this offset.
     #[inline(always)]
     pub fn int_at(int: i64, start: usize) -> JsonToken {
         JsonToken { bits: int as u64, start: start as u32, kind: JsonKind::Int }
     }
 
-    /// The JSON that it was read from, in the text of its record.
+    /// Returns the token's JSON source from the record's text.
     pub fn json(self, text: &str) -> &str {
         let (start, length) = self.span();
         let start = start as usize;
@@ -87,7 +86,6 @@ impl JsonToken {
         (self.bits as u32, (self.bits >> 32) as u32)
     }
 
-    /// Text?
     #[inline(always)]
     pub fn is_text(self) -> bool {
         matches!(self.kind, JsonKind::Text | JsonKind::Escaped)
@@ -111,13 +109,13 @@ pub(super) fn first(rest: &[u8]) -> u8 {
     rest.first().copied().unwrap_or_default()
 }
 
-/// What is behind so many bytes.
+/// Skips `count` bytes.
 #[inline(always)]
 pub(super) fn behind(rest: &[u8], count: usize) -> &[u8] {
     rest.get(count..).unwrap_or_default()
 }
 
-/// Behind the whitespace at the start. A line break counts as such only where it does not end the record.
+/// Skips leading whitespace, including line breaks unless they end the record.
 #[inline(always)]
 pub(super) fn blank<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
     loop {
@@ -129,8 +127,8 @@ pub(super) fn blank<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
     }
 }
 
-/// The value at the start, inside of `depth` brackets, and what is behind it. `total` is the length of the text that `rest`
-/// is the end of.
+/// Scans the leading value at nesting level `depth`, and returns it with the remaining input. `rest` is a suffix of a
+/// text of `total` bytes.
 #[inline(always)]
 pub(super) fn value<const LINES: bool>(rest: &[u8], total: usize, depth: u32) -> Option<(JsonToken, &[u8])> {
     let (first, inside) = rest.split_first()?;
@@ -160,10 +158,10 @@ fn word<'t>(rest: &'t [u8], word: &[u8], kind: JsonKind) -> Option<(JsonToken, &
     Some((JsonToken::new(kind, 0), rest.strip_prefix(word)?))
 }
 
-/// Behind the array or object at the start.
+/// Skips the leading array or object.
 #[inline(never)]
 fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
-    // One bit per open bracket, the innermost lowest: is it an object?
+    // A stack with one bit per open bracket, innermost lowest. The bit is set for objects.
     let mut objects = 0_u64;
     let mut level = depth;
     loop {
@@ -184,7 +182,7 @@ fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
                 }
                 (rest, level, objects) = (behind(rest, 1), level - 1, objects >> 1);
             }
-            // Not an array or object: neither place nor depth matters.
+            // A scalar, so neither the offset nor the depth matters.
             _ => rest = value::<LINES>(rest, rest.len(), level)?.1,
         }
         while level > depth {
@@ -208,7 +206,7 @@ fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
     }
 }
 
-/// Behind the key at the start, its colon and the whitespace that follows.
+/// Skips the leading key, its colon and any whitespace.
 fn key<const LINES: bool>(rest: &[u8]) -> Option<&[u8]> {
     let inside = rest.strip_prefix(b"\"")?;
     let (length, _) = string(inside)?;
@@ -216,7 +214,7 @@ fn key<const LINES: bool>(rest: &[u8]) -> Option<&[u8]> {
     Some(blank::<LINES>(colon.strip_prefix(b":")?))
 }
 
-/// What is behind the JSON value of any kind at the start and the whitespace around it; `None`: it is not valid.
+/// Skips the leading JSON value and the whitespace around it. Returns `None` if it is invalid.
 pub(super) fn document<const LINES: bool>(rest: &[u8]) -> Option<&[u8]> {
     let start = blank::<LINES>(rest);
     let (_, behind) = value::<LINES>(start, start.len(), 0)?;

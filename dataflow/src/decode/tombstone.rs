@@ -1,4 +1,4 @@
-//! A record without a value: it deletes the row of a table that its key names.
+//! Tombstones: messages without a value, which delete the table row with their key.
 
 use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};

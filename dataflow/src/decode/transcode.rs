@@ -18,7 +18,7 @@ const MARK: &str = "{\"@decoded\":true,";
 #[derive(Debug, Default)]
 pub(super) struct Transcoding {
     pub payload: DecodedPayload,
-    /// The decoder that has made it of the current message, which it must see only once.
+    /// The decoder that has already decoded the current message. It must not see the message twice.
     by: Option<Arc<dyn PayloadDecoder>>,
 }
 

@@ -1,4 +1,4 @@
-//! Records that are no JSON lines, as JSON lines, which the one decoder for JSON takes from there.
+//! Translates records in other formats to JSON lines for the JSON decoder.
 
 use super::decoder::InvalidRecord;
 use super::error::Reason;
@@ -7,23 +7,23 @@ use crate::text::TextSyntax;
 use crate::text::json::{push_line, value_span};
 use data_encoding::HEXLOWER;
 
-/// Bytes that a chunk may have as JSON: with another record it is still within [`CHUNK_BYTES`].
+/// The size limit of a translated chunk. It leaves room for one more record within [`CHUNK_BYTES`].
 const TRANSLATED_BYTES: usize = CHUNK_BYTES / 2;
 
-/// A record, now a line of JSON.
+/// A record that was translated to a JSON line.
 pub(super) struct TranslatedLine {
     /// Its index among the records of the chunk.
     pub index: usize,
-    /// Where it stood.
+    /// Its byte range in the original input.
     pub span: (usize, usize),
-    /// The event time that stands beside it, ns.
+    /// Its explicit event time, in ns.
     pub offset: Option<i64>,
 }
 
 /// A chunk as JSON lines.
 pub(super) struct Translation {
     pub text: String,
-    /// By line of `text`.
+    /// One entry per line of `text`.
     pub lines: Vec<TranslatedLine>,
     pub refused: Vec<InvalidRecord>,
     pub missing_cells: u64,
@@ -75,7 +75,7 @@ impl Translation {
     }
 }
 
-/// Where records stand, without what is between them and the next; empty ones left out.
+/// Returns the byte ranges of the non-empty records, excluding separators.
 pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Vec<(usize, usize)> {
     let mut start = 0;
     let spans = ends.iter().map(|end| {
@@ -91,7 +91,7 @@ pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Ve
     spans.filter(|(from, behind)| from < behind).collect()
 }
 
-/// Translates the records that stand at these places; `invalid` says which are not UTF-8.
+/// Translates the records at these spans. `invalid` identifies those that are not UTF-8.
 pub(super) fn translate(
     text: &str,
     spans: &[(usize, usize)],

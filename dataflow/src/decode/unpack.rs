@@ -1,11 +1,11 @@
-//! Payloads as devices and gateways send them: packed, in UTF-16, with a byte order mark or with the NUL that ends a text in C.
+//! Normalizes payloads that are compressed, in UTF-16, NUL-terminated or prefixed with a byte order mark.
 
 use super::MESSAGE_BYTES;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use std::borrow::Cow;
 use std::io::Read;
 
-/// The text of a payload; the error: it is larger than the limit.
+/// Returns the text of a payload. Fails if it exceeds the size limit.
 pub(super) fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     Ok(match decompressed(payload)? {
         Cow::Borrowed(plain) => text(plain),
@@ -18,7 +18,7 @@ pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut rest = payload;
     let plain = match payload {
         [0x1f, 0x8b, ..] => inflated(MultiGzDecoder::new(&mut rest))?,
-        // Not every text that begins like this is packed: the checksum tells, and that nothing follows it.
+        // Plain text can start like this too, so require a valid checksum and no trailing bytes.
         [0x78, flags, ..] if (0x7800 | u16::from(*flags)) % 31 == 0 => {
             inflated(ZlibDecoder::new(&mut rest))?.filter(|_| rest.is_empty())
         }
@@ -27,7 +27,7 @@ pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     Ok(plain.map_or(Cow::Borrowed(payload), Cow::Owned))
 }
 
-/// What a stream holds, if it is whole.
+/// Reads a compressed stream. Returns `None` if it is truncated or corrupt.
 fn inflated(packed: impl Read) -> Result<Option<Vec<u8>>, String> {
     let mut plain = Vec::new();
     match packed.take(MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain) {
@@ -37,7 +37,7 @@ fn inflated(packed: impl Read) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
-/// The payload as UTF-8, without byte order marks and closing NULs.
+/// Converts the payload to UTF-8, without byte order marks and trailing NULs.
 fn text(payload: &[u8]) -> Cow<'_, [u8]> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
@@ -70,12 +70,12 @@ mod tests {
 
     fn gzip(text: &[u8]) -> Vec<u8> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        encoder.write_all(text).and_then(|()| encoder.finish()).expect("memory takes it")
+        encoder.write_all(text).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
     }
 
     fn zlib(text: &[u8]) -> Vec<u8> {
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
-        encoder.write_all(text).and_then(|()| encoder.finish()).expect("memory takes it")
+        encoder.write_all(text).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
     }
 
     #[test]
@@ -89,10 +89,10 @@ mod tests {
             (gzip(&[&b"\xef\xbb\xbf"[..], text].concat()), "gzip with a byte order mark"),
             ([&text[..], b"\0"].concat(), "closing NUL"),
             ([&b"\xef\xbb\xbf"[..], text].concat(), "byte order mark"),
-            ([&b"\xff\xfe"[..], &utf16(u16::to_le_bytes)].concat(), "UTF-16, little end first"),
-            ([&b"\xfe\xff"[..], &utf16(u16::to_be_bytes)].concat(), "UTF-16, big end first"),
+            ([&b"\xff\xfe"[..], &utf16(u16::to_le_bytes)].concat(), "UTF-16, little-endian"),
+            ([&b"\xfe\xff"[..], &utf16(u16::to_be_bytes)].concat(), "UTF-16, big-endian"),
             (utf16(u16::to_le_bytes), "UTF-16 without a mark"),
-            (utf16(u16::to_be_bytes), "UTF-16, big end first, without a mark"),
+            (utf16(u16::to_be_bytes), "UTF-16, big-endian, without a mark"),
         ] {
             assert_eq!(unpacked(&payload).as_deref(), Ok(&text[..]), "{name}");
         }

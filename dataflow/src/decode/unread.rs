@@ -23,7 +23,7 @@ pub struct UnreadRecord {
 }
 
 impl UnreadRecord {
-    /// The record that the JSON text is.
+    /// Extracts the details from the record's JSON text.
     pub(super) fn new(topic: Option<Arc<str>>, text: &str) -> UnreadRecord {
         let object: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
         let told = |key: &str| object[key].as_str().map(str::to_string);

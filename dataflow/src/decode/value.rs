@@ -1,4 +1,4 @@
-//! Values out of JSON text that has been validated before. Of a double key the last counts.
+//! Builds values from already validated JSON. For duplicate keys, the last one wins.
 
 use super::number::{Number, number};
 use super::string::{string, unescape};
@@ -10,13 +10,13 @@ use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
 use rarog_lang::value::{Map, Type, Value};
 use std::sync::Arc;
 
-/// The value that the text is. Text that has not been validated gives some value, never a panic.
+/// Parses a value. Invalid JSON yields an unspecified value, but never panics.
 pub(crate) fn read(text: &str) -> Value {
     ValueReader { text, pos: 0 }.value()
 }
 
-/// The value that the text is, as one of a declared type; `None`: a misfit. Numbers in texts are numbers, and numbers where
-/// text is declared keep all their digits.
+/// Parses a value as a declared type. Returns `None` on a type mismatch. Numeric strings are coerced to numbers, and
+/// numbers in string fields keep all their digits.
 #[cold]
 pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value> {
     let mut reader = ValueReader { text, pos: 0 };
@@ -24,7 +24,7 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
         (Type::Str, b'-' | b'0'..=b'9') => Some(Value::Str(reader.json().into())),
         (Type::Time, b'-' | b'0'..=b'9' | b'"') => {
             let json = reader.json();
-            // The first and the last time of many programs stand for none.
+            // Many programs use their minimum or maximum timestamp to mean null.
             let is_none = ["\"0001-01-01T00:00:00", "\"9999-12-31T23:59:59"].iter().any(|none| json.starts_with(none));
             let time = read_time(json, times).map(Value::Time).ok();
             time.or_else(|| (is_none || is_open_end(json, times)).then_some(Value::Null))
@@ -40,7 +40,7 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
     }
 }
 
-/// The time that a number or text of JSON is.
+/// Parses a JSON number or string as a timestamp.
 #[cold]
 pub(crate) fn read_time(json: &str, times: &TimeReader) -> Result<i64, TimeProblem> {
     let mut reader = ValueReader { text: json, pos: 0 };
@@ -58,7 +58,7 @@ pub(super) fn is_open_end(json: &str, times: &TimeReader) -> bool {
     if reader.peek() == b'"' { times.is_open_end(&reader.string()) } else { times.is_open_end(json) }
 }
 
-/// What a path of names leads to in nested objects; `None`: nothing, or null.
+/// Returns the JSON at a path in nested objects, or `None` if it is missing or null.
 #[cold]
 pub(super) fn read_member<'t>(text: &'t str, path: &[Arc<str>]) -> Option<&'t str> {
     let member = |text: &'t str, name: &Arc<str>| {
@@ -68,7 +68,7 @@ pub(super) fn read_member<'t>(text: &'t str, path: &[Arc<str>]) -> Option<&'t st
     path.iter().try_fold(text, member).filter(|json| *json != "null")
 }
 
-/// Does reading a value of this type read times?
+/// Returns whether this type contains timestamps.
 pub(super) fn holds_times(ty: &Type) -> bool {
     match ty {
         Type::Time => true,
@@ -78,7 +78,7 @@ pub(super) fn holds_times(ty: &Type) -> bool {
     }
 }
 
-/// A field by its declared type, if it has one; `None`: a misfit.
+/// Parses a field as its declared type, if it has one. Returns `None` on a type mismatch.
 fn read_field(name: &str, json: &str, declared: &[(Arc<str>, Type)], times: &TimeReader) -> Option<Value> {
     match declared.iter().find(|(field, _)| **field == *name) {
         Some((_, ty)) if holds_times(ty) => read_as(json, ty, times),
@@ -93,8 +93,8 @@ fn read_entries(mut reader: ValueReader<'_>, read: impl Fn(&str, &str) -> Option
     map.map(|map| Value::Map(Arc::new(map)))
 }
 
-/// The fields of the object that the text is, the declared ones as their types have them; a misfit is null. `in_data`: they
-/// are in an object in its `data`, and declared ones may stand beside that.
+/// Parses the fields of an object, coercing declared ones. A type mismatch yields null. With `in_data`, the fields are
+/// nested in `data`, but declared ones may also be at the top level.
 pub(crate) fn read_fields(text: &str, declared: Option<&DeclaredFields>, in_data: bool) -> Map {
     let mut fields = ValueReader { text, pos: 0 }.object(ValueReader::json);
     if let Some(data) = fields.get("data").filter(|data| in_data && data.starts_with('{')) {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Columns that every row has.
 const ENVELOPE: [&str; 2] = ["event_type", "timestamp"];
-/// The column for fields that have none, as JSON: a record that goes on as it came may have any.
+/// The JSON column for fields without a column. A record that is passed through can have arbitrary fields.
 const OTHERS: &str = "other_fields";
 
 /// The columns of all outputs of a run.
@@ -79,7 +79,7 @@ impl CsvTable {
         if self.has_others {
             separate(out, self.columns.len());
             if !fields.is_empty() {
-                text(out, &serde_json::to_string(&fields).expect("what was JSON is JSON"));
+                text(out, &serde_json::to_string(&fields).expect("raw JSON values serialize"));
             }
         }
         out.push(b'\n');
@@ -103,7 +103,7 @@ fn separate(out: &mut Vec<u8>, index: usize) {
     }
 }
 
-/// Appends a value that stands here as JSON.
+/// Appends a value given as JSON.
 fn cell(out: &mut Vec<u8>, json: &str) {
     match json.as_bytes().first() {
         Some(b'"') => text(out, &serde_json::from_str::<String>(json).expect("encoders write valid texts")),
@@ -113,10 +113,10 @@ fn cell(out: &mut Vec<u8>, json: &str) {
     }
 }
 
-/// Appends a text, in quotes if it needs them.
+/// Appends a string, quoted if necessary.
 fn text(out: &mut Vec<u8>, text: &str) {
     let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r', '\n', '＝', '＋', '－', '＠']);
-    // A negative number is what it looks like; a plus would be lost.
+    // Negative numbers need no escaping, but a spreadsheet would drop a leading plus.
     let is_negative = text.starts_with('-') && is_number(text);
     let apostrophe = if is_formula && !is_negative { "'" } else { "" };
     if !text.contains([',', '"', '\n', '\r', ';', '\t']) && text.trim().len() == text.len() {

@@ -27,7 +27,7 @@ pub struct Encoder {
     fields: Vec<EncodedColumn>,
 }
 
-/// A column that is shown.
+/// A visible column.
 #[derive(Clone, Debug)]
 struct EncodedColumn {
     column: usize,
@@ -35,11 +35,11 @@ struct EncodedColumn {
     /// `"name":`
     key: Vec<u8>,
     keep_null: bool,
-    /// Later columns of the same name: what they show replaces this one.
+    /// Later columns with the same name, whose values override this one.
     shadows: Vec<usize>,
 }
 
-/// Keys of the envelope that a flat object has already.
+/// The envelope keys that a flat object already has as fields.
 #[derive(Clone, Copy, Default)]
 struct EnvelopeKeys {
     event_type: bool,
@@ -114,7 +114,7 @@ impl Encoder {
         Arc::new(shown.map(|(field, value)| (field.name.clone(), value)).collect())
     }
 
-    /// The fields behind a separator, and the closing bracket.
+    /// Appends the fields, starting with `separator`, and the closing brace.
     fn fields(&self, out: &mut Vec<u8>, record: &FieldSource<'_>, rows: &Rows, row: usize, separator: u8) {
         match record {
             FieldSource::Raw(fields) => {
@@ -141,7 +141,7 @@ impl Encoder {
         close(out, separator);
     }
 
-    /// Does a later column show something under this field's name?
+    /// Returns whether a later column with the same name overrides this field.
     fn replaced(&self, field: &EncodedColumn, rows: &Rows, row: usize) -> bool {
         field.shadows.iter().any(|&column| {
             let keeps = || self.fields.iter().any(|field| field.column == column && field.keep_null);
@@ -217,7 +217,7 @@ fn null(out: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Appends the value of a row; false and nothing if it is null.
+/// Appends the value of a row. Appends nothing and returns false if it is null.
 fn cell(out: &mut Vec<u8>, column: &Column, row: usize) -> bool {
     fn put<T>(out: &mut Vec<u8>, value: Option<T>, write: impl FnOnce(&mut Vec<u8>, T)) -> bool {
         value.map(|value| write(out, value)).is_some()

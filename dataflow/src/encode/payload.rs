@@ -1,4 +1,4 @@
-//! Serializes records as the payloads that `body:` and `format:` ask for.
+//! Serializes records as the payloads that `body:` and `format:` specify.
 
 use super::Encoder;
 use super::csv::{self, CsvTable};

@@ -1,7 +1,8 @@
-//! Whole records that are still text, written without being built as values.
+//! Serializes whole records directly from their input text, without building values.
 //!
-//! What comes out is what the materialised record would give (`Whole::get`): declared fields converted, the key that gave
-//! the type left out, numbers and texts in their text form. Records with double or escaped keys take the way over values.
+//! The output equals that of the materialized record (`Whole::get`): declared fields are converted, the event type key
+//! is omitted, and numbers and strings are normalized. Records with duplicate or escaped keys fall back to
+//! materialization.
 
 use crate::decode::{Entries, JsonKind, JsonToken, entries, read, read_as};
 use crate::whole::{DeclaredFields, IN_DATA, RawRow, Whole, type_key};
@@ -11,7 +12,7 @@ use rarog_lang::eval::written_time::TimeReader;
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// The fields of a record, as they stand in its text.
+/// The unparsed fields of a record.
 pub(super) struct RawFields<'w> {
     text: &'w str,
     fields: Vec<(&'w str, JsonToken)>,
@@ -36,7 +37,7 @@ impl<'w> RawFields<'w> {
             if left_out == Some(key) {
                 continue;
             }
-            // A bit per key; where two share one, the keys are compared.
+            // Each key hashes to one bit. Keys are compared only on a collision.
             let bytes = key.as_bytes();
             let mix =
                 bytes.iter().take(4).chain(bytes.last()).fold(bytes.len(), |mix, byte| mix * 31 + usize::from(*byte));
@@ -51,12 +52,11 @@ impl<'w> RawFields<'w> {
         entries.is_plain().then_some(RawFields { text: object, fields, declared, times })
     }
 
-    /// Is there a field of this name?
     pub fn contains(&self, name: &str) -> bool {
         self.fields.iter().any(|(key, _)| *key == name)
     }
 
-    /// Appends the fields as an object that begins with this separator; gives the separator that would follow.
+    /// Appends the fields, starting with this separator. Returns the next separator.
     pub fn write(&self, out: &mut Vec<u8>, mut separator: u8) -> u8 {
         // Records mostly have their fields in the order of the declaration.
         let mut next = 0;

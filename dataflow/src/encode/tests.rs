@@ -1,4 +1,4 @@
-//! The three forms on columns and on whole records.
+//! Tests of the three output forms, for columns and for whole records.
 
 use super::*;
 use crate::batch::EventTypes;

@@ -1,7 +1,8 @@
-//! `+ - * / % **`, bits and signs over columns: what overflows, divides by zero or leaves the finite is null.
+//! Vectorized `+ - * / % **`, bitwise and unary operators. Overflow, division by zero and non-finite results yield
+//! null.
 //!
-//! The common loops compute every row, valid or not, and notice beside it whether any row went wrong; only then are the
-//! rows looked at one by one.
+//! The common loops compute every row, valid or not, and track whether any row failed. Only then are the rows checked
+//! individually.
 
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, flags, zip};
 use crate::column::{Column, Prim, StrColumn, from_values};
@@ -149,7 +150,7 @@ fn floats<A: Copy, B: Copy>(
     Some(Column::Float(finite(values, both(a.valid(), b.valid()))))
 }
 
-/// Floats of which some may be NaN or infinite: those become null.
+/// Builds a float column in which NaN and infinities are null.
 pub fn finite(values: Vec<f64>, mut valid: Valid) -> Prim<f64> {
     // A float is not finite if all bits of its exponent are set: then adding one carries into bit 11.
     let carry = values.iter().fold(0, |carry, value| carry | ((value.to_bits() >> 52 & 0x7ff) + 1));
@@ -159,7 +160,7 @@ pub fn finite(values: Vec<f64>, mut valid: Valid) -> Prim<f64> {
     Prim { values: Arc::new(values), valid }
 }
 
-/// Timestamps and durations; `None`: not operands of this kind of arithmetic.
+/// Arithmetic on timestamps and durations. Returns `None` for other operands.
 fn times(op: BinOp, a: &OperandView, b: &OperandView, rows: usize) -> Option<Column> {
     let sum = |a: &PrimOperand<i64>, b: &PrimOperand<i64>| ints_or_null(a, b, rows, i64::overflowing_add);
     let difference = |a: &PrimOperand<i64>, b: &PrimOperand<i64>| ints_or_null(a, b, rows, i64::overflowing_sub);
@@ -186,7 +187,7 @@ fn times(op: BinOp, a: &OperandView, b: &OperandView, rows: usize) -> Option<Col
     })
 }
 
-/// Texts end to end.
+/// Concatenates strings row by row.
 fn joined(a: &TextOperand, b: &TextOperand, rows: usize) -> Option<Column> {
     let texts = || (0..rows).map(|row| Some((a.get(row)?, b.get(row)?)));
     let bytes: usize = texts().map(|pair| pair.map_or(0, |(a, b)| a.len() + b.len())).sum();

@@ -1,5 +1,5 @@
-//! Built-in functions over columns: loops for those of numbers and times, text by text for those of texts, and value by
-//! value for all others.
+//! Built-in functions over columns. Numeric, time and string functions have specialized loops. All others are called
+//! per value.
 
 use super::arithmetic::{checked, finite, map};
 use super::eval::each;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// Does the function have a loop that is cheaper than picking rows?
+/// Returns whether evaluating the function for all rows is cheaper than selecting rows.
 pub fn is_light(function: Builtin) -> bool {
     use Builtin::*;
     matches!(
@@ -38,7 +38,6 @@ pub fn is_light(function: Builtin) -> bool {
     )
 }
 
-/// Calls a function.
 pub fn call(function: Builtin, args: Vec<Operand>, rows: usize) -> Operand {
     let constants = args.iter().map(|arg| if let Operand::Const(value) = arg { Some(value.clone()) } else { None });
     if let Some(mut values) = constants.collect::<Option<Vec<Value>>>() {
@@ -94,7 +93,7 @@ fn of_one(function: Builtin, a: &Operand, rows: usize) -> Option<Column> {
     })
 }
 
-/// A column as it is.
+/// Returns the column unchanged.
 fn same(a: &Operand) -> Column {
     match a {
         Operand::Column(column) => column.clone(),
@@ -139,7 +138,7 @@ fn round_to(a: &Operand, places: i64, rows: usize) -> Option<Column> {
     }))
 }
 
-/// Least or greatest of columns of one type: the first of equal ones.
+/// Row-wise minimum or maximum of columns of one type. The first wins on a tie.
 fn extreme(function: Builtin, args: &[Operand], rows: usize) -> Option<Column> {
     let greatest = function == Builtin::Max;
     let (first, rest) = args.split_first()?;

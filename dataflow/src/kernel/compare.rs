@@ -1,8 +1,8 @@
 //! `== != < <= > >=` over columns.
 //!
-//! Numbers compare by exact value: a float constant beside an int column becomes the int bound that decides alike, an int
-//! constant that a float holds exactly becomes that float; only what is left compares row by row. Kinds that differ are
-//! unequal, and have no order (null).
+//! Numbers compare by exact value. A float constant against an int column becomes an equivalent int bound, and an int
+//! constant becomes a float if that is exact. Other mixed comparisons go row by row. Values of different kinds are
+//! unequal, and ordering them yields null.
 
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, zip};
 use crate::column::{Column, Prim};
@@ -13,15 +13,14 @@ use rarog_lang::value::Value;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// 2^63: the first float that no i64 reaches.
+/// 2^63, the smallest float above `i64::MAX`.
 const TWO_POW_63: f64 = 9_223_372_036_854_775_808.0;
 
-/// Is it one of the operators of this file?
 pub fn is_comparison(op: BinOp) -> bool {
     matches!(op, BinOp::Eq | BinOp::Ne | BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge)
 }
 
-/// The operator that holds exactly where this one does not, both operands being comparable.
+/// Returns the logical negation of an operator, assuming comparable operands.
 pub fn negated(op: BinOp) -> BinOp {
     match op {
         BinOp::Eq => BinOp::Ne,
@@ -44,16 +43,15 @@ pub fn mirrored(op: BinOp) -> BinOp {
     }
 }
 
-/// What a comparison gives.
+/// The result of a comparison.
 pub enum Answer {
     /// Null in every row.
     Null,
-    /// One flag per row that is valid.
+    /// One flag per row, and the validity mask.
     Rows(Vec<bool>, Valid),
 }
 
 impl Answer {
-    /// As an operand.
     pub fn into_operand(self, rows: usize) -> Operand {
         match self {
             Answer::Null => Operand::Column(Column::Null(rows)),
@@ -94,7 +92,7 @@ pub fn compare(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
     }
 }
 
-/// Values of one machine type, whose order is the language's.
+/// Compares values of a primitive type whose native order matches the language's.
 fn holds<T: Copy + PartialOrd>(op: BinOp, a: &PrimOperand<T>, b: &PrimOperand<T>, rows: usize) -> Vec<bool> {
     match op {
         BinOp::Eq => zip(a, b, rows, |a, b| a == b),
@@ -106,7 +104,7 @@ fn holds<T: Copy + PartialOrd>(op: BinOp, a: &PrimOperand<T>, b: &PrimOperand<T>
     }
 }
 
-/// The orders that an operator takes: bit 0 less, 1 equal, 2 greater.
+/// The orderings that satisfy an operator: bit 0 is less, 1 equal, 2 greater.
 #[derive(Clone, Copy)]
 struct Accept(u8);
 
@@ -142,12 +140,12 @@ fn int_float(op: BinOp, ints: &PrimOperand<i64>, floats: &PrimOperand<f64>, rows
     }
 }
 
-/// Does a float hold this int exactly?
+/// Returns whether this int is exactly representable as a float.
 fn exact(int: i64) -> bool {
     int.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS
 }
 
-/// A comparison with a float, as one with an int.
+/// The integer comparison that is equivalent to a comparison with a float constant.
 enum IntBound {
     Always(bool),
     Int(BinOp, i64),
@@ -187,7 +185,7 @@ fn texts(op: BinOp, a: &TextOperand, b: &TextOperand, rows: usize) -> Answer {
     }
 }
 
-/// Mixed values, one by one. Mostly they are numbers of both kinds beside a constant.
+/// Compares mixed values row by row. The common case is ints and floats against a constant.
 fn values(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
     match (a, b) {
         (Operand::Column(Column::Any(values)), Operand::Const(Value::Int(number))) => {

@@ -1,9 +1,8 @@
-//! From expressions of the plan to nodes.
+//! Compiles plan expressions to kernel nodes.
 //!
-//! Limits belong to one evaluation of the whole expression, so what can hit one is never split: if two operands of an
-//! operator can, the operator as a whole is left to the interpreter. What cannot hit a limit may be evaluated in any
-//! order, and for rows that do not need it. Collections are built row by row, and used up there if they are not the
-//! result: a batch of them would not fit into memory.
+//! Evaluation limits apply to the whole expression, so if two operands can hit a limit, the interpreter evaluates the
+//! entire operator. Expressions that cannot hit a limit may be evaluated in any order, even for rows that do not need
+//! them. Intermediate collections are built and consumed row by row, because a batch of them might not fit in memory.
 
 use super::contains::ConstantSet;
 
@@ -14,32 +13,32 @@ use rarog_lang::value::{Type, Value};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// Nodes are evaluated by recursion, so deeper operands are left to the interpreter, which has none.
+/// Nodes are evaluated recursively, so deeper operands fall back to the non-recursive interpreter.
 pub(super) const NODE_DEPTH: u32 = 200;
-/// Most arguments of `coalesce` that become nested nodes.
+/// The maximum number of `coalesce` arguments that are compiled to nested nodes.
 const COALESCE_ARGS: usize = 16;
-/// Most calls of functions that one expression has in their place.
+/// The maximum number of inlined calls per expression.
 const INLINED_CALLS: u32 = 64;
 
 /// Compiles expressions that may call these functions.
 pub struct KernelCompiler<'p> {
     pub(super) functions: &'p [Function],
     pub(super) traits: Traits,
-    /// Calls that may still be put in place.
+    /// The remaining inlining budget.
     pub(super) calls_left: Cell<u32>,
-    /// Has the function whose body is compiled an expression without a loop? The interpreter cannot be called in the
-    /// middle of one, as it would not have its locals.
+    /// Whether the function being inlined has an expression that cannot be vectorized. The interpreter cannot take over
+    /// within a body, because it would lack the locals.
     pub(super) unfit: Cell<bool>,
 }
 
 impl<'p> KernelCompiler<'p> {
-    /// Looks at the functions.
+    /// Creates a compiler and analyzes the functions.
     pub fn new(functions: &'p [Function]) -> KernelCompiler<'p> {
         let traits = Traits::new(functions);
         KernelCompiler { functions, traits, calls_left: Cell::new(INLINED_CALLS), unfit: Cell::new(false) }
     }
 
-    /// The node of an expression.
+    /// Compiles an expression.
     pub fn node(&self, expr: &Expr) -> KernelNode {
         self.node_at(expr, NODE_DEPTH)
     }
@@ -130,14 +129,15 @@ impl<'p> KernelCompiler<'p> {
         }
     }
 
-    /// Can two operands hit a limit?
+    /// Returns whether more than one operand can hit a limit.
     fn several_can_hit(&self, expr: &Expr) -> bool {
         let mut all = Vec::new();
         operands(expr, &mut all);
         all.into_iter().filter(|operand| self.traits.can_hit(operand)).count() > 1
     }
 
-    /// Does it use up a collection that one of its operands builds? A column of such would be large for nothing.
+    /// Returns whether the expression consumes a collection that an operand builds. A column of those would waste
+    /// memory.
     fn uses_built(&self, expr: &Expr) -> bool {
         if matches!(expr, Expr::If(..) | Expr::Coalesce(..) | Expr::Call(Builtin::Coalesce | Builtin::IfNull, _)) {
             return false;
@@ -147,7 +147,7 @@ impl<'p> KernelCompiler<'p> {
         all.into_iter().any(|operand| self.traits.builds(operand))
     }
 
-    /// On which rows operands that may not be needed are evaluated.
+    /// Decides on which rows short-circuited operands are evaluated.
     pub(super) fn second(&self, operands: &[&Expr], nodes: &[KernelNode]) -> Second {
         if operands.iter().any(|operand| self.traits.can_hit(operand)) {
             Second::Needed

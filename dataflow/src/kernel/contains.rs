@@ -1,4 +1,4 @@
-//! `in`: elements of arrays, keys of maps, parts of texts, ints of ranges.
+//! The `in` operator for array elements, map keys, substrings and integer ranges.
 
 use super::arithmetic::map;
 use super::compare::{Answer, answers};
@@ -9,19 +9,19 @@ use rarog_lang::eval::ops;
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// Up to this many elements are compared one after the other.
+/// Sets up to this size use a linear search.
 const FEW: usize = 8;
 
-/// A constant array, its numbers and texts sorted out so that they can be looked up.
+/// A constant array, with its numbers and strings indexed for lookup.
 #[derive(Debug)]
 pub struct ConstantSet {
     items: Value,
-    /// Ints, and floats that are whole.
+    /// Ints and integral floats.
     ints: SetElements<i64>,
     /// Floats, and ints that floats hold exactly, by their bits (0.0 for both zeros).
     floats: SetElements<u64>,
     texts: SetElements<Box<[u8]>>,
-    /// Without a hit the answer is null.
+    /// Whether the array contains null, so that a miss yields null.
     nulls: bool,
 }
 
@@ -53,13 +53,12 @@ impl<T: std::hash::Hash + Eq> SetElements<T> {
     }
 }
 
-/// Bits by which equal floats are the same.
+/// Returns the bits of a float, with -0.0 normalized to 0.0.
 fn bits(float: f64) -> u64 {
     (float + 0.0).to_bits()
 }
 
 impl ConstantSet {
-    /// Of an array's elements.
     pub fn new(items: Arc<Vec<Value>>) -> ConstantSet {
         let whole = |float: f64| ops::truncated(float).filter(|int| *int as f64 == float);
         let ints = items.iter().filter_map(|item| match item {
@@ -135,7 +134,7 @@ pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Oper
     if let (Operand::Const(from), Operand::Const(to), OperandView::Int(PrimOperand::Each(ints))) = (from, to, x.view())
     {
         let bounds = range(from, to, included);
-        // Null for every row if there is no such range.
+        // An invalid range yields null for every row.
         if range_contains(&Value::Int(0), bounds.clone()) != Value::Null {
             let (from, to) = bounds.map_or((1, 0), |bounds| bounds.into_inner());
             let values = ints.values.iter().map(|int| (from <= *int) & (*int <= to)).collect();

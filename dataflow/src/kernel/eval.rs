@@ -93,7 +93,7 @@ impl Evaluation<'_> {
         Operand::Column(column)
     }
 
-    /// Rows at which a node is true (or false, as wanted).
+    /// Returns the rows for which a node evaluates to `want`.
     pub fn holds(&mut self, node: &KernelNode, want: bool, scope: &RowScope) -> Mask {
         match node {
             KernelNode::Unary(UnOp::Not, a) => self.holds(a, !want, scope),
@@ -137,8 +137,7 @@ impl Evaluation<'_> {
             let prim = self.connect(absorbing, sides, second, scope);
             return Mask::Rows(matching(&prim.values, &prim.valid, want));
         }
-        // Where the first operand is the wanted absorbing value the second cannot change that; where the first is not
-        // the wanted other value it cannot help.
+        // If `want` is the absorbing value, either operand suffices. Otherwise both must equal it.
         let either = want == absorbing;
         let mut flags = match self.holds(a, want, scope) {
             Mask::All(flag) if flag == either => return Mask::All(flag),
@@ -172,7 +171,7 @@ impl Evaluation<'_> {
         Mask::Rows(flags)
     }
 
-    /// Runs over the flagged rows of a scope, if there are any. `places` are their indices in the scope.
+    /// Calls `inner` on the flagged rows of a scope, if any, passing their indices in the scope.
     fn picking(&mut self, flags: &[bool], scope: &RowScope, inner: impl FnOnce(&mut Self, &RowScope, &[u32])) {
         let places = indices(flags);
         if places.is_empty() {
@@ -224,7 +223,7 @@ impl Evaluation<'_> {
         result
     }
 
-    /// Evaluates the second part with a slot set to the first; the slot is as before behind it.
+    /// Evaluates `body` with a slot bound to `value`, then restores the slot.
     fn bind(&mut self, slot: u32, [value, body]: &[KernelNode; 2], scope: &RowScope) -> Operand {
         let slot = slot as usize;
         let value = self.eval(value, scope);

@@ -1,7 +1,7 @@
-//! Calls of user functions put in place, so that their bodies become loops over columns, too.
+//! Inlines calls to user functions, so that their bodies are vectorized too.
 //!
-//! This takes functions without loops whose statements are `let`s, `if`s and values: then a slot is set before it is read
-//! on every way, and never again beside a way on which it is not. Everything else is called row by row.
+//! Only loop-free functions made of `let`s, `if`s and expressions are inlined. In those, every path assigns a slot
+//! before reading it, and no assignment has to be merged across branches. Other functions are called row by row.
 
 use super::compile::KernelCompiler;
 use super::node::KernelNode;
@@ -9,7 +9,7 @@ use rarog_lang::plan::{Expr, Stmt};
 use rarog_lang::value::{Type, Value};
 
 impl KernelCompiler<'_> {
-    /// A call in place; `None` if it cannot be.
+    /// Inlines a call, or returns `None` if that is not possible.
     pub(super) fn inlined(&self, function: u32, args: &[Expr], depth: u32) -> Option<KernelNode> {
         let callee = self.functions.get(function as usize)?;
         let left = self.calls_left.get().checked_sub(1)?;
@@ -26,7 +26,7 @@ impl KernelCompiler<'_> {
         Some(KernelNode::Inlined(args, Box::new(converted(&callee.ret, body))))
     }
 
-    /// The value of statements that end a function.
+    /// Compiles the trailing statements of a function to its return value.
     fn statements(&self, statements: &[Stmt], depth: u32) -> Option<KernelNode> {
         let Some((first, rest)) = statements.split_first() else { return Some(KernelNode::Const(Value::Null)) };
         let depth = depth.checked_sub(1)?;
@@ -34,7 +34,7 @@ impl KernelCompiler<'_> {
             Stmt::Return(Some(value)) => Some(self.node_at(value, depth)),
             Stmt::Return(None) => Some(KernelNode::Const(Value::Null)),
             Stmt::Expr(value) if rest.is_empty() => Some(self.node_at(value, depth)),
-            // Evaluated for nothing, and nothing comes of it.
+            // The value is unused and has no side effects.
             Stmt::Expr(_) => self.statements(rest, depth),
             Stmt::Set(slot, ty, value) => {
                 let value = converted(ty, self.node_at(value, depth));
@@ -45,7 +45,7 @@ impl KernelCompiler<'_> {
         }
     }
 
-    /// Arms that end the function, or after which nothing stands.
+    /// Compiles `if` arms. They must return, or be the last statement.
     fn arms(&self, arms: &[(Expr, Vec<Stmt>)], otherwise: &[Stmt], rest: &[Stmt], depth: u32) -> Option<KernelNode> {
         let depth = depth.checked_sub(1)?;
         let Some(((condition, body), arms)) = arms.split_first() else {

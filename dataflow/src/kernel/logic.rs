@@ -1,11 +1,11 @@
-//! `and`, `or` in three values, and the parts of `??` and `if` that put two operands together row by row.
+//! Three-valued `and` and `or`, and row-wise blending of two operands for `??` and `if`.
 
 use super::operand::{Operand, Valid};
 use crate::column::{Column, NULL_SPAN, Prim, StrColumn, from_values};
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// An operand as truth values: what is no bool counts as null.
+/// Converts an operand to booleans. Other types become null.
 pub fn truth(operand: &Operand, rows: usize) -> Prim<bool> {
     let constant = |value: bool, valid: bool| Prim {
         values: Arc::new(vec![value; rows]),
@@ -43,7 +43,7 @@ pub fn connect(absorbing: bool, a: &Prim<bool>, b: &Prim<bool>) -> Prim<bool> {
         let also = right & (b.values[row] == absorbing);
         (wins | also, (left & right) | wins | also)
     });
-    // Where one absorbs that is the value, whatever stands in a null row beside it; else both are the other value.
+    // An absorbing operand decides the result even if the other is null. Otherwise both are non-absorbing.
     let (absorbed, valid): (Vec<bool>, Vec<bool>) = flags.unzip();
     let values = absorbed.into_iter().map(|absorbed| absorbed == absorbing).collect();
     let valid = (!valid.iter().all(|valid| *valid)).then(|| Arc::new(valid));
@@ -119,7 +119,8 @@ fn blend_valid(mask: &[bool], a: &Valid, b: &Valid) -> Valid {
     super::operand::flags(mask.iter().enumerate().map(|(row, &mask)| if mask { valid(a, row) } else { valid(b, row) }))
 }
 
-/// Texts whose buffers can be had without copying: constants, and columns of one buffer or of the same two.
+/// Blends strings without copying. This works for constants, single-buffer columns, and columns that share both
+/// buffers.
 fn blend_texts(mask: &[bool], a: &Operand, b: &Operand) -> Option<StrColumn> {
     let empty: Arc<str> = "".into();
     let buffers = |operand: &Operand| match operand {

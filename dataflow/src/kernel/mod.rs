@@ -3,7 +3,7 @@
 //! ```text
 //! Expr ──compile──► KernelNode ──eval, batch by batch──► Operand (one value, or a column)
 //!                    │                             └──► flags ──► row indices            (select)
-//!                    └ Row: what only the interpreter knows, row by row
+//!                    └ Row: interpreter fallback, row by row
 //! ```
 //! For every row, a kernel returns the same value as `rarog_lang::eval::interpreter`, which defines the semantics.
 //! Physical types vary between batches, so the loops are selected per batch. Exceeded evaluation limits are reported

@@ -1,26 +1,24 @@
-//! The form in which a kernel keeps its expression: what has a loop over columns, and the rest as it is.
+//! The expression tree of a kernel: vectorized nodes, and interpreter fallbacks.
 
 use super::contains::ConstantSet;
 use rarog_lang::plan::{BinOp, Builtin, Expr, UnOp};
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// On which rows an operand that may not be needed is evaluated. Values do not depend on it: expressions have no effects
-/// but the limits that they may hit.
+/// The rows on which a short-circuited operand is evaluated. This does not affect values, because hitting a limit is an
+/// expression's only side effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Second {
-    /// On all: a loop over them costs less than picking.
+    /// All rows, because that is cheaper than selecting.
     All,
-    /// Only where it can change the result: it is costly.
+    /// Only the rows where it can change the result, because it is expensive.
     Useful,
     /// Exactly where the interpreter evaluates it: it may hit a limit.
     Needed,
 }
 
-/// An expression.
 #[derive(Clone, Debug)]
 pub enum KernelNode {
-    /// A constant.
     Const(Value),
     /// A column of the layout.
     Column(u32),
@@ -29,11 +27,11 @@ pub enum KernelNode {
     EventType,
     /// Start (true: end) of the window that released the record.
     Window(bool),
-    /// How often its window had fired before.
+    /// The number of earlier firings of the record's window.
     Revision,
-    /// A slot of the function whose body this is.
+    /// A local slot of the enclosing inlined function.
     Local(u32),
-    /// A slot's value, and what is evaluated with it there.
+    /// A binding: the slot, its value and the body.
     Let(u32, Box<[KernelNode; 2]>),
     /// A call: the arguments, which become the first slots, and the body.
     Inlined(Vec<KernelNode>, Box<KernelNode>),
@@ -68,7 +66,7 @@ pub enum KernelNode {
 }
 
 impl KernelNode {
-    /// Does a row of it cost more than picking the rows that need it?
+    /// Returns whether evaluating all rows costs more than selecting the required ones.
     pub fn costly(&self) -> bool {
         match self {
             KernelNode::Const(_)

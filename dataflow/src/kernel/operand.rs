@@ -1,7 +1,7 @@
-//! What an expression gives over the rows of a scope: one value for all of them, or a column.
+//! The result of an expression over a scope: a scalar or a column.
 //!
-//! Constants stay scalars until the top of the expression. The physical type of a column is known only here, batch by
-//! batch, so operators look at [`OperandView`]s of their operands and pick the loop that fits.
+//! Constants stay scalars up to the root of the expression. A column's physical type is known only per batch, so
+//! operators dispatch on the [`OperandView`]s of their operands.
 
 use crate::column::{Column, NULL_SPAN, Prim, StrColumn};
 use rarog_lang::value::Value;
@@ -19,7 +19,7 @@ pub enum Operand {
     Column(Column),
 }
 
-/// Values of one machine type: one for all rows, or one per row. Null rows hold anything.
+/// A primitive scalar or column. The values of null rows are unspecified.
 #[derive(Clone, Copy, Debug)]
 pub enum PrimOperand<'a, T> {
     /// The same for every row, not null.
@@ -28,7 +28,7 @@ pub enum PrimOperand<'a, T> {
     Each(&'a Prim<T>),
 }
 
-/// Texts: one for all rows, or one per row.
+/// A string scalar or column.
 #[derive(Clone, Copy, Debug)]
 pub enum TextOperand<'a> {
     /// The same for every row.
@@ -42,17 +42,11 @@ pub enum TextOperand<'a> {
 pub enum OperandView<'a> {
     /// Null in every row.
     Null,
-    /// bool
     Bool(PrimOperand<'a, bool>),
-    /// int
     Int(PrimOperand<'a, i64>),
-    /// float
     Float(PrimOperand<'a, f64>),
-    /// timestamp
     Time(PrimOperand<'a, i64>),
-    /// duration
     Duration(PrimOperand<'a, i64>),
-    /// str
     Str(TextOperand<'a>),
     /// Mixed or nested.
     Any,
@@ -85,7 +79,7 @@ impl Operand {
         }
     }
 
-    /// Value of a row, borrowed if it exists as a value, else made in `scratch`.
+    /// Returns the value of a row, materializing it in `scratch` if it cannot be borrowed.
     #[inline]
     pub fn at<'a>(&'a self, row: usize, scratch: &'a mut Value) -> &'a Value {
         match self {
@@ -114,7 +108,7 @@ impl Operand {
         }
     }
 
-    /// As a column of its own.
+    /// Converts to a column, broadcasting a scalar.
     pub fn into_column(self, rows: usize) -> Column {
         match self {
             Operand::Column(column) => column,
@@ -146,7 +140,7 @@ fn all<T>(values: Vec<T>) -> Prim<T> {
     Prim { values: Arc::new(values), valid: None }
 }
 
-/// Flags as validity: `None` if all hold.
+/// Builds a validity mask, or `None` if all flags are set.
 pub fn flags(flags: impl Iterator<Item = bool>) -> Valid {
     let flags: Vec<bool> = flags.collect();
     (!flags.iter().all(|flag| *flag)).then(|| Arc::new(flags))

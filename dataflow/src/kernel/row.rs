@@ -1,4 +1,4 @@
-//! Expressions that have no loop over columns: the interpreter evaluates them row by row.
+//! The fallback for expressions that cannot be vectorized: the interpreter evaluates them row by row.
 
 use super::eval::Evaluation;
 use super::scope::RowScope;

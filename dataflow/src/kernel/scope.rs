@@ -1,4 +1,4 @@
-//! Which rows of a batch are evaluated, and at which of them something holds.
+//! Row selections and predicate masks.
 
 use super::operand::{Operand, Valid};
 use crate::batch::{EventTypes, Rows};
@@ -26,7 +26,7 @@ impl<'r> RowScope<'r> {
         self.picked.map_or(self.rows.len(), <[u32]>::len)
     }
 
-    /// Index in the batch of a row of the scope.
+    /// Maps an index in the scope to its index in the batch.
     #[inline]
     pub fn row(&self, index: usize) -> u32 {
         self.picked.map_or(index as u32, |picked| picked[index])
@@ -73,13 +73,13 @@ impl<'r> RowScope<'r> {
         }
     }
 
-    /// A column of the scope's rows, of one of the whole batch.
+    /// Restricts a batch column to the scope's rows.
     fn of(&self, column: &Column) -> Column {
         self.picked.map_or_else(|| column.clone(), |picked| column.take(picked))
     }
 }
 
-/// Rows at which something holds.
+/// The rows for which a predicate holds.
 pub enum Mask {
     /// The same for every row.
     All(bool),
@@ -97,7 +97,7 @@ impl Mask {
     }
 }
 
-/// Where valid values are as wanted.
+/// Flags the rows that are valid and equal to `want`.
 pub fn matching(values: &[bool], valid: &Valid, want: bool) -> Vec<bool> {
     match valid {
         None => values.iter().map(|value| *value == want).collect(),

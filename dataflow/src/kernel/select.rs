@@ -1,6 +1,6 @@
-//! From flags to row indices, without a branch per row.
+//! Converts flags to row indices without a branch per row.
 
-/// Places of the bits that are set in a byte, lowest first, and how many those are.
+/// The positions of the set bits in a byte, lowest first, and their count.
 struct BitPlaces {
     places: [u8; 8],
     count: u8,
@@ -26,11 +26,11 @@ const fn table() -> [BitPlaces; 256] {
     table
 }
 
-/// So many flags are passed over at once if none of them is set.
+/// Blocks of this many flags are skipped if none is set.
 const STRIDE: usize = 64;
 
-/// Indices of the flags that are set. Eight flags at a time become a byte, whose places are written at once; those
-/// beyond its count are overwritten by the next eight.
+/// Returns the indices of the set flags. Each group of eight is packed into a byte, and all eight of its table entries
+/// are written. The next group overwrites the excess.
 pub fn indices(mask: &[bool]) -> Vec<u32> {
     let mut out = vec![0u32; mask.len() + 8];
     let mut count = 0;

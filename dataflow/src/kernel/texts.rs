@@ -1,4 +1,4 @@
-//! Functions of texts over columns, without making values of the texts.
+//! Vectorized string functions that avoid allocating a value per row.
 
 use super::compare::answers;
 use super::operand::{Operand, OperandView, TextOperand};
@@ -8,7 +8,7 @@ use rarog_lang::eval::text::write_text;
 use rarog_lang::plan::Builtin;
 use std::sync::Arc;
 
-/// Calls a function of which one argument at least is a column; `None`: it has no loop for these.
+/// Calls a function with at least one column argument. Returns `None` if there is no vectorized version.
 pub fn call(function: Builtin, args: &[Operand], rows: usize) -> Option<Column> {
     match (function, args) {
         (Builtin::Len, [a]) => lengths(a, rows),
@@ -43,7 +43,7 @@ fn changed(a: &Operand, rows: usize, change: impl Fn(&str) -> String) -> Option<
     StrColumn::build(bytes, (0..rows).map(|row| texts.get(row)), |out, text| out.push_str(&change(text)))
 }
 
-/// Spans into the same buffers.
+/// Trims by adjusting the spans, without copying.
 fn trimmed(texts: &StrColumn) -> Column {
     let spans = texts.spans.iter().enumerate().map(|(row, &(start, len))| match texts.get(row) {
         Some(text) => {
@@ -56,7 +56,7 @@ fn trimmed(texts: &StrColumn) -> Column {
     Column::Str(StrColumn { text: texts.text.clone(), extra: texts.extra.clone(), spans })
 }
 
-/// Text forms end to end; null if one is null.
+/// Concatenates the arguments as text. The result is null if any argument is.
 fn joined(args: &[Operand], rows: usize) -> Option<Column> {
     if args.iter().any(|arg| matches!(arg.view(), OperandView::Any)) {
         return None;
@@ -75,6 +75,6 @@ fn joined(args: &[Operand], rows: usize) -> Option<Column> {
         }
         longest = longest.max(out.len() - start);
     });
-    // What is too long for a text is null: that is decided value by value.
+    // Oversized strings become null, which the per-value fallback handles.
     column.filter(|_| longest <= TEXT_BYTES)
 }

@@ -1,32 +1,32 @@
-//! What is known of expressions before they run: whether they can run into a limit (they loop, apply lambdas to elements,
-//! or call functions that do or that nest too deeply), and whether they build collections.
+//! Static analysis of expressions: whether they can hit an evaluation limit (through loops, lambdas or deep nesting,
+//! also in callees), and whether they build collections.
 
 use rarog_lang::eval::interpreter::CALL_DEPTH;
 use rarog_lang::plan::{Body, Builtin, Capture, Expr, Function, Plan, Stmt};
 use rarog_lang::value::Type;
 
-/// A call that makes more calls than this can hit a limit together with others: no expression has so many calls that the
-/// steps of an evaluation do not suffice for this many in each.
+/// A function that makes more calls than this can exhaust the step limit together with others. At or below it, no
+/// expression has enough call sites to do so.
 const CALLS: u64 = CALL_DEPTH as u64;
 
-/// Texts that a function writes again, each perhaps much longer than the one before. With more its steps are counted.
+/// The maximum number of string-growing calls in a function. With more, its steps are counted.
 const REWRITES: usize = 4;
 
-/// What is known of a plan's functions.
+/// The analysis results for a plan's functions.
 pub struct Traits {
-    /// Can a call of it hit a limit?
+    /// Per function, whether a call can hit a limit.
     limited: Vec<bool>,
-    /// Can its value be a collection that it has built?
+    /// Per function, whether it can return a newly built collection.
     building: Vec<bool>,
 }
 
-/// Can the evaluation of one record take seconds? Its functions loop, call each other in a circle, or very often.
+/// Returns whether evaluating one record can take seconds, because functions loop, recurse or make many calls.
 pub fn can_take_long(plan: &Plan) -> bool {
     Traits::new(&plan.functions).limited.contains(&true)
 }
 
 impl Traits {
-    /// Looks at all functions.
+    /// Analyzes all functions.
     pub fn new(functions: &[Function]) -> Traits {
         let bodies: Vec<Summary> = functions.iter().map(Summary::of).collect();
         let mut callers = vec![Vec::new(); functions.len()];
@@ -40,12 +40,12 @@ impl Traits {
         Traits { limited: limited(&bodies, &callers), building: building(functions, &bodies, &callers) }
     }
 
-    /// Can a call of the function hit a limit?
+    /// Returns whether a call to the function can hit a limit.
     pub fn limited(&self, function: u32) -> bool {
         self.limited.get(function as usize).is_none_or(|limited| *limited)
     }
 
-    /// Can an evaluation hit a limit?
+    /// Returns whether evaluating the expression can hit a limit.
     pub fn can_hit(&self, expr: &Expr) -> bool {
         let mut open = vec![expr];
         while let Some(expr) = open.pop() {
@@ -59,7 +59,7 @@ impl Traits {
         false
     }
 
-    /// Can the value be a collection that did not exist before?
+    /// Returns whether the result can be a newly built collection.
     pub fn builds(&self, expr: &Expr) -> bool {
         let mut open = vec![expr];
         while let Some(expr) = open.pop() {
@@ -77,8 +77,8 @@ impl Traits {
     }
 }
 
-/// Those that loop, that call each other in a circle, or that call such ones are never resolved, and count as limited; a
-/// nesting that is too deep is inherited by its height, and the number of calls adds up.
+/// Finds the functions that can hit a limit, propagating call depths and counts from callees to callers. Looping and
+/// recursive functions and their callers are never resolved, so they count as limited.
 fn limited(bodies: &[Summary], callers: &[Vec<usize>]) -> Vec<bool> {
     let mut limited = vec![true; bodies.len()];
     let mut heights = vec![1u32; bodies.len()];
@@ -102,7 +102,7 @@ fn limited(bodies: &[Summary], callers: &[Vec<usize>]) -> Vec<bool> {
     limited
 }
 
-/// Those that build a collection anywhere, and what calls them, unless the result is of a simple type.
+/// Finds the functions that build a collection, directly or through a callee, unless they return a scalar type.
 fn building(functions: &[Function], bodies: &[Summary], callers: &[Vec<usize>]) -> Vec<bool> {
     let mut building = vec![false; bodies.len()];
     let mut open: Vec<usize> = (0..bodies.len()).filter(|&function| bodies[function].builds).collect();
@@ -115,12 +115,11 @@ fn building(functions: &[Function], bodies: &[Summary], callers: &[Vec<usize>]) 
     building
 }
 
-/// A type whose values are no collections.
 fn is_simple(ty: &Type) -> bool {
     !matches!(ty, Type::Any | Type::Array(_) | Type::Map(..) | Type::Record(..))
 }
 
-/// Is it an operation that builds a collection (or cuts or turns around what may be one)?
+/// Returns whether the operation can build a collection, including by slicing or reversing.
 fn is_built(expr: &Expr) -> bool {
     use Builtin::*;
     match expr {
@@ -150,13 +149,13 @@ fn is_built(expr: &Expr) -> bool {
     }
 }
 
-/// What matters of a function's body.
+/// The relevant properties of a function body.
 struct Summary {
     /// The functions that it calls, once per call.
     callees: Vec<u32>,
-    /// Has it loops or lambdas, or does it write texts again and again?
+    /// Whether it has loops, lambdas or many string-growing calls.
     loops: bool,
-    /// Does it build a collection anywhere?
+    /// Whether it builds a collection.
     builds: bool,
 }
 
@@ -191,7 +190,7 @@ impl Summary {
             summary.builds |= is_built(expr);
             rewrites += usize::from(matches!(expr, Expr::Call(function, _) if lengthens_text(*function)));
             match expr {
-                // A block's statements are not looked at.
+                // Blocks are not analyzed, so assume that they loop.
                 Expr::Apply(..) => summary.loops = true,
                 Expr::Call(function, _) if takes_lambda(*function) => summary.loops = true,
                 Expr::CallFn(callee, _) => summary.callees.push(*callee),
@@ -209,7 +208,6 @@ fn lengthens_text(function: Builtin) -> bool {
     matches!(function, Replace | Join | Concat | ReplaceMatches | FormatTime | ToJson | ToBase64 | ToHex)
 }
 
-/// Is it a function that applies a lambda to elements?
 pub fn takes_lambda(function: Builtin) -> bool {
     matches!(function, Builtin::MapFn | Builtin::FilterFn | Builtin::AnyFn | Builtin::AllFn)
 }

@@ -1,5 +1,5 @@
-//! Partial states of aggregate functions (docs/language.md). States of the same call merge, whatever part of the content
-//! each has seen; what depends on order keeps (event time, arrival) with its values.
+//! Accumulators for aggregate functions (docs/language.md). Accumulators of the same call can be merged, however the
+//! input was split. Order-dependent ones store (event time, arrival) with their values.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::numbers::{Compensated, Moments, Sum};
@@ -22,12 +22,12 @@ use std::ops::Range;
 /// Order of a record inside a window: event time (0 where only arrival counts), then arrival.
 pub type Rank = (i64, u64, u64);
 
-/// Best number, text, timestamp and duration.
+/// The minimum or maximum of each kind: number, string, timestamp and duration.
 pub type Best = [Option<Value>; 4];
 
 /// States of one call for all groups, by slot.
 pub enum Accumulators {
-    /// Records or values.
+    /// The number of records or non-null values.
     Count(Vec<u64>),
     Sum(Vec<Sum>),
     /// Greatest (true) or least.
@@ -60,7 +60,7 @@ pub enum Argument {
     Keys(KeyColumns, Column),
     /// Each value in an array of its own, or null for a record that does not count.
     Wrapped(Column),
-    /// For each row, the state of the rows that it stands for.
+    /// For each row, the partial aggregate of the rows that were combined into it.
     Partial(Accumulators),
 }
 
@@ -78,7 +78,7 @@ impl Argument {
     }
 }
 
-/// What a group has seen, to be written down. Checkpoints have the number of a variant, so a new one comes last.
+/// The serialized form of an accumulator. Checkpoints store the variant index, so new variants must come last.
 #[derive(Serialize, Deserialize)]
 pub enum SavedAccumulator<'s> {
     /// [`Accumulators::Count`]
@@ -105,7 +105,6 @@ fn valid<T>(prim: &Prim<T>, row: usize) -> bool {
 }
 
 impl Accumulators {
-    /// No groups.
     pub fn new(kind: AccumulatorKind) -> Accumulators {
         match kind {
             AccumulatorKind::Count => Accumulators::Count(Vec::new()),
@@ -136,7 +135,7 @@ impl Accumulators {
         }
     }
 
-    /// Forgets what a group has seen.
+    /// Resets a group's accumulator.
     pub fn reset(&mut self, slot: usize) {
         match self {
             Accumulators::Count(all) => all[slot] = 0,
@@ -150,7 +149,7 @@ impl Accumulators {
         }
     }
 
-    /// Keeps the groups of slots that were used.
+    /// Drops the unused slots.
     pub fn give_back(&mut self, moved: &Moved) {
         match self {
             Accumulators::Count(all) => moved.keep(all),
@@ -164,7 +163,7 @@ impl Accumulators {
         }
     }
 
-    /// What a group has seen.
+    /// Returns a group's accumulator for serialization.
     pub fn saved(&self, slot: usize) -> SavedAccumulator<'_> {
         match self {
             Accumulators::Count(all) => SavedAccumulator::Count(all[slot]),
@@ -181,7 +180,7 @@ impl Accumulators {
         }
     }
 
-    /// Takes over what a group had seen; false if it is of another call.
+    /// Restores a group's accumulator. Returns false if it is of another kind.
     pub fn restore(&mut self, slot: usize, saved: SavedAccumulator<'_>) -> bool {
         match (self, saved) {
             (Accumulators::Count(all), SavedAccumulator::Count(count)) => all[slot] = count,
@@ -197,7 +196,7 @@ impl Accumulators {
             }
             (Accumulators::Values(_, all), SavedAccumulator::Values(values)) => all[slot] = values.into_owned(),
             (Accumulators::Sketch(all), SavedAccumulator::Sketch(sketch)) => all[slot] = sketch.into_owned(),
-            // Every state by its name, so that the compiler asks for a new one above.
+            // No wildcard, so that a new variant causes a compile error here.
             (
                 Accumulators::Count(_)
                 | Accumulators::Sum(_)
@@ -213,7 +212,7 @@ impl Accumulators {
         true
     }
 
-    /// Takes rows `first..first + slots.len()`, the i-th for group `slots[i]`.
+    /// Adds rows `first..first + slots.len()`, the i-th to group `slots[i]`.
     pub fn add_rows(&mut self, slots: &[u32], first: usize, argument: &Argument, rank: &impl Fn(usize) -> Rank) {
         match (&mut *self, argument) {
             (Accumulators::Count(all), Argument::None) => {
@@ -269,7 +268,7 @@ impl Accumulators {
         }
     }
 
-    /// Takes rows for the only group there is, if that can be done at once; false if nothing was done.
+    /// Adds rows in bulk to the only group. Returns false, without changes, if there is no fast path.
     pub fn add_all(&mut self, rows: Range<usize>, argument: &Argument) -> bool {
         match (self, argument) {
             (Accumulators::Count(all), Argument::None) => all[0] += rows.len() as u64,
@@ -285,7 +284,7 @@ impl Accumulators {
         true
     }
 
-    /// Takes one row.
+    /// Adds one row.
     #[inline(always)]
     pub fn add(&mut self, slot: usize, argument: &Argument, row: usize, rank: Rank) {
         match (self, argument) {
@@ -360,7 +359,7 @@ impl Accumulators {
         }
     }
 
-    /// Takes over what a group of another state of the same call has seen.
+    /// Merges a group from other accumulators of the same call.
     pub fn merge(&mut self, slot: usize, other: &Accumulators, from: usize) {
         debug_assert_eq!(discriminant(self), discriminant(other), "states of one call have one form");
         match self {
@@ -564,12 +563,12 @@ fn from_values(function: AggregateFn, values: &[(Rank, Value)]) -> Value {
         AggregateFn::Ema(n) => ema(n, numbers()),
         AggregateFn::TopK(k) => top_k(k, &ordered),
         AggregateFn::Percentile(q) => percentile(q, numbers().collect()),
-        // What keeps no values.
+        // These functions do not store their input values.
         AggregateFn::Count | AggregateFn::CountValues | AggregateFn::CountDistinct => Value::Null,
         AggregateFn::Sum | AggregateFn::Avg | AggregateFn::Variance | AggregateFn::Stddev => Value::Null,
         AggregateFn::Min | AggregateFn::Max | AggregateFn::First | AggregateFn::Last => Value::Null,
         AggregateFn::FirstWhere | AggregateFn::LastWhere | AggregateFn::ApproxCountDistinct => Value::Null,
-        // These have results of their own.
+        // These results are computed elsewhere.
         AggregateFn::MaxBy | AggregateFn::MinBy | AggregateFn::TopBy(_) | AggregateFn::TimeAvg => Value::Null,
     }
 }
@@ -603,7 +602,7 @@ fn percentile(q: f64, mut numbers: Vec<f64>) -> Value {
     let at = q * (numbers.len() - 1) as f64;
     let low = at.floor() as usize;
     let high = (low + 1).min(numbers.len() - 1);
-    // Weights instead of a difference: that of two finite floats may be infinite.
+    // Use weights, because the difference of two finite floats can overflow.
     let share = at - low as f64;
     let mut mean = Compensated::default();
     mean.add(numbers[low] * (1.0 - share));
@@ -611,7 +610,7 @@ fn percentile(q: f64, mut numbers: Vec<f64>) -> Value {
     finite(if numbers[low] == numbers[high] { numbers[low] } else { mean.value() })
 }
 
-/// Makes room for a state alone if there is one: many keys have such groups of their own.
+/// Resizes without spare capacity if there is one slot, because many keys each have a single group.
 fn resize<T: Clone>(all: &mut Vec<T>, slots: usize, state: T) {
     if slots == 1 {
         all.reserve_exact(1);

@@ -1,4 +1,4 @@
-//! From records to states of an aggregate, and from states to result records.
+//! Accumulates records into aggregate states, and turns states into result records.
 //!
 //! Results are computed by kernels over a synthetic layout, so that a window of a thousand keys costs a few vector
 //! operations and not a thousand walks over expressions:
@@ -23,9 +23,9 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// An aggregate, ready to run.
+/// A compiled aggregate.
 pub struct AggregateCalls {
-    /// What is kept: its kind and the kernel of its argument.
+    /// The kind and argument kernel of each accumulator.
     states: Vec<(AccumulatorKind, Option<Kernel>)>,
     /// For each call its function and the state it reads.
     calls: Vec<(AggregateFn, usize)>,
@@ -35,7 +35,7 @@ pub struct AggregateCalls {
     items: Vec<Kernel>,
 }
 
-/// States of all groups of one content (a pane, a window), by slot.
+/// The accumulators of all groups in one pane or window, by slot.
 pub struct Groups {
     states: Vec<Accumulators>,
     slots: usize,
@@ -60,12 +60,12 @@ impl AggregateCalls {
         AggregateCalls { states, calls, keys, reads_partition: shape.reads_partition.get(), items }
     }
 
-    /// No groups.
+    /// Creates an empty set of groups.
     pub fn groups(&self) -> Groups {
         Groups { states: self.states.iter().map(|(kind, _)| Accumulators::new(*kind)).collect(), slots: 0 }
     }
 
-    /// Does the price of merging two groups not depend on how much they have seen?
+    /// Returns whether two groups merge in constant time.
     pub fn merge_cheaply(&self) -> bool {
         self.states.iter().all(|(kind, _)| {
             use AccumulatorKind::{Distinct, Numbers, TimedNumbers, Values};
@@ -148,7 +148,7 @@ impl ResultLayout {
         Layout { columns: (0..self.partition() + 4).map(column).collect(), open: false }
     }
 
-    /// The item over the synthetic layout.
+    /// Rewrites an item to read from the synthetic layout.
     fn lower(&self, item: &Expr) -> Expr {
         item.map(&|expr| match expr {
             Expr::Aggregate(call) => Some(Expr::Column(*call)),
@@ -177,14 +177,14 @@ impl Groups {
         }
     }
 
-    /// Forgets what a group has seen.
+    /// Resets a group's accumulators.
     pub fn reset(&mut self, slot: usize) {
         for states in &mut self.states {
             states.reset(slot);
         }
     }
 
-    /// Keeps the groups of slots that were used.
+    /// Drops the unused slots.
     pub fn give_back(&mut self, moved: &Moved) {
         self.slots = moved.len();
         for states in &mut self.states {
@@ -192,12 +192,12 @@ impl Groups {
         }
     }
 
-    /// What a group has seen, to be written down.
+    /// Returns a group's accumulators for serialization.
     pub fn saved(&self, slot: usize) -> Vec<SavedAccumulator<'_>> {
         self.states.iter().map(|states| states.saved(slot)).collect()
     }
 
-    /// Restores a group that has seen nothing. Accumulators that an edit has added stay empty.
+    /// Restores into an empty group. Accumulators that a program edit has added stay empty.
     pub fn restore(
         &mut self,
         slot: usize,
@@ -247,14 +247,14 @@ impl Groups {
         }
     }
 
-    /// Adds what a group of other groups of the same calls has seen.
+    /// Merges a group from `other`, which must have the same calls.
     pub fn merge(&mut self, slot: usize, other: &Groups, from: usize) {
         for (states, more) in self.states.iter_mut().zip(&other.states) {
             states.merge(slot, more, from);
         }
     }
 
-    /// Adds what a group of the same groups has seen, and forgets it there.
+    /// Merges group `from` into `slot`, and resets it.
     pub fn take_over(&mut self, slot: usize, from: usize, calls: &AggregateCalls) {
         let mut moved = calls.groups();
         moved.grow(1);
@@ -264,7 +264,7 @@ impl Groups {
     }
 }
 
-/// Groups that come and go: the slots of those that went are used again.
+/// A pool of groups that reuses freed slots.
 pub struct GroupPool {
     groups: Groups,
     free: Vec<usize>,
@@ -272,12 +272,11 @@ pub struct GroupPool {
 }
 
 impl GroupPool {
-    /// Empty groups.
     pub fn new(groups: Groups) -> GroupPool {
         GroupPool { groups, free: Vec::new(), sparse: Sparse::default() }
     }
 
-    /// A group that has seen nothing.
+    /// Allocates an empty group.
     pub fn take(&mut self) -> usize {
         self.free.pop().unwrap_or_else(|| {
             let slot = self.groups.slots;
@@ -286,13 +285,13 @@ impl GroupPool {
         })
     }
 
-    /// Forgets what a group has seen; its slot may become another one's.
+    /// Resets a group and frees its slot.
     pub fn give_back(&mut self, slot: usize) {
         self.groups.reset(slot);
         self.free.push(slot);
     }
 
-    /// Gives slots back behind a chunk of so many records, if few have been used for long; where they have gone then.
+    /// Compacts the slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot mapping.
     pub fn shrink(&mut self, records: usize) -> Option<Moved> {
         let slots = self.groups.slots;
         if !self.sparse.is_due(slots - self.free.len(), slots, records) {
@@ -312,10 +311,9 @@ impl GroupPool {
     }
 }
 
-/// A group that is reported.
+/// A group whose result is emitted.
 pub struct GroupResult<'g> {
     pub key: &'g [Value],
-    /// States.
     pub groups: &'g Groups,
     /// The group's slot.
     pub slot: usize,
@@ -339,7 +337,6 @@ pub struct AggregateResults {
 }
 
 impl AggregateResults {
-    /// For the results of these calls.
     pub fn new(calls: &AggregateCalls) -> AggregateResults {
         AggregateResults {
             pos: Vec::new(),

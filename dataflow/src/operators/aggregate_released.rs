@@ -1,4 +1,4 @@
-//! An aggregate over what a window released: one record per window and key.
+//! Aggregates the records that a window released, into one record per window and key.
 
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult};
 use super::key::{KeyEvaluator, KeyTable};
@@ -9,7 +9,7 @@ use crate::result_rank::ResultRank;
 use rarog_lang::plan::{Aggregate, Key};
 use std::sync::Arc;
 
-/// The operator. It has no state between chunks: a window is released at once.
+/// Stateless between chunks, because a window is released within one chunk.
 pub struct AggregateReleased {
     keys: KeyEvaluator,
     calls: AggregateCalls,

@@ -9,7 +9,6 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::plan::{Aggregate, Key};
 use std::sync::Arc;
 
-/// The operator.
 pub struct AggregateRunning {
     keys: KeyEvaluator,
     calls: AggregateCalls,

@@ -1,4 +1,4 @@
-//! `alert`: counts what is to be posted, which is the host's to do; records pass on.
+//! `alert`: counts alerts and passes the records through. The host sends them.
 
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};

@@ -1,15 +1,15 @@
-//! Where windows begin that go by a calendar and the clocks of a zone (docs/language.md, "Calendars and time zones").
+//! Boundaries of calendar windows in a time zone (docs/language.md, "Calendars and time zones").
 //!
-//! Time is cut into *slots*, numbered one after the other: a tumbling window is a slot, a sliding one several.
+//! Time is divided into consecutively numbered *slots*. A tumbling window is one slot, and a sliding window several.
 //!
 //! ```text
-//! clocks show   00:00   01:00   03:00   04:00        00:00   01:00   02:00   02:00   03:00   04:00
+//! local time    00:00   01:00   03:00   04:00        00:00   01:00   02:00   02:00   03:00   04:00
 //! slots of 1h   │   0   │   1   │   2   │   3        │   0   │   1   │   2   │   3   │   4   │   5
 //! slots of 2h   │   0           │   1   │   2        │   0           │   1                   │   2
-//!                               └ an hour is skipped                         └ an hour comes again
+//!                               └ an hour is skipped                         └ an hour repeats
 //! ```
-//! Between two changes of the clocks slots are equally long, so only the first of such a run is kept. Invariant: slots follow
-//! each other without gaps, and none is empty.
+//! Between two UTC offset transitions all slots have the same length, so only the first of each run is stored.
+//! Invariant: slots are contiguous, and none is empty.
 
 use jiff::Timestamp;
 use jiff::civil::date;
@@ -18,47 +18,47 @@ use parking_lot::Mutex;
 use rarog_lang::plan::{Calendar, Period};
 use std::sync::{Arc, Weak};
 
-/// Years that hold all times of i64.
+/// The years that cover the i64 timestamp range.
 const YEARS: std::ops::RangeInclusive<i16> = 1677..=2262;
 
-/// The slots of all times of i64.
+/// The slots over the whole i64 timestamp range.
 #[derive(Debug)]
 pub struct Slots {
     runs: Vec<SlotRun>,
-    /// Length of the slots of a run, ns. Time before the first run and behind the last one is cut likewise.
+    /// The slot length within a run, in ns. It also applies before the first run and after the last.
     width: i64,
 }
 
 /// Slots of equal length, up to the next run.
 #[derive(Debug)]
 struct SlotRun {
-    /// Where the first one begins, ns.
+    /// The start of the first slot, in ns.
     begin: i64,
     number: i64,
 }
 
-/// What the clocks show when slots begin, in ns since their 1970-01-01 00:00.
+/// The local times at which slots start, in ns since 1970-01-01 00:00 local time.
 enum Beginnings {
-    /// Multiples of a width, and so much more.
+    /// Multiples of `width`, plus `offset`.
     Every { width: i64, offset: i64 },
-    /// These, in order.
+    /// An explicit ascending list.
     Listed(Vec<i128>),
 }
 
-/// Clocks are set.
+/// A UTC offset transition.
 #[derive(Clone, Copy)]
 struct ClockChange {
-    /// When, ns.
+    /// The time of the transition, in ns.
     at: i64,
-    /// How far they are ahead of UTC from then on, ns.
+    /// The UTC offset from then on, in ns.
     ahead: i64,
 }
 
-/// Slots that are in use: they are the same for all threads and pipelines.
+/// A cache of the slots in use, shared by all threads and pipelines.
 static SHARED: Mutex<Vec<(Calendar, Weak<Slots>)>> = Mutex::new(Vec::new());
 
 impl Slots {
-    /// Those of a calendar in its zone.
+    /// Returns the slots of a calendar in its time zone.
     pub fn of(calendar: &Calendar, zone: &TimeZone) -> Arc<Slots> {
         let mut shared = SHARED.lock();
         shared.retain(|(_, slots)| slots.strong_count() > 0);
@@ -74,7 +74,7 @@ impl Slots {
         let beginnings = Beginnings::of(calendar);
         let width = calendar.period.even().map_or(calendar.period.length().1, |(_, slide, _)| slide);
         let mut slots = Slots { runs: Vec::new(), width };
-        // Numbers of slots of any width fit into i64.
+        // With this origin, slot numbers fit in i64 for any width.
         let mut number = i128::from(i64::MIN.div_euclid(width));
         let mut before = changes.first().map_or(0, |change| change.ahead);
         for (index, ClockChange { at, ahead }) in changes.iter().copied().enumerate() {
@@ -83,7 +83,7 @@ impl Slots {
             let ahead = i128::from(ahead);
             let would_show = at + i128::from(before);
             let shows = at + ahead;
-            // What the clocks show again begins a slot only if a whole one fits into it.
+            // A repeated local time starts a slot only if a whole slot fits in the overlap.
             let comes_again = would_show - shows >= width.into();
             let next = beginnings.from(if comes_again { shows } else { shows.max(would_show) });
             let skipped = beginnings.from(would_show).is_some_and(|skipped| skipped < shows);
@@ -101,16 +101,16 @@ impl Slots {
         slots
     }
 
-    /// Adds slots that begin in a stretch of time, the first at its beginning; the number behind them.
+    /// Adds the slots that start in a range, the first at its start. Returns the next slot number.
     fn add(&mut self, number: i128, stretch: std::ops::Range<i128>) -> i128 {
-        // Slots that go on as those before them are of the same run.
+        // Slots that are aligned with the previous run extend it.
         if self.runs.is_empty() || self.begin(number) != stretch.start {
             self.runs.push(SlotRun { begin: stretch.start as i64, number: number as i64 });
         }
         number + (stretch.end - stretch.start - 1) / i128::from(self.width) + 1
     }
 
-    /// The number of the slot that a time lies in.
+    /// Returns the number of the slot that contains `time`.
     pub fn number(&self, time: i128) -> i128 {
         let behind = self.runs.partition_point(|run| i128::from(run.begin) <= time);
         let run = &self.runs[behind.saturating_sub(1)];
@@ -120,7 +120,7 @@ impl Slots {
         next.map_or(number, |last| number.min(last))
     }
 
-    /// Where the slot with a number begins.
+    /// Returns the start time of a slot.
     pub fn begin(&self, number: i128) -> i128 {
         let behind = self.runs.partition_point(|run| i128::from(run.number) <= number);
         let run = &self.runs[behind.saturating_sub(1)];
@@ -139,7 +139,7 @@ impl Beginnings {
         Beginnings::Listed(shown.map(|shown| shown.as_nanosecond() + i128::from(calendar.offset)).collect())
     }
 
-    /// The first one that is not before this.
+    /// Returns the first slot start at or after this local time.
     fn from(&self, shown: i128) -> Option<i128> {
         match self {
             Beginnings::Every { width, offset } => {
@@ -152,7 +152,7 @@ impl Beginnings {
     }
 }
 
-/// The clocks of a zone from the first time of i64 on.
+/// Returns a zone's offset transitions, starting with its offset at `i64::MIN`.
 fn clock_changes(zone: &TimeZone) -> Vec<ClockChange> {
     let ahead = |offset: Offset| i64::from(offset.seconds()) * 1_000_000_000;
     let first = Timestamp::from_nanosecond(i64::MIN.into()).unwrap_or(Timestamp::MIN);
@@ -184,7 +184,7 @@ mod tests {
         text.parse::<Timestamp>().expect("a time").as_nanosecond()
     }
 
-    /// Lengths in hours of the slots from one that a time lies in.
+    /// Returns the lengths in hours of `count` slots, starting with the one that contains `from`.
     fn hours(calendar: &Calendar, from: &str, count: i128) -> Vec<f64> {
         let zone = time_zone::find(calendar.time_zone.as_deref().unwrap_or("UTC")).expect("a zone");
         let slots = Slots::of(calendar, &zone);
@@ -198,13 +198,13 @@ mod tests {
         let day = calendar(every(DAY), 0, "Europe/Berlin");
         assert_eq!(hours(&day, "2026-03-28T12:00:00Z", 3), [24.0, 23.0, 24.0]);
         assert_eq!(hours(&day, "2026-10-24T12:00:00Z", 3), [24.0, 25.0, 24.0]);
-        // Midnight is skipped, and comes twice.
+        // Midnight is skipped in March and repeats in October.
         let azores = calendar(every(DAY), 0, "Atlantic/Azores");
         assert_eq!(hours(&azores, "2026-03-28T12:00:00Z", 3), [24.0, 23.0, 24.0]);
         assert_eq!(hours(&azores, "2026-10-24T12:00:00Z", 3), [24.0, 25.0, 24.0]);
         // The 30th of December did not take place.
         assert_eq!(hours(&calendar(every(DAY), 0, "Pacific/Apia"), "2011-12-29T12:00:00Z", 2), [24.0, 24.0]);
-        // From 02:30, which is skipped in March and comes twice in October.
+        // Days start at 02:30, which is skipped in March and repeats in October.
         let late = calendar(every(DAY), HOUR * 5 / 2, "Europe/Berlin");
         assert_eq!(hours(&late, "2026-03-28T12:00:00Z", 3), [23.5, 23.5, 24.0]);
         assert_eq!(hours(&late, "2026-10-24T12:00:00Z", 3), [24.0, 25.0, 24.0]);
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(hours(&berlin(2), "2026-10-24T22:30:00Z", 3), [2.0, 3.0, 2.0]);
         assert_eq!(hours(&berlin(2), "2026-03-28T23:30:00Z", 3), [2.0, 1.0, 2.0]);
         assert_eq!(hours(&berlin(6), "2026-10-24T22:30:00Z", 4), [7.0, 6.0, 6.0, 6.0]);
-        // Clocks are set by half an hour.
+        // The DST shift is half an hour.
         let howe = calendar(every(HOUR), 0, "Australia/Lord_Howe");
         assert_eq!(hours(&howe, "2026-04-04T14:10:00Z", 3), [1.5, 1.0, 1.0]);
         assert_eq!(hours(&howe, "2026-10-03T15:10:00Z", 3), [1.0, 0.5, 1.0]);

@@ -1,19 +1,18 @@
-//! Which batches of records a snapshot has to write that was asked for changes: records that wait for their time are written with
-//! all that came with them and wait, too.
+//! Selects the record batches that an incremental snapshot must write. Buffered records are written together with the
+//! rest of their batch that is still buffered.
 
 use super::rewrite_round::share;
 use crate::snapshot::{EntrySample, SnapshotWriter};
 
-/// A batch as far as it matters here.
+/// The snapshot bookkeeping of a batch.
 #[derive(Debug)]
 pub struct WrittenBatch<'b> {
-    /// Number of its records.
     pub records: usize,
     /// The snapshot that wrote it last, if one did.
     pub written: &'b mut Option<u64>,
 }
 
-/// Places of the batches to write: those that were never written, and some of those that were not for longest.
+/// Returns the indices of the batches to write: all new ones, and some of the least recently written.
 pub fn take_changed(mut batches: Vec<WrittenBatch<'_>>, into: &mut SnapshotWriter) -> Vec<usize> {
     let Some(snapshot) = into.changes() else { return (0..batches.len()).collect() };
     let is_new = |batch: &&WrittenBatch<'_>| batch.written.is_none();
@@ -53,7 +52,7 @@ mod tests {
         assert_eq!(take(5, &mut written), [0, 1, 2]);
         assert_eq!([take(6, &mut written), take(7, &mut written)], [[0], [1]]);
         written.push(None);
-        // With the new one goes as much again.
+        // An equal amount of old data is rewritten along with the new batch.
         assert_eq!(take(8, &mut written), [3, 2]);
         assert_eq!(written, [Some(6), Some(7), Some(8), Some(8)]);
     }

@@ -1,32 +1,31 @@
-//! Which keys of a table a snapshot has to write that was asked for changes: those that have changed since the last one, and in
-//! turn some of the others (see [`RewriteRound`]).
+//! Tracks the keys that an incremental snapshot must write: those that changed since the last one, and a rotating share
+//! of the others (see [`RewriteRound`]).
 //!
-//! Invariant: nothing is kept, and nothing is done per record, before the first snapshot of this kind.
+//! Invariant: there is no memory or per-record overhead before the first incremental snapshot.
 
 use super::rewrite_round::RewriteRound;
 use crate::snapshot::{EntryId, EntrySample, SnapshotWriter};
 
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
-    /// Since the first snapshot that was asked for changes.
+    /// `None` until the first incremental snapshot.
     changes: Option<Box<KeyChanges>>,
-    /// Did keys come with a state that was restored?
+    /// Whether the keys were restored from a snapshot.
     is_restored: bool,
 }
 
 #[derive(Debug)]
 struct KeyChanges {
-    /// By slot: is it among `slots`? Those behind the end are not.
+    /// Per slot, whether it is in `slots`. Slots past the end are not.
     is_listed: Vec<bool>,
     /// Slots in which something has changed since the last snapshot.
     slots: Vec<u32>,
-    /// Keys that are gone since.
+    /// Keys removed since the last snapshot.
     gone: Vec<EntryId>,
     round: RewriteRound,
 }
 
 impl KeyChanges {
-    /// Nothing has changed so far.
     fn new(round: RewriteRound) -> KeyChanges {
         KeyChanges { is_listed: Vec::new(), slots: Vec::new(), gone: Vec::new(), round }
     }
@@ -42,7 +41,7 @@ impl KeyChanges {
 }
 
 impl ChangedKeys {
-    /// What is kept of the key in a slot has changed, or it is new.
+    /// Marks a slot as new or changed.
     #[inline]
     pub fn touch(&mut self, slot: usize) {
         if let Some(changes) = &mut self.changes {
@@ -50,7 +49,7 @@ impl ChangedKeys {
         }
     }
 
-    /// The same for several; costs nothing unless somebody wants to know.
+    /// Marks several slots as changed. This is free unless changes are tracked.
     pub fn touch_all(&mut self, slots: &[u32]) {
         if let Some(changes) = &mut self.changes {
             for slot in slots {
@@ -59,14 +58,14 @@ impl ChangedKeys {
         }
     }
 
-    /// A key is gone.
+    /// Records the removal of a key.
     pub fn remove(&mut self, id: impl FnOnce() -> EntryId) {
         if let Some(changes) = &mut self.changes {
             changes.gone.push(id());
         }
     }
 
-    /// Keys have moved from slot to slot.
+    /// Remaps the slots after compaction.
     pub fn moved(&mut self, to: impl Fn(usize) -> Option<usize>) {
         if let Some(changes) = &mut self.changes {
             changes.is_listed.clear();
@@ -74,12 +73,13 @@ impl ChangedKeys {
             for slot in slots.into_iter().filter_map(|slot| to(slot as usize)) {
                 changes.list(slot);
             }
-            // What was written in this round may be behind its place now.
+            // Compaction may have moved entries across the round's cursor.
             changes.round.restart();
         }
     }
 
-    /// Slots that a snapshot has to write, of so many. Says what has gone, if changes are wanted; `part`: see [`EntryId::within`].
+    /// Returns the slots that a snapshot must write, and writes tombstones if it is incremental. For `part`, see
+    /// [`EntryId::within`].
     pub fn take(
         &mut self,
         slots: usize,
@@ -115,7 +115,8 @@ impl ChangedKeys {
         written
     }
 
-    /// What is there was restored, and this snapshot or later ones have written it; `None`: no changes go on from it.
+    /// Resumes tracking after a restore. All entries were written by `snapshot` or later. With `None`, incremental
+    /// snapshots cannot build on the restored state.
     pub fn go_on_since(&mut self, snapshot: Option<u64>) {
         self.changes = snapshot.map(|snapshot| Box::new(KeyChanges::new(RewriteRound::since(snapshot))));
         self.is_restored = true;

@@ -1,5 +1,5 @@
-//! Which entries of a queue a snapshot has to write that was asked for changes. They come at the end, go at the front and do not
-//! change meanwhile; who has some that do writes these beside.
+//! Tracks the entries of a FIFO queue that an incremental snapshot must write. Entries are assumed to be immutable, so
+//! the caller writes modified ones separately.
 
 use super::rewrite_round::RewriteRound;
 use crate::snapshot::{EntrySample, SnapshotWriter};
@@ -7,16 +7,16 @@ use std::ops::Range;
 
 #[derive(Debug, Default)]
 pub struct ChangedQueue {
-    /// So many from the front on were written before.
+    /// The number of leading entries that have been written.
     written: usize,
-    /// Since the first snapshot that was asked for changes.
+    /// `None` until the first incremental snapshot.
     round: Option<RewriteRound>,
-    /// Did it come with a state that was restored?
+    /// Whether the queue was restored from a snapshot.
     is_restored: bool,
 }
 
 impl ChangedQueue {
-    /// So many entries have gone at the front.
+    /// Records the removal of `count` entries from the front.
     #[inline]
     pub fn trim(&mut self, count: usize) {
         if let Some(round) = &mut self.round {
@@ -25,13 +25,14 @@ impl ChangedQueue {
         }
     }
 
-    /// Was this entry written before?
+    /// Returns whether an earlier snapshot wrote this entry.
     #[inline]
     pub fn has_written(&self, entry: usize) -> bool {
         self.round.is_some() && entry < self.written
     }
 
-    /// Those of these entries that a snapshot has to write; `changed`: how many others it writes.
+    /// Returns the entries in `all` that a snapshot must write. `changed` is the number that the caller writes
+    /// separately.
     pub fn take(
         &mut self,
         all: Range<usize>,
@@ -56,7 +57,8 @@ impl ChangedQueue {
         again.chain(new)
     }
 
-    /// So many entries were restored that this snapshot or later ones have written; `None`: no changes go on from them.
+    /// Resumes tracking after restoring entries written by `snapshot` or later. With `None`, incremental snapshots
+    /// cannot build on them.
     pub fn go_on_since(&mut self, snapshot: Option<u64>, entries: usize) {
         (self.round, self.written, self.is_restored) = (snapshot.map(RewriteRound::since), entries, true);
     }

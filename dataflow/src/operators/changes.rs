@@ -1,7 +1,7 @@
 //! `changes` and `every`: a table as a stream.
 //!
-//! With `every` a change belongs to the interval of its time, or to the latest one that has begun. When the watermark reaches the end
-//! of one, each key that is not as before gives one change, or all rows are given.
+//! With `every`, a change belongs to the interval that contains its time, or to the latest interval that has started.
+//! When the watermark reaches the end of an interval, the operator emits one net change per modified key, or all rows.
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
@@ -18,23 +18,21 @@ use rarog_lang::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// By key the row before an interval, and the one behind it.
+/// For each key, the row before and after an interval.
 type NetChanges = BTreeMap<Packed, [Option<Packed>; 2]>;
 
-/// The operator.
 pub struct TableChanges {
     plan: Changes,
     table: Table,
     format: RowFormat,
-    /// By their ends.
+    /// The open intervals, keyed by end time.
     intervals: BTreeMap<i64, NetChanges>,
-    /// For snapshots: the rows before these.
+    /// In snapshot mode, the rows as of the start of the open intervals.
     rows: BTreeMap<Packed, Packed>,
     watermark: Watermark,
 }
 
 impl TableChanges {
-    /// Nothing has changed so far.
     pub fn new(plan: &Changes, context: &OperatorContext) -> TableChanges {
         let Op::Table(table) = &context.plan().nodes[context.node().inputs[0] as usize].op else {
             unreachable!("changes are those of a table")
@@ -51,7 +49,7 @@ impl TableChanges {
         }
     }
 
-    /// Takes the changes of a chunk, and gives what the intervals have that end with it.
+    /// Buffers the changes of a chunk, and returns the net changes of the intervals that it closes.
     fn compacted(&mut self, every: i64, chunk: &Chunk, changes: &[RowChange]) -> Vec<RowChange> {
         let progress = self.watermark.over(chunk);
         self.watermark.pass(chunk);

@@ -1,11 +1,11 @@
-//! Which record moved the clock: what whoever reads of a late record wants to know, for that one may have been wrong.
+//! Tracks the record that advanced the clock. Late record reports name it, because its timestamp may be the wrong one.
 
 use crate::batch::Chunk;
 use crate::whole::Whole;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Plan;
 
-/// Most characters of a record that are shown.
+/// The maximum number of characters of a record in a report.
 const SHOWN: usize = 200;
 
 /// A record that moved a source's clock.
@@ -17,7 +17,7 @@ struct ClockMover {
 }
 
 impl ClockMover {
-    /// The one that moved the clock to where it is before a record of a chunk; `None`: it came before the chunk.
+    /// Finds the record that last advanced the clock before index `before`, or `None` if it is in an earlier chunk.
     fn in_chunk(chunk: &Chunk, source: u32, before: usize) -> Option<ClockMover> {
         let records = chunk.records.clone().filter(|_| chunk.sources().contains(&source))?;
         let (record, time) = match &chunk.mixed {
@@ -42,12 +42,12 @@ impl ClockMover {
     }
 }
 
-/// For each source the record that moved its clock last, as far as chunks have been taken.
+/// For each source, the record that last advanced its clock in the processed chunks.
 #[derive(Default)]
 pub struct ClockMovers(Vec<Option<ClockMover>>);
 
 impl ClockMovers {
-    /// Takes a chunk as done.
+    /// Advances past a chunk.
     pub fn pass(&mut self, chunk: &Chunk) {
         for &source in chunk.sources() {
             self.0.resize_with(self.0.len().max(source as usize + 1), || None);
@@ -60,7 +60,7 @@ impl ClockMovers {
         }
     }
 
-    /// Which record made one late that has this time and stands there in the chunk: its time, and the record as text.
+    /// Returns the time and text of the record that made the one at `index` late.
     pub fn of_late(&self, chunk: &Chunk, index: usize, time: i64, plan: &Plan) -> Option<(i64, String)> {
         let latest = |source: u32| {
             let earlier = self.0.get(source as usize).cloned().flatten();
@@ -68,7 +68,7 @@ impl ClockMovers {
         };
         let others = (0..self.0.len() as u32).filter(|source| !chunk.sources().contains(source));
         let movers = others.chain(chunk.sources().iter().copied()).filter_map(latest);
-        // The slowest source that counts says where the watermark is.
+        // The slowest active source determines the watermark.
         let mover = movers.filter(|mover| mover.time > time).min_by_key(|mover| mover.time)?;
         Some((mover.time, mover.text(plan)))
     }

@@ -15,14 +15,14 @@ use bytes::Bytes;
 use rarog_lang::plan::{AccumulatorKind, Op, Window};
 use serde::{Deserialize, Serialize};
 
-/// After a batch of at least so many rows that did not shrink, [`SKIPPED_BATCHES`] are sent as they are.
+/// If a batch of at least this size does not shrink, the next [`SKIPPED_BATCHES`] are sent uncombined.
 const SAMPLE_ROWS: usize = 256;
 const SKIPPED_BATCHES: u32 = 64;
 
-/// What comes with rows that each stand for several.
+/// The partial aggregates that accompany combined rows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartialAggregates {
-    /// The number of rows that they stand for.
+    /// The number of rows before combining.
     pub records: u64,
     /// For each row, its serialized accumulators.
     pub(super) states: Bytes,
@@ -112,7 +112,7 @@ impl Combiner {
             leading.resize(table.slots(), None);
             let is_on_time =
                 self.grid.first_end(pane) > progress.before((rows.pos[row] >> phase::BITS) as usize).into();
-            // A key looks as its earliest record has it, so an earlier row is kept.
+            // The earliest record determines a key's representation, so an earlier row is kept.
             let joined = leading[key].filter(|leading| is_on_time && leading.pane == pane && leading.time <= time);
             slots.push(joined.map_or(kept.len() as u32, |leading| leading.group));
             if joined.is_none() {

@@ -1,5 +1,5 @@
-//! What a time window knows of a key beyond the panes that have its records: that it gets results for empty windows
-//! (`empty:`), and which values `time_avg` carries into the next window.
+//! Per-key state of a time window that outlives the key's panes: whether it gets results for empty windows (`empty:`),
+//! and the values that `time_avg` carries into the next window.
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Tells these entries of a snapshot from the panes of the same keys.
+/// Distinguishes these snapshot entries from the panes of the same keys.
 const PART: i128 = 1;
 
 /// A key as of its last result.
@@ -49,7 +49,7 @@ pub struct Continuity {
     held: Groups,
     /// One group, for a window together with these values.
     combined: Groups,
-    /// The keys by the end of their next window, if it gives a result even when it is empty.
+    /// The keys whose next window emits a result even if empty, by window end.
     due: BTreeMap<i128, Vec<usize>>,
 }
 
@@ -122,7 +122,7 @@ impl Continuity {
         }
     }
 
-    /// Notes the key's next window, or forgets the key if nothing of it is needed any more.
+    /// Schedules the key's next window, or removes the key if it is no longer needed.
     fn schedule(&mut self, slot: usize) {
         self.table.touch(slot);
         let next = self.grid.first_end(self.keys[slot].end);
@@ -140,7 +140,7 @@ impl Continuity {
         self.held.grow(self.table.slots());
     }
 
-    /// Frees what a flood of keys has left, after a chunk of so many records.
+    /// Reclaims memory after a burst of keys. `records` is the size of the last chunk.
     pub fn give_back(&mut self, records: usize) {
         let Some(moved) = self.table.give_back(records) else { return };
         moved.keep(&mut self.keys);

@@ -1,7 +1,7 @@
 //! Count windows: each n records of a key in order of arrival, or the last n every k.
 //!
-//! Where states merge at a constant price, a window that overlaps others costs a few merges however many panes it has: panes
-//! are cut into blocks as long as a window, and a window is the rest of one block and the prefix of the next, as in
+//! If accumulators merge in constant time, an overlapping window costs a few merges regardless of its number of panes.
+//! Panes are grouped into window-sized blocks, and a window is a suffix of one block plus a prefix of the next, as in
 //! [`super::sliding_window`].
 
 use super::accumulator::SavedAccumulator;
@@ -19,19 +19,19 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// With so few panes, merging them all is as cheap.
+/// Up to this many panes, merging them directly is just as cheap.
 const MERGED_AT_ONCE: u64 = 4;
 
 /// A run of consecutive records of a key, as long as the greatest common divisor of size and slide.
 struct CountPane {
     count: u64,
-    /// The key as its first record has it.
+    /// The key's representation in the pane's first record.
     key: Arc<[Value]>,
     min: i64,
     max: i64,
     /// One group in slot 0.
     groups: Option<Groups>,
-    /// What the rest of the block from this pane on holds, once a window begins with it.
+    /// The aggregate from this pane to the end of its block, computed once a window starts in the block.
     rest: Option<Box<PartialAggregate>>,
     records: Vec<WindowRecord>,
 }
@@ -40,7 +40,7 @@ struct CountPane {
 struct KeyPanes {
     panes: VecDeque<CountPane>,
     seen: u64,
-    /// Of the newest block, as far as it is needed.
+    /// The prefix aggregate of the newest block, computed lazily.
     prefix: Option<Box<CountPrefix>>,
 }
 
@@ -53,7 +53,7 @@ struct CountPrefix {
     part: PartialAggregate,
 }
 
-/// What some panes hold together.
+/// The merged aggregate of several panes.
 struct PartialAggregate {
     min: i64,
     max: i64,
@@ -76,7 +76,6 @@ impl PartialAggregate {
     }
 }
 
-/// The operator.
 pub struct CountWindow {
     size: u64,
     slide: u64,
@@ -123,19 +122,19 @@ impl CountWindow {
         slot
     }
 
-    /// Panes of the window that the last record completed, if it completed one.
+    /// Returns whether the last record completed a window.
     fn full(&self, slot: usize) -> bool {
         let seen = self.contents[slot].seen;
         seen >= self.size && (seen - self.size).is_multiple_of(self.slide)
     }
 
-    /// Forgets panes that no later window of the key will cover.
+    /// Drops panes that no later window of the key will cover.
     fn forget(&mut self, slot: usize) {
         let content = &mut self.contents[slot];
         for _ in 0..self.slide / self.pane {
             content.panes.pop_front();
         }
-        // Nothing is left of the key: its next record begins anew.
+        // The key has no state left, so its next record starts afresh.
         if content.panes.is_empty() {
             self.contents[slot] = KeyPanes::default();
             self.table.remove(slot);
@@ -152,7 +151,7 @@ impl KeyPanes {
         calls: Option<&AggregateCalls>,
     ) -> &mut CountPane {
         if self.panes.capacity() == 0 {
-            // Many keys never have another one.
+            // Many keys never get a second pane.
             self.panes.reserve_exact(1);
         }
         if self.panes.back().is_none_or(|pane| pane.count == width) {
@@ -179,7 +178,7 @@ impl KeyPanes {
         (min, self.panes.iter().map(|pane| pane.max).max().unwrap_or(0))
     }
 
-    /// What its panes hold, which are full and make a window.
+    /// Merges the panes, which must be full and form a window.
     fn merged(&mut self, calls: &AggregateCalls, width: u64) -> PartialAggregate {
         let mut merged = PartialAggregate::nothing(calls);
         let panes = self.panes.len() as u64;
@@ -203,8 +202,7 @@ impl KeyPanes {
         merged
     }
 
-    /// Makes the rests of a block that ends behind so many panes, unless that was done when the first of them came to stand in
-    /// front.
+    /// Computes the suffix aggregates of the block that ends after `panes` panes, unless they exist already.
     fn make_rests(&mut self, calls: &AggregateCalls, panes: usize) {
         if panes == 0 || self.panes[0].rest.is_some() {
             return;
@@ -219,7 +217,7 @@ impl KeyPanes {
         }
     }
 
-    /// Lets the prefix of a block grow until `end`.
+    /// Extends the prefix of a block up to `end`.
     fn begin(&mut self, calls: &AggregateCalls, block: u64, end: u64) {
         let known = self.prefix.take().filter(|prefix| prefix.block == block);
         let anew = || Box::new(CountPrefix { block, until: block, part: PartialAggregate::nothing(calls) });
@@ -239,7 +237,7 @@ fn group(calls: &AggregateCalls) -> Groups {
     groups
 }
 
-/// A pane as it is written down.
+/// The serialized form of a pane.
 #[derive(Serialize, Deserialize)]
 struct SavedPane<'s> {
     count: u64,
@@ -379,7 +377,7 @@ impl Operator for CountWindow {
             (Some(calls), Some(results)) => results.rows(calls, chunk, context),
             _ => releases.rows(),
         };
-        // A window may have a result time behind those that are completed after it.
+        // A window's result time can be later than that of windows completed after it.
         rows.map(Rows::sorted)
     }
 

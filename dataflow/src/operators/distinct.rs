@@ -1,8 +1,8 @@
-//! `distinct`: drops repeats of a record's values, for ever, for a time, or within a released window. Where a window releases late
-//! records one by one, what it has released before is remembered as long as they may come.
+//! `distinct`: drops duplicates forever, for a duration, or within a released window. If a window releases late records
+//! individually, its earlier values are retained for the allowed lateness.
 //!
-//! With `within: d` a value is a repeat until `d` after the record that passed, by event time. It is remembered somewhat
-//! longer, so that records that come late are still recognised, and forgotten by the watermark.
+//! With `within: d`, a value is a duplicate for `d` of event time after the record that passed. It is retained somewhat
+//! longer, so that late duplicates are still detected, and evicted by the watermark.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::{MAX_KEYS, Operator, OperatorContext};
@@ -16,31 +16,30 @@ use rarog_lang::value::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Event time, beyond `within`, for which a value is remembered at the least: 1 min.
+/// The minimum retention beyond `within`, in event time: 1 min.
 const MEMORY_NS: i64 = 60_000_000_000;
 
-/// The operator.
 pub struct Distinct {
     by: Vec<Kernel>,
     within: Option<i64>,
     per_window: bool,
-    /// The lateness that is allowed, if values are those of windows that are corrected.
+    /// The allowed lateness, if the input comes from windows that emit corrections.
     corrected: Option<i64>,
-    /// Does the oldest value go when there are too many?
+    /// Whether the oldest value is evicted at the key limit.
     forgets: bool,
-    /// Number of values that have passed, if so: it stands where their times do.
+    /// The number of values that have passed. With `forgets`, it replaces their event times as the eviction order.
     count: i64,
     /// Values that passed.
     passed: KeyTable,
     /// By slot, the event time of the record that passed.
     times: Vec<i64>,
-    /// (time, slot) of all of them; only if they are forgotten.
+    /// The eviction order, as (time, slot). Empty if values are never evicted.
     by_time: BTreeSet<(i64, u32)>,
     watermark: Watermark,
 }
 
 impl Distinct {
-    /// Compiles the values; none: the whole record.
+    /// Compiles the key expressions. Without any, the key is the whole record.
     pub fn new(
         by: &[Expr],
         within: Option<i64>,
@@ -94,7 +93,7 @@ impl Distinct {
         selected
     }
 
-    /// Does a record at `time` with the values of a slot pass again?
+    /// Returns whether a slot has expired, so that a record at `time` passes again.
     fn is_over(&self, slot: usize, time: i64, w: i64) -> bool {
         let Some(within) = self.within else { return false };
         let over = self.times[slot].saturating_add(within);
@@ -118,12 +117,12 @@ impl Distinct {
         }
     }
 
-    /// How long behind its time a value is remembered: in windows that are corrected the record's time is the window's end.
+    /// Returns how long a value is retained after its time. For windows with corrections, that time is the window end.
     fn remembered(&self) -> Option<i64> {
         self.corrected.or_else(|| self.within.map(|within| within.saturating_add(memory(within))))
     }
 
-    /// Forgets what can no longer hold anything back.
+    /// Evicts the values that can no longer suppress a duplicate.
     fn forget(&mut self, w: i64) {
         let Some(remembered) = self.remembered() else { return };
         while let Some((time, slot)) = self.by_time.first().copied() {
@@ -137,7 +136,7 @@ impl Distinct {
 }
 
 impl Distinct {
-    /// Gives back what a flood of values has left, behind a chunk of so many records.
+    /// Reclaims memory after a burst of values. `records` is the size of the last chunk.
     fn give_back(&mut self, records: usize) {
         if let Some(moved) = self.passed.give_back(records) {
             moved.keep(&mut self.times);
@@ -218,7 +217,7 @@ impl Operator for Distinct {
     }
 
     fn takes_changes(&self) -> bool {
-        // Whole records may look otherwise here than where the changes are from.
+        // Whole-record keys may be represented differently in the run that wrote the changes.
         !self.by.is_empty()
     }
 
@@ -261,7 +260,7 @@ impl Operator for Distinct {
 }
 
 impl Rows {
-    /// The record of a row as a map: as it came if that is known, else its visible columns without left out nulls.
+    /// Returns a row as a map: the original record if available, or else its visible columns without omitted nulls.
     pub fn record(&self, layout: &rarog_lang::plan::Layout, row: usize) -> Value {
         if let Some(whole) = &self.whole {
             return whole.get(row);

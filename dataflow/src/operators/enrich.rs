@@ -97,7 +97,7 @@ pub struct Enrich {
     plan: plan::Enrich,
     key: Kernel,
     fallback: Option<Kernel>,
-    /// Of the chunks that are complete and not applied.
+    /// The responses for chunks that are complete but not yet applied.
     answers: VecDeque<Arc<OnceLock<Vec<EnrichAnswer>>>>,
 }
 
@@ -174,7 +174,7 @@ impl StatelessOperator for Enrich {
             (None, _) => Value::Int(answers[row].latency_ms.into()),
         };
         let column = |source: &ColumnSource| {
-            let ColumnSource::Answer(place) = source else { unreachable!("it adds answers alone") };
+            let ColumnSource::Answer(place) = source else { unreachable!("enrich only adds response columns") };
             from_values(kept.iter().map(|row| value(*place as usize, *row as usize)).collect())
         };
         Some(extended(rows.select(&kept)?, &self.plan.columns, column, context))

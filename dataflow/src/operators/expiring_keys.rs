@@ -1,14 +1,14 @@
-//! A value per key, which is forgotten once the key has been silent for a time.
+//! A value per key, which expires after a period of inactivity.
 //!
-//! Invariant: whether a key is still known depends only on the times that it is asked for, not on when expired keys are
-//! removed, as long as nobody asks for a time before the watermark.
+//! Invariant: whether a key has expired depends only on its access times, not on when expired keys are removed,
+//! provided that no access is earlier than the watermark.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use crate::snapshot::{EntryId, SnapshotWriter};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Tells these entries of a snapshot from others of the same keys.
+/// Distinguishes these snapshot entries from others with the same keys.
 const PART: i128 = 1;
 
 /// A key, when it was last active, and its value.
@@ -20,7 +20,7 @@ pub struct ExpiringKeys<T> {
     entries: Vec<(i64, T)>,
     /// In ns. Without it, keys never expire.
     ttl: Option<i64>,
-    /// For each key, a time at which it expires at the earliest, and its slot.
+    /// For each key, a lower bound on its expiry time, and its slot.
     ends: BinaryHeap<Reverse<(i64, usize)>>,
 }
 
@@ -60,7 +60,7 @@ impl<T: Default> ExpiringKeys<T> {
         self.ends.extend(self.ttl.map(|ttl| Reverse((active.saturating_add(ttl), slot))));
     }
 
-    /// Removes the keys that have expired at the watermark `w`, after a chunk of so many records.
+    /// Removes the keys that have expired at the watermark `w`. `records` is the size of the last chunk.
     pub fn expire(&mut self, w: i64, records: usize) {
         while let Some((ttl, &Reverse((end, slot)))) = self.ttl.zip(self.ends.peek())
             && end <= w
@@ -81,7 +81,7 @@ impl<T: Default> ExpiringKeys<T> {
         }
     }
 
-    /// Returns the watermark at which a key expires next, which is beyond all times if none ever does.
+    /// Returns the watermark at which the next key expires, or `i128::MAX` if keys never expire.
     pub fn due(&mut self) -> Option<i128> {
         while let Some((ttl, mut first)) = self.ttl.zip(self.ends.peek_mut()) {
             let Reverse((bound, slot)) = *first;

@@ -1,4 +1,4 @@
-//! Records with fields that were added to them.
+//! Adds fields to records.
 
 use super::OperatorContext;
 use crate::batch::Rows;
@@ -8,7 +8,7 @@ use rarog_lang::plan::{ColumnSource, ColumnSources};
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// The records of the first input in the layout of the node; `added` gives the columns that they do not have.
+/// Converts rows of the first input to the node's layout. `added` computes the new columns.
 pub fn extended(
     rows: Rows,
     of: &ColumnSources,

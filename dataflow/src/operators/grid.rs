@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The grid of a window. All arithmetic is in i128, so that no event time can overflow.
 ///
-/// Windows of a calendar are counted in its slots, all others in ns. What comes in and goes out is always a time.
+/// Calendar windows are measured in slots, and all others in ns. Public methods always take and return times.
 #[derive(Clone, Debug)]
 pub struct Grid {
     size: i128,
@@ -44,12 +44,12 @@ impl Grid {
         Ok(Grid { slots: Some(Slots::of(calendar, &zone)), ..Grid::new(size, 1) })
     }
 
-    /// Do windows follow each other without overlapping?
+    /// Returns whether the windows are tumbling.
     pub fn tumbles(&self) -> bool {
         self.size == self.slide
     }
 
-    /// A time as the windows are counted.
+    /// Converts a time to grid units.
     fn count(&self, time: i128) -> i128 {
         match &self.slots {
             None => time - self.origin,
@@ -79,7 +79,7 @@ impl Grid {
         self.time(floor(self.count(time), self.slide) + self.size)
     }
 
-    /// The first end behind both `closed` and `start`, of a window that covers the pane at `start`, if one is left.
+    /// Returns the first window end after both `closed` and `start`, if that window covers the pane at `start`.
     pub fn next_end(&self, start: i128, closed: i128) -> Option<i128> {
         let beyond = start.max(closed);
         let end = self.first_end(beyond);
@@ -98,12 +98,12 @@ impl Grid {
             .take_while(move |end| *end <= last)
     }
 
-    /// Panes of a window.
+    /// Returns the number of panes per window.
     pub fn panes(&self) -> i128 {
         self.size / self.pane
     }
 
-    /// Start of the block, as long as a window, that a time lies in: blocks do not overlap.
+    /// Returns the start of the block that contains `time`. Blocks are window-sized and do not overlap.
     pub fn block(&self, time: i128) -> i128 {
         self.time(floor(self.count(time), self.size))
     }
@@ -119,7 +119,7 @@ impl Grid {
     }
 }
 
-/// The greatest multiple of a step that is not beyond a time.
+/// Rounds a time down to a multiple of `step`.
 fn floor(time: i128, step: i128) -> i128 {
     match (i64::try_from(time), i64::try_from(step)) {
         // Division is many times faster in 64 bits.
@@ -128,7 +128,7 @@ fn floor(time: i128, step: i128) -> i128 {
     }
 }
 
-/// A time that may lie beyond i64, clamped.
+/// Clamps a time to the i64 range.
 pub fn clamp(time: i128) -> i64 {
     time.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }

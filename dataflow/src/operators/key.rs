@@ -1,7 +1,7 @@
 //! Keys of `partition_by` over a batch: their values, and a table from keys to dense slots.
 //!
-//! Two keys are the same if they are equal in the language's total order (1 and 1.0 are one key); a result shows the key as
-//! its first record has it, so who reports contents of his own keeps their keys, too.
+//! Keys are equal if they are equal in the language's total order (1 and 1.0 are one key). A result shows the key as
+//! represented in its first record, so operators that keep their own contents also store that representation.
 
 use super::changed_keys::ChangedKeys;
 use super::sparse::{Moved, Sparse};
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// From this many keys on, entries are prefetched so many rows ahead.
+/// Tables with at least this many keys prefetch entries `AHEAD` rows in advance.
 const MANY_KEYS: usize = 512;
 const AHEAD: usize = 8;
 
@@ -103,7 +103,7 @@ impl KeyEvaluator {
 }
 
 impl KeyEvaluator {
-    /// Keys of some rows; the hashes of the others say nothing.
+    /// Evaluates the keys of the `picked` rows. The hashes of other rows are unspecified.
     pub fn of_rows(&mut self, rows: &Rows, picked: &[u32]) -> KeyColumns {
         let columns: Vec<Column> = self.kernels.iter_mut().map(|kernel| kernel.eval(rows)).collect();
         if picked.len() == rows.len() {
@@ -129,7 +129,7 @@ fn hash_at(column: &Column, row: usize) -> u64 {
 }
 
 impl KeyColumns {
-    /// Some of the rows.
+    /// Gathers the rows with these indices.
     pub fn take(&self, rows: &[u32]) -> KeyColumns {
         KeyColumns {
             columns: self.columns.iter().map(|column| column.take(rows)).collect(),
@@ -163,12 +163,12 @@ impl KeyColumns {
         self.columns.iter().map(|column| column.get(row)).collect()
     }
 
-    /// Can keys be the same and yet look different? Texts cannot.
+    /// Returns whether equal keys can have different representations. Strings cannot.
     pub fn varies(&self) -> bool {
         !self.columns.iter().all(|column| matches!(column, Column::Str(_)))
     }
 
-    /// Does the key of a row, which is the same as this one, look like it?
+    /// Returns whether a row's key, which must equal `key`, also has the same representation.
     fn looks_like(&self, row: usize, key: &[Value]) -> bool {
         self.columns.iter().zip(key).all(|(column, value)| match (column, value) {
             (Column::Str(_), Value::Str(_)) => true,
@@ -179,7 +179,7 @@ impl KeyColumns {
         })
     }
 
-    /// The key of a row, shared with one that is the same, if it looks like it.
+    /// Returns a row's key, sharing the equal `key` if its representation is identical.
     pub fn like(&self, row: usize, key: &Arc<[Value]>) -> Arc<[Value]> {
         if !self.varies() || self.looks_like(row, key) { key.clone() } else { self.values(row) }
     }
@@ -203,7 +203,7 @@ impl KeyColumns {
         }
     }
 
-    /// Is this the key of a row?
+    /// Returns whether a row has this key.
     #[inline(never)]
     pub fn is(&self, row: usize, key: &[Value]) -> bool {
         self.columns.iter().zip(key).all(|(column, value)| match (column, value) {
@@ -216,11 +216,11 @@ impl KeyColumns {
 struct KeyEntry {
     hash: u64,
     short: ShortKey,
-    /// As the earliest record has it.
+    /// The representation in the earliest record.
     key: Arc<[Value]>,
-    /// Event time of the earliest record, where that was asked for.
+    /// The event time of the earliest record, if tracked.
     time: i64,
-    /// Where its first record stood.
+    /// The arrival position of the first record.
     began: Arrival,
     is_used: bool,
 }
@@ -235,17 +235,17 @@ impl KeyEntry {
     }
 }
 
-/// A key of a table, to be written down.
+/// The serialized form of a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedKey {
-    /// As the earliest record has it.
+    /// The representation in the earliest record.
     pub key: Arc<[Value]>,
     time: i64,
     began: Arrival,
 }
 
 impl SavedKey {
-    /// A key of which no more is known.
+    /// Creates a key without time or arrival metadata.
     pub fn of(key: Arc<[Value]>) -> SavedKey {
         SavedKey { key, time: 0, began: Arrival::default() }
     }
@@ -255,7 +255,7 @@ impl SavedKey {
     }
 }
 
-/// Keys with dense numbers in order of appearance; the slots of keys that were removed are used again.
+/// Maps keys to dense slots in order of appearance, reusing the slots of removed keys.
 #[derive(Default)]
 pub struct KeyTable {
     table: HashTable<u32>,
@@ -317,8 +317,8 @@ impl KeyTable {
         self.insert(KeyEntry::new(columns.hashes[row], key, time, began))
     }
 
-    /// Slots of the keys of some rows, of which `at` gives the event time and where they stand. Keys that
-    /// `known` has are shared with it.
+    /// Finds or inserts the keys of some rows. `at` returns a row's event time and arrival position. Keys that are in
+    /// `known` share its allocations.
     pub fn slots_of(
         &mut self,
         columns: &KeyColumns,
@@ -351,7 +351,7 @@ impl KeyTable {
         slots.resize(rows.len(), slots.first().copied().unwrap_or_default());
     }
 
-    /// A key looks as its earliest record has it.
+    /// Keeps the representation from the earliest record.
     fn show_earlier(&mut self, slot: usize, columns: &KeyColumns, row: usize, time: i64) {
         let entry = &mut self.entries[slot];
         if time < entry.time {
@@ -360,7 +360,7 @@ impl KeyTable {
         }
     }
 
-    /// Slot of a key that another table has, of later records.
+    /// Finds or inserts a key from another table, which holds later records.
     pub fn slot_of(&mut self, other: &KeyTable, slot: usize) -> usize {
         let KeyEntry { hash, key, time, began, .. } = &other.entries[slot];
         let same = |slot: &u32| {
@@ -395,18 +395,18 @@ impl KeyTable {
         slot as usize
     }
 
-    /// What is kept of a key has changed.
+    /// Marks a key's state as changed.
     #[inline]
     pub fn touch(&mut self, slot: usize) {
         self.changed.touch(slot);
     }
 
-    /// The same for several; costs nothing unless somebody wants to know.
+    /// Marks several keys as changed. This is free unless changes are tracked.
     pub fn touch_all(&mut self, slots: &[u32]) {
         self.changed.touch_all(slots);
     }
 
-    /// Forgets a key; its slot may get another one.
+    /// Removes a key and frees its slot.
     pub fn remove(&mut self, slot: usize) {
         if let Ok(entry) = self.table.find_entry(self.entries[slot].hash, |&other| other as usize == slot) {
             entry.remove();
@@ -417,7 +417,8 @@ impl KeyTable {
         }
     }
 
-    /// Forgets a key of which changes say that it is gone or comes anew; the slot that it had. `part`: see [`EntryId::within`].
+    /// Removes a key that an incremental snapshot deletes or replaces, and returns its slot. For `part`, see
+    /// [`EntryId::within`].
     pub fn forget(&mut self, id: EntryId, part: Option<i128>) -> Option<usize> {
         let is_it = |slot: &u32| {
             let known = self.entries[*slot as usize].id();
@@ -428,7 +429,7 @@ impl KeyTable {
         Some(slot)
     }
 
-    /// Gives slots back behind a chunk of so many records, if few have been used for long; where they have gone then.
+    /// Compacts the slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot mapping.
     pub fn give_back(&mut self, records: usize) -> Option<Moved> {
         if !self.sparse.is_due(self.len(), self.entries.len(), records) {
             return None;
@@ -460,29 +461,31 @@ impl KeyTable {
         (0..used.len()).filter(|&slot| used[slot]).collect()
     }
 
-    /// Slots that a snapshot has to write. Says what has gone, if changes are wanted; `part`: see [`EntryId::within`].
+    /// Returns the slots that a snapshot must write, and writes tombstones if it is incremental. For `part`, see
+    /// [`EntryId::within`].
     pub fn take_changed(&mut self, into: &mut SnapshotWriter, part: Option<i128>) -> Vec<usize> {
         let entries = &self.entries;
         self.changed.take(entries.len(), |slot| entries[slot].is_used, part, into)
     }
 
-    /// What is here was restored, and written by this snapshot or later; `None`: the next ones write everything.
+    /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
+    /// rewrite everything.
     pub fn go_on_since(&mut self, snapshot: Option<u64>) {
         self.changed.go_on_since(snapshot);
     }
 
-    /// Names what is written of a key.
+    /// Returns the id of a key's snapshot entry.
     pub fn id(&self, slot: usize) -> EntryId {
         self.entries[slot].id()
     }
 
-    /// The key of a slot as it is written down.
+    /// Returns the key in a slot for serialization.
     pub fn saved(&self, slot: usize) -> SavedKey {
         let entry = &self.entries[slot];
         SavedKey { key: entry.key.clone(), time: entry.time, began: entry.began }
     }
 
-    /// Takes over a key that was written down, and that the table does not have; its slot.
+    /// Inserts a saved key, which must not be present, and returns its slot.
     pub fn restore(&mut self, saved: SavedKey) -> usize {
         self.insert(KeyEntry::new(saved.hash(), saved.key, saved.time, saved.began))
     }
@@ -542,8 +545,7 @@ mod tests {
     use crate::column::from_values;
     use crate::key_hash::hash_check;
 
-    /// Bins, and with them saved states, and ids of window results go by these numbers: a change needs a new version of
-    /// checkpoints.
+    /// Bins, saved state and window result ids depend on these hashes, so a change requires a new checkpoint version.
     #[test]
     fn hashes_of_keys_stay_what_they_are() {
         assert_eq!(hash_check(), 11_702_423_170_176_585_791);

@@ -1,13 +1,13 @@
-//! Late records: rows that came behind the watermark of an event-time operator, whole and as they stand in front of it.
+//! Late records: rows that reach an event-time operator after its watermark. They are passed on whole and unchanged.
 //!
 //! ```text
 //!            ┌──────────┐ Batch::rows ──► readers of the stream
 //!  inputs ──►│ operator │
-//!            └──────────┘ Batch::late ──► late(S), if somebody reads it, else dead letters
+//!            └──────────┘ Batch::late ──► late(S), if a stream reads it, else dead letters
 //! ```
-//! An operator notes them row by row with [`OperatorContext::late`]; what becomes of them is decided behind each chunk. Invariant:
-//! late rows of a chunk stand in order of position, whatever the number of peers, and a record that has more fields than
-//! the columns that are read is whole.
+//! An operator marks them with [`OperatorContext::late`], and they are dispatched after each chunk. Invariant: a
+//! chunk's late rows are in position order regardless of the number of peers, and include the fields that are not read
+//! as columns.
 
 use super::OperatorContext;
 use super::clock_mover::ClockMovers;
@@ -25,10 +25,10 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The late rows of one operator, as far as the chunk that it works on has been read.
+/// Collects one operator's late rows for the current chunk.
 pub struct LateCollector {
     noted: RefCell<Vec<LateRows>>,
-    /// Of an operator that one watermark lets fire.
+    /// Only for operators with a single watermark.
     movers: Option<RefCell<ClockMovers>>,
     reader: Option<NodeId>,
 }
@@ -41,7 +41,6 @@ struct LateRows {
 }
 
 impl LateCollector {
-    /// Of the operator at `node`.
     pub fn new(plan: &Plan, node: NodeId) -> LateCollector {
         let reads = |reader: &NodeId| {
             let reader = &plan.nodes[*reader as usize];
@@ -64,7 +63,7 @@ impl OperatorContext {
         }
     }
 
-    /// What has been noted of this chunk, which is done: counted, and handed to the readers of `late(S)` or to the dead letters.
+    /// Counts the late rows of a finished chunk, and sends them to the readers of `late(S)` or to the dead letters.
     pub fn late_rows(&self, chunk: &Chunk) -> Option<Rows> {
         let late = self.noted_rows(chunk);
         if let Some(movers) = &self.late.movers {
@@ -116,7 +115,7 @@ impl OperatorContext {
         Rows::in_order(parts.map(fit).collect())
     }
 
-    /// Records that have more fields than their columns get them back from the chunk that they came in.
+    /// Restores the fields that are not columns from the records' chunk.
     fn whole(&self, chunk: &Chunk, port: usize, rows: Rows) -> Rows {
         let has_all = |records: &Whole| {
             let is_direct = |pos: &u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
@@ -131,7 +130,7 @@ impl OperatorContext {
         }
     }
 
-    /// Rows by port, as dead letters in the order in which they came.
+    /// Reports the rows of each port as dead letters, in arrival order.
     fn late_letters(&self, chunk: &Chunk, parts: &[(usize, Rows)]) {
         let encoders: Vec<Encoder> = parts.iter().map(|(port, _)| Encoder::new(self.input_layout(*port))).collect();
         let rows_of = |part: usize| {
@@ -156,7 +155,7 @@ impl OperatorContext {
         }
     }
 
-    /// Why a record was late, and what helps.
+    /// Explains why a record was late, and suggests remedies.
     fn why_late(&self, chunk: &Chunk, index: usize, time: i64) -> String {
         let read = "late(…) of the stream receives the late records";
         let Some(movers) = &self.late.movers else {

@@ -10,7 +10,6 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// Lets `n` records pass.
     pub fn new(n: u64) -> Limit {
         Limit { left: n }
     }

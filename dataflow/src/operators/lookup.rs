@@ -1,7 +1,7 @@
-//! `lookup`: records with the rows that a table has for their keys at their event times.
+//! `lookup`: joins records with the table rows for their keys, as of their event times.
 //!
-//! A record sees all changes that have come until it goes on, those that it has caused itself included. It goes on at once, or when
-//! tables are loaded, or when the watermark has passed it.
+//! A record sees all changes up to its release, including those that it caused. It is released immediately, once the
+//! tables are loaded, or when the watermark passes it.
 
 use super::extended::extended;
 use super::key::KeyColumns;
@@ -22,14 +22,13 @@ use rarog_lang::value::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The operator.
 pub struct Lookup {
     plan: plan::Lookup,
     key: Vec<Kernel>,
     residual: Option<Kernel>,
     waiting: WaitingRecords<()>,
     watermark: Watermark,
-    /// Has it said that a record is older than what the table remembers?
+    /// Whether the warning about a record older than the table's history has been logged.
     has_warned: bool,
     has_warned_of_key_kind: bool,
 }
@@ -48,7 +47,7 @@ impl Lookup {
         }
     }
 
-    /// Holds the records that have to wait; those that go on with this chunk.
+    /// Buffers the records that must wait, and returns those released with this chunk.
     fn due(&mut self, chunk: &Chunk, rows: Option<Rows>, context: &OperatorContext) -> Option<Rows> {
         let progress = self.watermark.over(chunk);
         // A backdated row replaces the versions that the held records need, so they cannot wait beyond it.
@@ -95,7 +94,8 @@ impl Lookup {
         }
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
         let at = moments(chunk, &rows, table);
-        // Of the records for which `counts` is true: those that have a row, and all records with what they have got.
+        // Looks up the records for which `counts` is true. Returns the indices of the matches, and all records with the
+        // added columns.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
             table.look_up(&keys, at, |mut found| {
                 if let Some(counts) = counts {
@@ -110,7 +110,7 @@ impl Lookup {
                 )
             })
         };
-        // Views have rows for null, which is equal to nothing.
+        // Views can have null keys, but null never matches.
         let has_key = |row: usize| cells(keys.get(row)).all(|cell| cell != NULL);
         let (mut matched, mut all) = with_rows(table.table.is_view.then_some(&has_key));
         if matched.len() < rows.len() && !self.has_warned_of_key_kind {
@@ -121,7 +121,7 @@ impl Lookup {
                 warn_of_key_kind(&keys, &table.table, context);
             }
         }
-        // The store is not locked meanwhile: a condition may take long, and others use it.
+        // The store is unlocked here, because it is shared and a condition can be slow.
         if let Some(residual) = &mut self.residual {
             let candidates = all.take(&matched);
             matched = residual.select(&candidates).into_iter().map(|place| matched[place as usize]).collect();
@@ -137,9 +137,9 @@ impl Lookup {
         all.select(&matched)
     }
 
-    /// Says once that a record may get a later row than there was.
+    /// Warns once that a record predates the table's history and may get a newer row.
     fn warn_of_horizon(&mut self, rows: &Rows, horizon: i64, context: &OperatorContext) {
-        // The table is ahead, and may have forgotten by now what records that are in time still see.
+        // The table runs ahead, so its horizon may already be past versions that on-time records still see.
         let horizon = horizon.min(self.watermark.now());
         let Some(time) = rows.time.iter().min().filter(|time| **time < horizon && !self.has_warned) else { return };
         self.has_warned = true;

@@ -1,4 +1,4 @@
-//! `merge`: the union of its inputs by position; a record enters once, if any branch on its input lets it in.
+//! `merge`: the union of its inputs by position. A record is emitted once if any branch on its input accepts it.
 
 use super::{OperatorContext, StatelessOperator};
 use crate::arrival_order::ArrivalOrder;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 struct MergeInput {
     port: usize,
-    /// No condition: everything enters.
+    /// The conditions of this input's branches. They are ignored if one branch is unconditional.
     conditions: Vec<Kernel>,
     unconditional: bool,
     columns: Vec<Option<u32>>,
@@ -22,7 +22,7 @@ struct MergeInput {
 pub struct Merge {
     entries: Vec<MergeInput>,
     arrival_order: Arc<ArrivalOrder>,
-    /// Does a reader need the records as they came? Then those of closed inputs are made whole, too.
+    /// Whether a reader needs whole records. If so, they are also built for closed inputs.
     whole: bool,
 }
 
@@ -55,12 +55,12 @@ impl Merge {
     }
 }
 
-/// Have the records of a node more fields than its columns?
+/// Returns whether a node's records can have fields beyond its columns.
 fn is_open(plan: &Plan, node: u32) -> bool {
     plan.layouts[plan.nodes[node as usize].layout as usize].open
 }
 
-/// Do the records of a node travel whole?
+/// Returns whether a node's rows carry whole records.
 fn is_whole(plan: &Plan, node: u32) -> bool {
     let mut open = vec![node];
     let mut seen = vec![false; plan.nodes.len()];
@@ -76,9 +76,9 @@ fn is_whole(plan: &Plan, node: u32) -> bool {
             Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => {}
             Op::Join(join) if join.whole => return true,
             Op::Sequence(sequence) if sequence.whole => return true,
-            // Its inputs show different nulls.
+            // Its inputs differ in which nulls they output.
             Op::Merge(_) if at.inputs.iter().all(|input| !is_open(plan, *input)) => return true,
-            // Their records are made of those of their inputs, and are none of them.
+            // These build new records instead of forwarding their inputs.
             Op::Join(_) | Op::Sequence(_) => {}
             _ => open.extend(&at.inputs),
         }

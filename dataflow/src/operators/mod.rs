@@ -82,7 +82,7 @@ pub(crate) use view::View;
 /// Maximum number of keys in an operator whose state never expires. The pipeline fails if it is exceeded.
 pub const MAX_KEYS: usize = 1_000_000;
 
-/// What an evaluation made that ran into a limit.
+/// Describes the evaluation limits for an error message.
 fn limits() -> String {
     let steps = eval_steps();
     format!("more than {CALL_DEPTH} nested calls, or more than {steps} calls and loop iterations (--eval-steps)")
@@ -101,7 +101,7 @@ pub struct OperatorContext {
     pub partials: Cell<Option<PartialAggregates>>,
     late: late::LateCollector,
     placing: placing::Placing,
-    /// Whether this is a window whose released records go on to an aggregate, and so keep their own time.
+    /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
     feeds_aggregate: bool,
     /// Shared by the operators of all keys that have their own clocks.
     automaton: OnceCell<Result<Arc<sequence::Automaton>, String>>,
@@ -170,7 +170,7 @@ impl OperatorContext {
         self.shared.arrivals.get_or_init(|| ArrivalOrders::new(self.plan()))
     }
 
-    /// In which order rows of several inputs arrive.
+    /// Returns the arrival order of rows from several inputs.
     fn arrival_order(&self) -> Arc<ArrivalOrder> {
         self.arrivals().at(self.node)
     }
@@ -207,7 +207,7 @@ impl OperatorContext {
         self.shared.counters.tables.get(self.node().inputs[port]).expect("a table begins before its readers")
     }
 
-    /// The values of an expression over records of the first input; those that ran into a limit are reported.
+    /// Evaluates an expression over rows of the first input, and reports those that exceed a limit.
     fn eval(&self, kernel: &mut Kernel, chunk: &Chunk, rows: &Rows) -> crate::column::Column {
         let column = kernel.eval(rows);
         self.limit_hits(chunk, rows, &kernel.limit_hits());
@@ -256,7 +256,7 @@ impl OperatorContext {
         }
     }
 
-    /// Makes a dead letter of a record.
+    /// Reports a record as a dead letter.
     fn dead(&self, reason: &'static str, detail: String, chunk: &Chunk, rows: &Rows, layout: &Layout, row: usize) {
         self.report_dead(DeadRecord {
             reason,
@@ -352,8 +352,8 @@ pub trait Operator {
     fn step_back(&mut self, _span: WatermarkSpan) {}
 }
 
-/// An operator that keeps nothing which a checkpoint has to have. One that does is an [`Operator`] itself, so it cannot forget to
-/// write down its state.
+/// An operator without checkpointed state. Stateful operators implement [`Operator`] directly, which forces them to
+/// implement snapshots.
 trait StatelessOperator {
     /// See [`Operator::begin`].
     fn begin(&mut self, _context: &OperatorContext) {}
@@ -406,7 +406,7 @@ pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, Stri
     }
 }
 
-/// Makes the operator of a node. Inputs are made by the source, and views on the thread that runs them.
+/// Builds the operator of a node. Inputs are built by the source, and views on the thread that runs them.
 fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     Ok(match &context.node().op {
         Op::Merge(branches) => Box::new(merge::Merge::new(branches, context)),

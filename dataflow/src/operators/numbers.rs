@@ -1,11 +1,11 @@
-//! Numbers that aggregates keep: sums, as the functions `sum` and `avg` make them, and moments. All of them merge.
+//! Mergeable numeric accumulators: sums for `sum` and `avg`, and moments.
 
 use rarog_lang::eval::ops::finite;
 pub use rarog_lang::eval::sum::{Compensated, Sum};
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 
-/// Count, mean and sum of squared distances to it (Welford), the sums compensated.
+/// Count, mean and sum of squared deviations (Welford's algorithm), with compensated summation.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Moments {
     count: u64,
@@ -14,7 +14,6 @@ pub struct Moments {
 }
 
 impl Moments {
-    /// Adds a number.
     pub fn add(&mut self, value: f64) {
         self.count += 1;
         let distance = self.mean.distance(value);
@@ -22,7 +21,6 @@ impl Moments {
         self.squares.add(distance * self.mean.distance(value));
     }
 
-    /// Takes over other moments.
     pub fn merge(&mut self, other: &Moments) {
         if other.count == 0 {
             return;
@@ -46,7 +44,7 @@ impl Moments {
             return Value::Null;
         }
         let variance = self.squares.value() / (self.count - 1) as f64;
-        // Rounding may leave a little less than nothing; what is no number (beyond all floats) stays so.
+        // Rounding can make it slightly negative. A NaN from overflow must be preserved.
         let variance = if variance < 0.0 { 0.0 } else { variance };
         finite(if root { variance.sqrt() } else { variance })
     }

@@ -1,9 +1,9 @@
-//! What sliding windows, and windows that are corrected, hold: for each key its panes, which windows are still to fire, and
-//! how often those that fired have been corrected.
+//! The state of sliding windows and windows with corrections: each key's panes, its pending windows, and how often each
+//! fired window has been corrected.
 //!
-//! A pane is as wide as the greatest common divisor of size and slide, so a record lies in one pane however many windows
-//! cover it. Invariant: a pane goes when the last window that covers it is closed for good, its end and the allowed lateness
-//! behind w, and a key goes with its last pane, whether or not it ever comes again.
+//! The pane width is the greatest common divisor of size and slide, so a record is in exactly one pane however many
+//! windows cover it. Invariant: a pane is dropped once the watermark `w` reaches the end of its last window plus the
+//! allowed lateness. A key is dropped with its last pane, even if it never appears again.
 
 use super::grid::Grid;
 use super::key::{KeyColumns, KeyTable, SavedKey};
@@ -15,44 +15,44 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The records of a key in a stretch of time.
+/// The records of one key in one time interval.
 #[derive(Serialize, Deserialize)]
 pub struct Pane<P> {
-    /// Its first moment, ns.
+    /// The start time, in ns.
     pub start: i128,
-    /// The key as the earliest record of the pane has it.
+    /// The key's representation in the pane's earliest record.
     pub key: Arc<[Value]>,
-    /// When and as which record that one came.
+    /// The time and arrival position of that record.
     pub earliest: (i64, Arrival),
-    /// Where the record stood that came first.
+    /// The position of the first record to arrive.
     pub began: Arrival,
     /// Whether a later pane of the key may have begun before this one.
     #[serde(skip)]
     pub is_overtaken: bool,
-    /// What is kept of the records.
+    /// The accumulators or stored records.
     pub state: P,
 }
 
-/// What is held of one key.
+/// The state of one key.
 pub struct KeyContent<P> {
-    /// In order of time, those with records.
+    /// The non-empty panes, in time order.
     pub panes: VecDeque<Pane<P>>,
-    /// Is a window still to fire that has a record of the key?
+    /// Whether an unfired window contains a record of this key.
     waits: bool,
-    /// When its last pane goes, as far as that is noted in [`Panes::leaving`].
+    /// The expiry time of the last pane, as registered in [`Panes::expiries`].
     leaves: i128,
-    /// By end, for windows that were corrected, and for those that have fired and end behind w: how often they have fired.
+    /// Firing counts by window end, for corrected windows and for fired windows that end after the watermark.
     fired: Vec<(i128, u64)>,
 }
 
-/// What is held of one key, to be written down: the key, its panes, how often corrected windows have fired.
+/// The serialized state of one key: the key, its panes, and the firing counts of corrected windows.
 pub type SavedPanes<S> = (Arc<[Value]>, Vec<Pane<S>>, Vec<(i128, u64)>);
 
-/// A record on its way into a pane.
+/// A record that is being added to a pane.
 pub struct PaneRecord {
     /// The instant by which it is placed, ns.
     pub time: i64,
-    /// Where it stands.
+    /// Its arrival position.
     pub began: Arrival,
 }
 
@@ -64,17 +64,17 @@ pub struct PaneTarget {
     pub w: i128,
 }
 
-/// All keys.
+/// The panes of all keys.
 pub struct Panes<P> {
     grid: Grid,
     lateness: i128,
     pub keys: KeyTable,
     contents: Vec<KeyContent<P>>,
-    /// Keys for which a window is still to fire.
+    /// The keys with an unfired window.
     waiting: Vec<u32>,
     /// End of the next window that fires.
     next: Option<i128>,
-    /// Keys for which none is, by when their last pane goes. A key that has moved on meanwhile is left alone.
+    /// The other keys, by the expiry time of their last pane. Stale entries are ignored.
     leaving: BTreeMap<i128, Vec<u32>>,
 }
 
@@ -83,7 +83,7 @@ impl<P> KeyContent<P> {
         KeyContent { panes: VecDeque::new(), waits: false, leaves: i128::MIN, fired: Vec::new() }
     }
 
-    /// Indices of the panes from `start` until before `end`.
+    /// Returns the indices of the panes in `start..end`.
     pub fn between(&self, start: i128, end: i128) -> std::ops::Range<usize> {
         let at = |time: i128| self.panes.partition_point(|pane| pane.start < time);
         at(start)..at(end)
@@ -98,7 +98,7 @@ impl<P> KeyContent<P> {
 }
 
 impl<P> Panes<P> {
-    /// No keys. `lateness` in ns.
+    /// `lateness` is in ns.
     pub fn new(grid: Grid, lateness: i64) -> Panes<P> {
         Panes {
             grid,
@@ -111,12 +111,10 @@ impl<P> Panes<P> {
         }
     }
 
-    /// What is held of a key.
     pub fn content(&self, slot: usize) -> &KeyContent<P> {
         &self.contents[slot]
     }
 
-    /// What is held of a key.
     pub fn content_mut(&mut self, slot: usize) -> &mut KeyContent<P> {
         &mut self.contents[slot]
     }
@@ -126,18 +124,18 @@ impl<P> Panes<P> {
         self.next
     }
 
-    /// When the next window fires, or the next key goes.
+    /// Returns when the next window fires or the next key expires.
     pub fn due(&self) -> Option<i128> {
         let leaves = self.leaving.first_key_value().map(|(leaves, _)| *leaves);
         self.next.into_iter().chain(leaves).min()
     }
 
-    /// Are all windows of a pane closed for good at w?
+    /// Returns whether all windows of a pane are past their allowed lateness at `w`.
     pub fn is_late(&self, start: i128, w: i128) -> bool {
         self.grid.last_end(start) + self.lateness <= w
     }
 
-    /// Has a window of a pane fired at w?
+    /// Returns whether any window of a pane has fired at `w`.
     pub fn has_fired(&self, start: i128, w: i128) -> bool {
         self.grid.first_end(start) <= w
     }
@@ -165,7 +163,7 @@ impl<P> Panes<P> {
         }
     }
 
-    /// The pane of a key that begins at `start`, with a record more, at w; `state` makes what a new one keeps.
+    /// Registers a record in the key's pane at `start`, and returns the pane's state. `state` initializes a new pane.
     pub fn pane(
         &mut self,
         target: PaneTarget,
@@ -205,7 +203,7 @@ impl<P> Panes<P> {
         &mut self.contents[slot].panes[place].state
     }
 
-    /// Notes that a key has a pane at w: which window fires next, and when the key goes.
+    /// Schedules the next firing or the expiry of a key that has a new pane.
     fn expect(&mut self, slot: usize, start: i128, w: i128) {
         let content = &mut self.contents[slot];
         match self.grid.next_end(start, w) {
@@ -221,7 +219,7 @@ impl<P> Panes<P> {
         }
     }
 
-    /// Notes when a key goes that waits for nothing.
+    /// Schedules the expiry of a key without pending windows.
     fn leave(&mut self, slot: usize) {
         let content = &mut self.contents[slot];
         let Some(last) = content.panes.back() else { return };
@@ -232,8 +230,7 @@ impl<P> Panes<P> {
         }
     }
 
-    /// Slots of the keys that have a record in the window with this end, in the order in which they are reported: by where
-    /// their first record in it stood.
+    /// Returns the slots of the keys in the window with this end, ordered by the arrival of their first record in it.
     pub fn reported(&self, end: i128) -> Vec<u32> {
         let start = self.grid.start(end);
         let mut reported: Vec<(Arrival, u64, u32)> = Vec::with_capacity(self.waiting.len());
@@ -249,7 +246,7 @@ impl<P> Panes<P> {
         reported.into_iter().map(|(_, _, slot)| slot).collect()
     }
 
-    /// Takes the window with this end as fired at w. Panes that no window needs any more go through `gone`.
+    /// Marks the window with this end as fired. Panes that are no longer needed are passed to `on_drop`.
     pub fn fired(&mut self, end: i128, mut gone: impl FnMut(usize, P)) {
         let mut next: Option<i128> = None;
         let waiting = std::mem::take(&mut self.waiting);
@@ -278,7 +275,7 @@ impl<P> Panes<P> {
         self.next = next;
     }
 
-    /// Forgets the keys whose windows are all closed for good at w.
+    /// Removes the keys whose windows are all past their allowed lateness at `w`.
     pub fn free(&mut self, w: i128, mut gone: impl FnMut(usize, P)) {
         while let Some(entry) = self.leaving.first_entry().filter(|entry| *entry.key() <= w) {
             for slot in entry.remove() {
@@ -300,7 +297,8 @@ impl<P> Panes<P> {
         }
     }
 
-    /// Gives slots of keys back behind a chunk of so many records, if few have been used for long; where they have gone then.
+    /// Compacts the key slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot
+    /// mapping.
     pub fn give_back(&mut self, records: usize) -> Option<Moved> {
         let moved = self.keys.give_back(records)?;
         moved.keep(&mut self.contents);
@@ -312,7 +310,7 @@ impl<P> Panes<P> {
         Some(moved)
     }
 
-    /// What is kept of all panes.
+    /// Iterates over the states of all panes.
     pub fn states_mut(&mut self) -> impl Iterator<Item = &mut P> {
         self.contents.iter_mut().flat_map(|content| &mut content.panes).map(|pane| &mut pane.state)
     }
@@ -322,13 +320,13 @@ impl<P> Panes<P> {
         self.grid.ends(start).filter(move |end| *end <= w && w < end + self.lateness)
     }
 
-    /// How often the window with this end has fired for a key; `held`: does it have records of the key?
+    /// Returns how often the window with this end has fired for a key. `held` is whether it has records of the key.
     pub fn times_fired(&self, slot: usize, end: i128, held: bool) -> u64 {
         let fired = self.contents[slot].fired.iter().find(|(fired, _)| *fired == end);
         fired.map_or(u64::from(held), |(_, times)| *times)
     }
 
-    /// Notes that it has fired so often.
+    /// Sets the firing count of a window.
     pub fn note_fired(&mut self, slot: usize, end: i128, times: u64) {
         self.keys.touch(slot);
         let fired = &mut self.contents[slot].fired;
@@ -338,7 +336,7 @@ impl<P> Panes<P> {
         }
     }
 
-    /// Windows up to w have fired. Notes those that end behind `lowest`, where w is to go back to.
+    /// Prepares to move the watermark from `w` back to `lowest`, by marking the windows in between as fired.
     pub fn step_back(&mut self, lowest: i128, w: i128) {
         for slot in 0..self.contents.len() {
             let panes = &self.contents[slot].panes;
@@ -355,7 +353,7 @@ impl<P> Panes<P> {
         }
     }
 
-    /// What is held of a key, of each pane what `state` says.
+    /// Returns a key's state for serialization, converting each pane with `state`.
     pub fn saved<S>(&self, slot: usize, state: impl Fn(&P) -> S) -> SavedPanes<S> {
         let content = &self.contents[slot];
         let pane = |pane: &Pane<P>| Pane {
@@ -370,7 +368,7 @@ impl<P> Panes<P> {
         (self.keys.key(slot).clone(), panes, content.fired.clone())
     }
 
-    /// Takes over a key that was written down when the watermark was w; its slot.
+    /// Restores a key that was saved at watermark `w`, and returns its slot.
     pub fn restore(&mut self, (key, mut panes, mut fired): SavedPanes<P>, w: i128) -> usize {
         let mut later: Option<Arrival> = None;
         for pane in panes.iter_mut().rev() {
@@ -391,7 +389,7 @@ impl<P> Panes<P> {
         slot
     }
 
-    /// Windows that are open, or keys that wait: what a stopped run loses.
+    /// Returns the number of keys with open windows, which a stopped run loses.
     pub fn open(&self) -> u64 {
         self.waiting.len() as u64
     }
@@ -415,7 +413,7 @@ mod tests {
         ) += 1;
     }
 
-    /// Fires and frees everything up to w; the ends that fired, with how many keys were reported.
+    /// Fires and frees everything up to `w`. Returns the fired window ends with their key counts.
     fn advance(panes: &mut Panes<u32>, w: i128, gone: &mut u32) -> Vec<(i128, usize)> {
         let mut ends = Vec::new();
         while let Some(end) = panes.next().filter(|end| *end <= w) {
@@ -439,7 +437,7 @@ mod tests {
             assert_eq!(advance(&mut panes, freed - 1, &mut gone).len(), usize::from(lateness > 0));
             assert_eq!((panes.keys.len(), gone), (100, 0), "{lateness}");
             advance(&mut panes, freed, &mut gone);
-            // The one that has come again waits for its next window.
+            // The key that reappeared still has a pending window.
             assert_eq!(panes.keys.len(), 1, "{lateness}");
             advance(&mut panes, i128::MAX, &mut gone);
             assert_eq!((panes.keys.len(), gone, panes.open()), (0, 101, 0), "{lateness}");
@@ -457,7 +455,7 @@ mod tests {
         for key in 8_990..9_002 {
             add(&mut panes, key, 12, 10);
         }
-        assert!((0..9).all(|_| panes.give_back(0).is_none()), "records pay for it");
+        assert!((0..9).all(|_| panes.give_back(0).is_none()), "compaction is amortized over records");
         assert_eq!(panes.keys.slots(), 9_000);
         let moved = (0..9_000).find_map(|_| panes.give_back(100)).expect("few slots are used");
         assert_eq!((moved.len(), panes.keys.slots(), panes.contents.len()), (12, 12, 12));

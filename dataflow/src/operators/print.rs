@@ -1,4 +1,4 @@
-//! `print` and `log`: a line per record for the person who watches; records pass on.
+//! `print` and `log`: write one line per record and pass the records through.
 
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
@@ -13,7 +13,7 @@ pub struct Print {
 }
 
 impl Print {
-    /// Compiles the items; none: the record.
+    /// Compiles the items. Without any, the whole record is printed.
     pub fn new(items: &[Expr], context: &OperatorContext) -> Print {
         let layout = context.input_layout(0);
         Print { items: items.iter().map(|item| context.kernel(item, layout)).collect() }

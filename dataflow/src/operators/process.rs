@@ -1,4 +1,4 @@
-//! `process(f(args))`: the records that a user function emits take the place of its input.
+//! `process(f(args))`: replaces each record with those that a user function emits.
 
 use super::{OperatorContext, StatelessOperator, limits};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
@@ -11,11 +11,10 @@ use rarog_lang::plan::Expr;
 use rarog_lang::value::{Map, Value};
 use std::sync::Arc;
 
-/// The operator.
 pub struct Process {
     function: u32,
     args: Vec<Kernel>,
-    /// What goes along with the records: the first columns.
+    /// Values that are copied from the input to the first output columns.
     carried: Vec<Kernel>,
     /// Type of the records: the stream's name.
     event: Arc<str>,

@@ -6,7 +6,6 @@ use crate::kernel::Kernel;
 use rarog_lang::plan::Expr;
 use std::sync::Arc;
 
-/// A projection.
 pub struct Project {
     items: Vec<Kernel>,
     event: Option<Arc<str>>,

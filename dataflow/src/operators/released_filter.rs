@@ -1,4 +1,4 @@
-//! `pattern`: all records that a window has released together pass, or none.
+//! `pattern`: keeps or drops all records of a released window together.
 
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
@@ -8,9 +8,9 @@ use rarog_lang::plan::{ColumnDef, Expr, Layout};
 use rarog_lang::value::{Map, Type, Value};
 use std::sync::Arc;
 
-/// The operator. It has no state between chunks: a window is released at once.
+/// Stateless between chunks, because a window is released within one chunk.
 pub struct ReleasedFilter {
-    /// Over one row per window, whose only column is the list of its records.
+    /// Evaluated on one row per window, whose only column is the list of its records.
     condition: Kernel,
 }
 

@@ -36,7 +36,7 @@ impl Reorder {
                 context.late(0, rows, row);
                 continue;
             }
-            // Only the rows of keyed operators are numbered. The others are all here.
+            // Only keyed operators get row numbers. An unkeyed one sees all rows, so it counts them itself.
             let number = match &rows.numbers {
                 _ if !self.is_keyed => (row - first_of_record) as u64,
                 numbers => numbers.as_ref().map_or(0, |numbers| numbers[row].into()),

@@ -1,16 +1,14 @@
-//! Gives records another event type: readers of a stream see its name.
+//! Changes the event type of records, so that readers of a stream see the stream's name.
 
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
 use std::sync::Arc;
 
-/// The operator.
 pub struct Retype {
     event: Arc<str>,
 }
 
 impl Retype {
-    /// The new event type.
     pub fn new(event: Arc<str>) -> Retype {
         Retype { event }
     }

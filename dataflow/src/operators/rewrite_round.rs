@@ -1,29 +1,30 @@
-//! What a snapshot writes again though it has not changed, so that snapshots that are old are soon not needed.
+//! Rewrites unchanged entries round-robin, so that old incremental snapshots soon become obsolete.
 //!
 //! ```text
 //! snapshot 7   a b . . . .    each writes the next entries of the round, and all that have changed
 //! snapshot 8   . . c d . .
-//! snapshot 9   . . . . e f    the round is over: all that is there was written since 7
+//! snapshot 9   . . . . e f    the round is complete: every entry was written since 7
 //! ```
-//! What a run has begun with, and no snapshot has, is written in a first round in the same way.
+//! Initial state that no snapshot contains is written the same way, in a first round.
 //!
-//! Invariant: what a snapshot writes again is no more than half of what it has to write anyway, or a two-hundredth of all there is.
+//! Invariant: a snapshot rewrites at most half as many entries as have changed, or 1/200 of all entries.
 
 use crate::snapshot::SnapshotWriter;
 use std::ops::Range;
 
-/// A state of moderate size is written again within so many snapshots, however few entries change.
+/// A moderately sized state is fully rewritten within this many snapshots, however few entries change.
 const ROUND: usize = 200;
-/// Up to this many entries are written again for that. Larger states take up to [`LONGEST_ROUND`] snapshots, to keep pauses short.
+/// The cap on entries per snapshot for that target. Larger states take up to [`LONGEST_ROUND`] snapshots, to keep
+/// pauses short.
 const ROUND_ENTRIES: usize = 1000;
 const LONGEST_ROUND: usize = 1000;
-/// So many are written in any case. Where things are tested that has to be fewer than there are.
+/// The minimum per snapshot. It is small in debug builds, so that tests exercise partial rounds.
 const LEAST: usize = if cfg!(debug_assertions) { 1 } else { 256 };
-/// So many entries of what a run began with are written by one snapshot, or a hundredth of them.
+/// In the first round, a snapshot writes this many entries, or a hundredth of all if that is more.
 const FIRST_LEAST: usize = if cfg!(debug_assertions) { 4 } else { 10_000 };
 const FIRST_ROUND: usize = 100;
 
-/// How many of so many entries are written again beside those that have changed.
+/// Returns the number of entries to rewrite in addition to the changed ones.
 pub fn share(all: usize, changed: usize) -> usize {
     (changed / 2).max(all.div_ceil(ROUND).min(ROUND_ENTRIES)).max(all.div_ceil(LONGEST_ROUND)).max(LEAST)
 }
@@ -31,39 +32,39 @@ pub fn share(all: usize, changed: usize) -> usize {
 /// The round in which all entries are written again.
 #[derive(Debug)]
 pub struct RewriteRound {
-    /// Where it stands.
+    /// The next entry to rewrite.
     next: usize,
     /// The snapshot with which it began.
     began: u64,
-    /// All that is there was written by that snapshot or later; `None`: something was not.
+    /// Every entry was written by this snapshot or later. `None` if some were never written.
     since: Option<u64>,
 }
 
 impl RewriteRound {
-    /// All that is there was written by this snapshot or later.
+    /// Starts a round over entries that were all written by this snapshot or later.
     pub fn since(snapshot: u64) -> RewriteRound {
         RewriteRound { next: 0, began: snapshot, since: Some(snapshot) }
     }
 
-    /// Nothing of what is there was written.
+    /// Starts a round over entries that were never written.
     pub fn first() -> RewriteRound {
         RewriteRound { next: 0, began: 0, since: None }
     }
 
-    /// What was written in this round may be behind its place now.
+    /// Restarts the round, because entries may have moved across the cursor.
     pub fn restart(&mut self) {
         self.next = 0;
     }
 
-    /// Entries have gone in front of all others.
+    /// Adjusts the cursor after `count` entries were removed from the front.
     pub fn trim(&mut self, count: usize) {
         self.next = self.next.saturating_sub(count);
     }
 
-    /// The next of these entries, for a snapshot that writes so many that have changed.
+    /// Returns the next range to rewrite, for a snapshot with `changed` modified entries.
     pub fn advance(&mut self, all: Range<usize>, changed: usize, into: &mut SnapshotWriter) -> Range<usize> {
         if self.next <= all.start {
-            // All that this round has written is gone.
+            // Everything written in this round has been removed.
             (self.next, self.began) = (all.start, into.changes().unwrap_or_default());
         }
         let count = match self.since {

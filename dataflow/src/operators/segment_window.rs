@@ -1,4 +1,4 @@
-//! Windows of which a key has one at a time: `while_same:`, and sessions with `max:`.
+//! Windows with at most one open instance per key: `while_same:`, and sessions with `max:`.
 //!
 //! Records are taken in order of arrival. With `out_of_order`, a `reorder` operator precedes this one.
 
@@ -22,7 +22,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-/// What ends a window. Times are in ns.
+/// The limits that close a window, in ns.
 #[derive(Clone, Copy)]
 pub struct SegmentBounds {
     pub gap: Option<i64>,
@@ -34,7 +34,7 @@ struct Segment {
     first: i64,
     last: i64,
     began: Arrival,
-    /// The key as its first record has it.
+    /// The key's representation in the first record.
     key: Arc<[Value]>,
     /// The value of `while_same:`.
     value: Value,
@@ -64,7 +64,7 @@ impl SegmentBounds {
         by_gap.into_iter().chain(by_max).min()
     }
 
-    /// Returns the watermark at which a key's window fires, or the key is forgotten.
+    /// Returns the watermark at which a key's window fires, or the key expires.
     fn due(self, key: &KeySegments) -> Option<i128> {
         match &key.open {
             Some(segment) => self.end(segment).map(|(due, _)| due),
@@ -97,7 +97,7 @@ pub struct SegmentWindow {
     instances: u64,
 }
 
-/// One chunk on its way through the operator.
+/// The context and output of the current chunk.
 struct SegmentChunk<'c> {
     chunk: &'c Chunk,
     progress: Progress<'c>,
@@ -150,7 +150,7 @@ impl SegmentWindow {
         }
     }
 
-    /// Fires the windows that are due at w, and forgets the keys that are.
+    /// Fires the windows and removes the keys that are due at `w`.
     fn fire(&mut self, w: i128, turn: &mut SegmentChunk) {
         while let Some(&Reverse((due, slot))) = self.ends.peek().filter(|Reverse((due, _))| *due <= w) {
             self.ends.pop();
@@ -237,7 +237,7 @@ impl SegmentWindow {
         self.schedule(slot);
     }
 
-    /// Frees what a flood of keys has left, after a chunk of so many records.
+    /// Reclaims memory after a burst of keys. `records` is the size of the last chunk.
     fn give_back(&mut self, records: usize) {
         let Some(moved) = self.table.give_back(records) else { return };
         moved.keep(&mut self.segments);

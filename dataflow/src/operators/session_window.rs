@@ -1,8 +1,8 @@
 //! Session windows: maximal chains of a key's records with gaps of at most `gap`; out of order records may join two.
 //!
-//! A record that belongs to a session that is closed is late. So the end of a session is known for two gaps longer, by the hash of its
-//! key, and each open session knows that of the one before it. A session begins at most a gap behind w, and reaches back by another
-//! one with each record that is out of order.
+//! A record that belongs to a closed session is late. To detect this, a session's end is retained by key hash for two
+//! more gaps, and each open session stores the end of its predecessor. A session starts at most one gap before the
+//! watermark `w`, and each out-of-order record can extend it backwards by another gap.
 //!
 //! A chunk is processed in passes, whose cache misses overlap: keys, then sessions, then aggregates, then results. A session that
 //! closes keeps its id, and its key keeps its slot, until the last pass.
@@ -40,27 +40,26 @@ struct OpenSession {
     last: i64,
     /// Unique among open sessions.
     id: u32,
-    /// Where its first record stood.
+    /// The arrival position of its first record.
     began: Arrival,
-    /// The key as its earliest record has it.
+    /// The key's representation in the earliest record.
     key: Arc<[Value]>,
     records: Vec<WindowRecord>,
-    /// The end of the one of its key that closed before it began; [`NEVER`]: none is known.
+    /// The end of the key's previous session, or [`NEVER`] if unknown.
     before: i64,
 }
 
-/// The operator.
 pub struct SessionWindow {
     gap: i64,
     keys: KeyEvaluator,
     watermark: Watermark,
     /// Keys with open sessions.
     table: KeyTable,
-    /// Open sessions by the key's slot, in order of time: they lie further apart than the gap.
+    /// Open sessions by key slot, in time order. They are more than one gap apart.
     open: Vec<VecDeque<OpenSession>>,
-    /// By the hash of their key, ends of sessions that have closed.
+    /// The ends of closed sessions, by key hash.
     closed: HashMap<u64, i64, foldhash::fast::RandomState>,
-    /// The same in order.
+    /// The same entries in expiry order.
     leaving: VecDeque<(i64, u64)>,
     changed_leaving: ChangedQueue,
     ends: SessionEnds,
@@ -71,9 +70,8 @@ pub struct SessionWindow {
     instances: u64,
 }
 
-/// An end of each open session and the key's slot, earliest first. Ends move with every record, so they are kept by lower
-/// bound: an entry whose session has moved on is put back when it is met. As a key's sessions end in order, what is met stands
-/// for the first of them.
+/// A min-heap of session ends and key slots. Ends move with every record, so entries are lower bounds that are updated
+/// lazily when they reach the top. A key's sessions end in order, so an entry always refers to its first session.
 type SessionEnds = BinaryHeap<Reverse<(i64, usize)>>;
 
 struct SessionStates {
@@ -114,7 +112,7 @@ impl SessionWindow {
         }
     }
 
-    /// Closes every session whose end lies before w, which is the watermark before the record `next`.
+    /// Closes every session that ends before `w`, the watermark before the record `next`.
     #[inline(never)]
     fn close(&mut self, w: i128, next: usize, progress: &Progress, closed: &mut Vec<ClosedSession>) {
         while let Some(bound) = self.next_end().filter(|end| i128::from(*end) < w) {
@@ -123,7 +121,7 @@ impl SessionWindow {
             while let Some(mut earliest) = self.ends.peek_mut().filter(|earliest| earliest.0.0 == bound) {
                 let slot = earliest.0.1;
                 match self.open[slot].front().map(|session| session.last.saturating_add(self.gap)) {
-                    // A session that another one joined has two entries, which meet sooner or later.
+                    // A merged session has two entries, which eventually coincide.
                     Some(end) if end > bound && met != Some(slot) => earliest.0.0 = end,
                     end => {
                         PeekMut::pop(earliest);
@@ -161,7 +159,7 @@ impl SessionWindow {
         }
     }
 
-    /// Prefetches the sessions that [`SessionWindow::close`] will look at until w.
+    /// Prefetches the sessions that [`SessionWindow::close`] will visit up to `w`.
     fn prefetch_due(&self, w: i64) {
         let heap = self.ends.as_slice();
         let mut due = Vec::new();
@@ -193,7 +191,7 @@ impl SessionWindow {
             || self.leaving.front().is_some_and(|(end, _)| i128::from(*end) + self.known_for() < w)
     }
 
-    /// How long the end of a closed session is known.
+    /// Returns how long the end of a closed session is retained.
     fn known_for(&self) -> i128 {
         2 * i128::from(self.gap)
     }
@@ -247,7 +245,7 @@ impl SessionWindow {
             return None;
         }
         if !self.open[slot].get(index).is_some_and(touches) {
-            // What is closed lies behind w.
+            // Closed sessions end before the watermark.
             let is_closed = time < w && self.closed.get(&self.table.hash(slot)).is_some_and(|end| time <= *end);
             if high < w || is_closed {
                 return None;
@@ -282,14 +280,14 @@ impl SessionWindow {
         self.ends.push(Reverse((time.saturating_add(self.gap), slot)));
         let before = self.closed.get(&self.table.hash(slot)).copied().unwrap_or(NEVER);
         let records = Vec::new();
-        // Most keys never have a second one.
+        // Most keys never have a second open session.
         if self.open[slot].capacity() == 0 {
             self.open[slot].reserve_exact(1);
         }
         self.open[slot].insert(index, OpenSession { first: time, last: time, id, began, key, records, before });
     }
 
-    /// Gives back what a flood of keys or sessions has left, behind a chunk of so many records.
+    /// Reclaims memory after a burst of keys or sessions. `records` is the size of the last chunk.
     fn give_back(&mut self, records: usize) {
         if let Some(moved) = self.table.give_back(records) {
             moved.keep(&mut self.open);
@@ -385,7 +383,7 @@ impl SessionWindow {
     }
 }
 
-/// One chunk on its way through the operator.
+/// The input and context of the current chunk.
 struct SessionInput<'p> {
     chunk: &'p Chunk,
     progress: &'p Progress<'p>,
@@ -398,7 +396,7 @@ struct SessionInput<'p> {
     late_slots: Vec<usize>,
 }
 
-/// An open session as it is written down; its id is this run's own.
+/// A serialized open session. Ids are reassigned on restore.
 #[derive(Serialize, Deserialize)]
 struct SavedSession<'s> {
     first: i64,
@@ -409,7 +407,7 @@ struct SavedSession<'s> {
     states: Option<Vec<SavedAccumulator<'s>>>,
 }
 
-/// What is written down of a key.
+/// A snapshot entry for one key.
 #[derive(Serialize, Deserialize)]
 enum SavedKeySessions<'s> {
     /// Its open sessions, each with the end of the one before it.
@@ -456,7 +454,7 @@ impl Operator for SessionWindow {
     }
 
     fn reads_version(&self, version: u32) -> bool {
-        // Version 1 knows nothing of closed sessions.
+        // Version 1 has no closed sessions.
         matches!(version, 1 | 2)
     }
 
@@ -468,7 +466,7 @@ impl Operator for SessionWindow {
         }
         for place in self.changed_leaving.take(0..self.leaving.len(), 0, into) {
             let (end, key) = self.leaving[place];
-            // Of a key the last one is known.
+            // Only a key's latest closed session is retained.
             if self.closed.get(&key) == Some(&end) {
                 into.entry(EntryId { hash: key, check: key }, &SavedKeySessions::Closed(key, end));
             }
@@ -488,7 +486,7 @@ impl Operator for SessionWindow {
                     .into_iter()
                     .try_for_each(|(before, saved)| self.restore_session(slot, before, saved, &realign, from))
             }
-            // The watermark says which ones are not known any more.
+            // Skip entries that the watermark has expired.
             SavedKeySessions::Closed(_, end) if i128::from(end) < forgotten => Ok(()),
             SavedKeySessions::Closed(key, end) => {
                 self.closed.insert(key, end);

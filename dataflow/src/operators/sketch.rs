@@ -9,7 +9,7 @@ const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The largest value of a register.
 const MAX_RANK: usize = (64 - INDEX_BITS + 1) as usize;
-/// So many hashes take as much memory as the registers.
+/// The number of hashes that use as much memory as the registers.
 const EXACT_VALUES: usize = REGISTERS / 8;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,16 +1,16 @@
-//! Time windows with an aggregate that overlap, are corrected, or have a [`Continuity`].
+//! Aggregating time windows that overlap, emit corrections, or have a [`Continuity`].
 //!
-//! A record is added once, to its pane; a window is the merge of its panes. Where states merge at a constant price, a window
-//! costs a few merges however many panes it has: time is cut into blocks as long as a window, a window is what is left of
-//! one block and the prefix of the next, and for each key both are kept ready.
+//! A record is added once, to its pane, and a window is the merge of its panes. If accumulators merge in constant time,
+//! a window costs a few merges regardless of its number of panes. Time is divided into window-sized blocks, so that a
+//! window is a suffix of one block plus a prefix of the next, and both are precomputed per key.
 //!
 //! ```text
 //! block │ 1  2  3  4 │ 5  6  7  8 │    window of panes 3 4 5 6 = (3+4) + (5+6)
-//!           3+4+… ◄──┤            │    rest of a block from each pane on: made once, when the block is over
+//!           3+4+… ◄──┤            │    suffix from each pane on: built once, when the block is complete
 //!                    ├──► 5+6     │    prefix of the next: grows pane by pane
 //! ```
-//! Blocks lie on a grid of their own, so results do not depend on when anything was merged. A record that comes for a window
-//! that has fired already is added to the prefix, or lets the rests be made anew.
+//! Blocks are aligned to a fixed grid, so results do not depend on when merges happen. A record for a window that has
+//! already fired is added to the prefix, or invalidates the suffixes.
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
@@ -31,20 +31,20 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// With so few panes, merging them all is as cheap.
+/// Up to this many panes, merging them directly is just as cheap.
 const MERGED_AT_ONCE: i128 = 4;
 /// How far ahead panes and keys are prefetched.
 const AHEAD: usize = 8;
 
-/// What is kept of the records of a pane.
+/// The accumulator slots of a pane.
 struct PaneSlots {
-    /// Their states, in [`SlidingWindow::parts`].
+    /// The pane's own accumulators, in [`SlidingWindow::parts`].
     slot: usize,
-    /// Those of the rest of the block from this pane on, in [`SlidingWindow::merged`].
+    /// The aggregate from this pane to the end of its block, in [`SlidingWindow::merged`].
     rest: Option<usize>,
 }
 
-/// The prefix of a block, of one key.
+/// One key's prefix aggregate of a block.
 struct BlockPrefix {
     block: i128,
     /// Panes before this one are in it.
@@ -53,7 +53,6 @@ struct BlockPrefix {
     slot: usize,
 }
 
-/// The operator.
 pub struct SlidingWindow {
     grid: Grid,
     lateness: i64,
@@ -61,16 +60,16 @@ pub struct SlidingWindow {
     calls: AggregateCalls,
     watermark: Watermark,
     panes: Panes<PaneSlots>,
-    /// By slot of the key.
+    /// Indexed by key slot.
     prefixes: Vec<Option<BlockPrefix>>,
     parts: GroupPool,
     merged: GroupPool,
-    /// One group, for what is put together for a result.
+    /// A single group in which results are merged.
     scratch: Groups,
-    /// Are prefixes and rests kept?
+    /// Whether prefixes and suffixes are precomputed.
     prepares: bool,
     continuity: Option<Continuity>,
-    /// Empty windows that start later give no result: the end of the input is no silence.
+    /// Empty windows that start after this emit nothing, because the end of the input does not imply silence.
     horizon: i64,
     slots: Vec<u32>,
 }
@@ -79,11 +78,11 @@ pub struct SlidingWindow {
 struct FiringCause {
     /// Position of the result.
     pos: u64,
-    /// Its rank, if it does not go by its window.
+    /// The result's rank, unless it derives from the window.
     rank: Option<ResultRank>,
     /// How often the window has fired before.
     revision: u64,
-    /// Was it made ready what the window is put together from?
+    /// Whether the window's prefix and suffix have been computed.
     prepared: bool,
 }
 
@@ -149,7 +148,7 @@ impl SlidingWindow {
         panes.fired(end, |_, part| free(part, parts, merged));
     }
 
-    /// Fires every window whose end w has reached.
+    /// Fires every window that ends at or before the watermark `w`.
     fn fire(&mut self, w: i128, progress: &Progress, results: &mut AggregateResults) {
         while let Some(end) = self.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
@@ -169,7 +168,7 @@ impl SlidingWindow {
         });
     }
 
-    /// Makes ready what a key's window is put together from.
+    /// Computes the prefix and suffix of a key's window.
     fn prepare(&mut self, slot: usize, end: i128) {
         let start = self.grid.start(end);
         let block = self.grid.block(start);
@@ -192,7 +191,7 @@ impl SlidingWindow {
         }
     }
 
-    /// Lets the prefix of a block grow until `end`.
+    /// Extends the prefix of a block up to `end`.
     fn begin(&mut self, slot: usize, block: i128, end: i128) {
         if self.prefixes.len() <= slot {
             self.prefixes.resize_with(slot + 1, || None);
@@ -211,7 +210,7 @@ impl SlidingWindow {
         prefix.until = end;
     }
 
-    /// The result of a key's window.
+    /// Emits the result of a key's window.
     fn report(&mut self, slot: usize, end: i128, cause: &FiringCause, results: &mut AggregateResults) {
         let start = self.grid.start(end);
         let content = self.panes.content(slot);
@@ -253,7 +252,7 @@ impl SlidingWindow {
         }
     }
 
-    /// Adds the rows from `first` on that no window fires before. Gives the first row that was not taken.
+    /// Adds rows from `first` until a window must fire. Returns the first unprocessed row.
     fn add_until_fire(
         &mut self,
         input: &WindowInput,
@@ -308,7 +307,7 @@ impl SlidingWindow {
         self.parts.groups_mut().add_rows(&self.slots, run, &input.arguments, &rank);
     }
 
-    /// Adds a row to a pane some of whose windows have fired, and corrects those that may be.
+    /// Adds a row to a pane with fired windows, and corrects those within the allowed lateness.
     fn add_behind(&mut self, input: &WindowInput, row: usize, start: i128, w: i128, results: &mut AggregateResults) {
         let key = self.panes.slot(&input.columns, row);
         let grid = &self.grid;
@@ -329,7 +328,7 @@ impl SlidingWindow {
         }
     }
 
-    /// Gives back what a flood of keys or panes has left, behind a chunk of so many records.
+    /// Reclaims memory after a burst of keys or panes. `records` is the size of the last chunk.
     fn give_back(&mut self, records: usize) {
         if let Some(continuity) = &mut self.continuity {
             continuity.give_back(records);
@@ -345,11 +344,11 @@ impl SlidingWindow {
         if let Some(moved) = self.merged.shrink(records) {
             let rests = self.panes.states_mut().filter_map(|part| part.rest.as_mut());
             let prefixes = self.prefixes.iter_mut().flatten().map(|prefix| &mut prefix.slot);
-            rests.chain(prefixes).for_each(|slot| *slot = moved.to(*slot).expect("what is made ready has its slot"));
+            rests.chain(prefixes).for_each(|slot| *slot = moved.to(*slot).expect("prefixes and suffixes have slots"));
         }
     }
 
-    /// Keeps what was made ready right when a row has come into a pane that is in it.
+    /// Updates the prefix and invalidates the suffixes that cover a late row's pane.
     fn amend(&mut self, input: &WindowInput, key: usize, row: usize, start: i128) {
         let rows = input.rows;
         let seq = input.chunk.order();
@@ -371,7 +370,7 @@ impl SlidingWindow {
     }
 }
 
-/// Frees what is kept of a pane.
+/// Frees the accumulators of a pane.
 fn free(part: PaneSlots, parts: &mut GroupPool, merged: &mut GroupPool) {
     parts.give_back(part.slot);
     if let Some(rest) = part.rest {
@@ -379,7 +378,7 @@ fn free(part: PaneSlots, parts: &mut GroupPool, merged: &mut GroupPool) {
     }
 }
 
-/// States of a group as they are written down.
+/// The serialized accumulators of a group.
 type SavedAccumulators<'s> = Vec<SavedAccumulator<'s>>;
 
 /// The panes of a key, and its prefix.
@@ -424,7 +423,7 @@ impl Operator for SlidingWindow {
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
         into.common(&self.watermark.saved());
         let continued = self.continuity.as_mut().map(|continuity| continuity.take_changed(into));
-        // Rests of blocks are made again as they were: nothing has come into their panes since.
+        // Suffixes are not saved. Their panes are unchanged, so they are rebuilt identically.
         for slot in self.panes.keys.take_changed(into, None) {
             let key = self.panes.saved(slot, |part| self.parts.groups().saved(part.slot));
             let prefix = self.prefixes.get(slot).and_then(Option::as_ref);
@@ -471,7 +470,7 @@ impl Operator for SlidingWindow {
             }
         }
         if chunk.end {
-            // The operator of a key with its own clock is told only the key's watermark.
+            // A per-key operator sees only the key's watermark.
             let lag = context.plan().key_clock(context.node).map_or(0, |(_, clock)| clock.out_of_order);
             self.horizon = watermark.highest_clock(chunk).saturating_add(lag);
         }

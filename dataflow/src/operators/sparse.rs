@@ -1,30 +1,30 @@
-//! Slots that are given back: a flood of keys leaves slots behind that nobody uses, and memory has to go as the keys did.
+//! Slot compaction, which releases the memory left unused after a burst of keys.
 //!
 //! ```text
 //! slots   k1 .. .. .. k5 .. .. .. ..        moved   0 -> 0, 4 -> 1
 //! then    k1 k5
 //! ```
-//! Slots are moved together only when few are used, and have been for as long as that takes: a share of the records that
-//! came meanwhile pays for it, so keys that come in waves keep their slots. Invariant: slots keep their order.
+//! Slots are compacted only after occupancy has stayed low for enough records to amortize the cost, so keys that come
+//! in waves keep their slots. Invariant: slots keep their order.
 
-/// Fewer slots than this are kept whatever happens. Where things are tested they move as soon as they may.
+/// Smaller tables are never compacted. The limit is tiny in debug builds, so that tests exercise compaction.
 const LEAST_SLOTS: usize = if cfg!(debug_assertions) { 2 } else { 1024 };
-/// At most one slot in so many is used when they are moved.
+/// Compaction requires an occupancy of at most one in this many slots.
 const SPARSE_SHARE: usize = 4;
-/// One record pays for so many slots that are looked through.
+/// The number of scanned slots that one record amortizes.
 const SLOTS_PER_RECORD: usize = 8;
-/// So many records a chunk counts for by itself.
+/// The fixed cost of a chunk, in records.
 const RECORDS_PER_CHUNK: usize = 16;
 
-/// Watches how many slots are used.
+/// Decides when to compact slots.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sparse {
-    /// Records that have come since few were.
+    /// The number of records since occupancy became low.
     records: usize,
 }
 
 impl Sparse {
-    /// Is it time to move the slots, so many of which are used, behind a chunk of so many records?
+    /// Returns whether to compact after a chunk of `records` records, with `used` of `slots` occupied.
     pub fn is_due(&mut self, used: usize, slots: usize, records: usize) -> bool {
         if slots < LEAST_SLOTS || used > slots / SPARSE_SHARE {
             self.records = 0;
@@ -39,9 +39,9 @@ impl Sparse {
     }
 }
 
-/// Where slots have gone.
+/// The mapping from old to new slots after compaction.
 pub struct Moved {
-    /// By slot; [`GONE`]: it was not used.
+    /// The new index of each slot, or [`UNUSED`].
     to: Vec<u32>,
     used: usize,
 }
@@ -49,7 +49,7 @@ pub struct Moved {
 const GONE: u32 = u32::MAX;
 
 impl Moved {
-    /// So many slots, of which these are free.
+    /// Creates the mapping that drops the `free` slots.
     pub fn without(slots: usize, free: impl IntoIterator<Item = usize>) -> Moved {
         let mut to = vec![0; slots];
         for slot in free {
@@ -68,12 +68,12 @@ impl Moved {
         self.used
     }
 
-    /// Where a slot is now, if it was used.
+    /// Returns the new index of a slot, if it was in use.
     pub fn to(&self, slot: usize) -> Option<usize> {
         self.to.get(slot).filter(|to| **to != GONE).map(|to| *to as usize)
     }
 
-    /// Keeps of what is in slots, or in the first of them, that which was used.
+    /// Compacts a slot-indexed vector, which may be shorter than the mapping.
     pub fn keep<T>(&self, all: &mut Vec<T>) {
         let mut kept = Vec::with_capacity(self.used.min(all.len()));
         let moved = std::mem::take(all).into_iter().zip(&self.to);

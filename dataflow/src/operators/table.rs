@@ -1,6 +1,6 @@
-//! `table`: records become upserts and deletes, and time lets rows expire and versions be forgotten.
+//! `table`: turns records into upserts and deletes, expires rows and compacts old versions.
 //!
-//! Readers take changes out of the table: its own records have values only while somebody looks at them.
+//! Readers get changes directly from the table. The operator's output rows carry values only while they are observed.
 
 use super::table_warnings::TableWarnings;
 use super::{Operator, OperatorContext};
@@ -18,7 +18,6 @@ use rarog_lang::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The operator.
 pub struct Table {
     rows: SharedTable,
     key: Vec<Kernel>,
@@ -27,7 +26,7 @@ pub struct Table {
     fields: Vec<Kernel>,
     others: Option<Kernel>,
     read_others: Vec<(Arc<str>, Kernel)>,
-    /// Addressee, command, and whether a record deletes.
+    /// The target table, the command, and whether a record is a deletion.
     meaning: [Kernel; 3],
     condition: Option<Kernel>,
     clears: Option<Kernel>,
@@ -39,20 +38,20 @@ pub struct Table {
     tolerance: Option<i64>,
     warnings: TableWarnings,
     refresh: Option<OpenRefresh>,
-    /// By which rows expire.
+    /// The watermark that expires rows.
     watermark: Watermark,
-    /// The lowest of that and those of its lookups.
+    /// The minimum of that watermark and those of the table's lookups.
     of_lookups: Watermark,
 }
 
-/// A refresh that has begun.
+/// A refresh in progress.
 #[derive(Default, Serialize, Deserialize)]
 struct OpenRefresh {
-    /// If it has records: has one of them a key? If not, the content is something else than was expected.
+    /// Whether any record had a key, or `None` without records. If none had, the content is not what was expected.
     has_keys: Option<bool>,
 }
 
-/// What the records of a chunk ask for.
+/// The table updates in a chunk.
 struct Updates {
     records: Rows,
     keys: PackedRows,
@@ -60,21 +59,20 @@ struct Updates {
     requests: Vec<RowRequest>,
 }
 
-/// What one of them does.
+/// The update requested by one record.
 struct RowRequest {
     record: usize,
     command: Option<TableCommand>,
-    /// By `.delete_when`.
+    /// Whether `.delete_when` matched.
     deletes: bool,
     has_key: bool,
-    /// By a `.where` in front of the key.
+    /// Whether a `.where` before the key rejected the record.
     is_ignored: bool,
-    /// Is it part of a refresh, if one has begun?
+    /// Whether the record belongs to the open refresh, if there is one.
     is_fetched: bool,
 }
 
 impl Table {
-    /// Without rows.
     pub fn new(table: &plan::Table, context: &OperatorContext) -> Table {
         let plan = context.plan();
         let null = Expr::Const(Value::Null);
@@ -166,7 +164,7 @@ impl Table {
     }
 }
 
-/// Records with these fields, too, but without nulls and what they say to tables.
+/// Adds the `read` fields to records, and removes nulls and table control members.
 fn only_fields(records: &Column, read: &[(Arc<str>, Column)]) -> Column {
     let fields = |row: usize| {
         let Value::Map(members) = records.get(row) else { return Value::Null };
@@ -238,7 +236,7 @@ impl Updates {
     }
 }
 
-/// `key`, `before` and `after` of changes.
+/// Returns the `key`, `before` and `after` columns of changes.
 fn shown(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
     let (before, after): (Vec<_>, Vec<_>) =
         changes.iter().map(|of| (of.before.as_deref(), of.after.as_deref())).unzip();
@@ -250,14 +248,14 @@ fn shown(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
 struct TableClocks<'c> {
     own: Progress<'c>,
     of_lookups: Progress<'c>,
-    /// The own one behind the chunk. The end of the input lets nothing expire.
+    /// The table's watermark after the chunk. The end of the input expires nothing.
     last: i64,
-    /// The record at which the table stands.
+    /// The current record index.
     record: usize,
 }
 
 impl TableClocks<'_> {
-    /// The next record at which time does something to the table.
+    /// Returns the next record at which an expiry or compaction is due.
     fn due(&self, rows: &TableRows) -> Option<usize> {
         let expiry = rows.next_expiry().filter(|time| *time <= self.last).map(|time| self.own.reaches(time));
         let compaction = rows.next_compaction().map(|time| {
@@ -266,8 +264,8 @@ impl TableClocks<'_> {
         expiry.into_iter().chain(compaction).min().filter(|record| *record <= self.own.records())
     }
 
-    /// Lets time pass up to a record; the number of records stands for the end of the chunk. At that record, rows
-    /// expire only up to `limit`.
+    /// Advances time to record `to`, where the record count means the end of the chunk. At that record, rows expire
+    /// only up to `limit`.
     fn advance(&mut self, writer: &mut TableWriter<'_>, to: usize, limit: i64) {
         loop {
             self.record = self.due(writer.rows()).map_or(to, |due| due.max(self.record).min(to));

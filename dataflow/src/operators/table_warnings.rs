@@ -7,7 +7,7 @@ use crate::table::writer::Superseded;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::value::Value;
 
-/// From 2^53 on, a float stands for several whole numbers.
+/// From 2^53 on, floats cannot represent every integer.
 const INEXACT_FROM: f64 = 9_007_199_254_740_992.0;
 /// The number of fields that are reported for losing digits.
 const INEXACT_FIELDS_LIMIT: usize = 16;
@@ -74,7 +74,7 @@ impl TableWarnings {
         }
     }
 
-    /// The same for the members of a column of records.
+    /// Like [`Self::check_digits`], for the members of a column of records.
     pub fn check_member_digits(&mut self, records: &Column, context: &OperatorContext) {
         let Column::Any(records) = records else { return };
         for record in records.iter() {

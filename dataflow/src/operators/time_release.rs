@@ -1,7 +1,7 @@
 //! Tumbling and sliding time windows without a fused aggregate: they release their records in order, key by key.
 //!
-//! A record is held once, in its pane, however many windows will release it. A window that is corrected releases the late
-//! record alone, or everything again if an aggregate stands behind it.
+//! A record is stored once, in its pane, however many windows will release it. A correction releases only the late
+//! record, or the whole window again if there is a downstream aggregate.
 
 use super::grid::{Grid, clamp};
 use super::key::{KeyColumns, KeyEvaluator};
@@ -31,11 +31,10 @@ struct ReleaseOrder {
     rank: Option<ResultRank>,
 }
 
-/// The operator.
 pub struct TimeRelease {
     grid: Grid,
     lateness: i64,
-    /// Does a correction release everything again?
+    /// Whether a correction releases the whole window again.
     again: bool,
     keys: KeyEvaluator,
     watermark: Watermark,
@@ -57,7 +56,7 @@ impl TimeRelease {
         }
     }
 
-    /// Fires every window whose end w has reached.
+    /// Fires every window that ends at or before the watermark `w`.
     fn fire(&mut self, w: i128, progress: &Progress, releases: &mut ReleasedRows) {
         while let Some(end) = self.panes.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
@@ -69,7 +68,7 @@ impl TimeRelease {
         self.panes.free(w, |_, _| {});
     }
 
-    /// Releases a key's window, or of its records only one; without a rank it goes by the window.
+    /// Releases a key's window, or `only` one of its records. The rank defaults to the window's.
     fn release(
         &mut self,
         slot: usize,

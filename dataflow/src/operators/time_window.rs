@@ -1,7 +1,7 @@
-//! Tumbling time windows with an aggregate, without corrections: what most programs have.
+//! Aggregating tumbling windows without corrections, which is the most common case.
 //!
-//! The rows of a batch are taken in runs: up to the record whose clock lets a window fire, and within that window by window.
-//! A window goes, with its keys, when it has fired.
+//! Rows are processed in runs that end where a window fires or the target window changes. A window and its keys are
+//! dropped once it has fired.
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
@@ -23,21 +23,20 @@ struct WindowGroups {
     groups: Groups,
 }
 
-/// The operator.
 pub struct TimeWindow {
     grid: Grid,
     keys: KeyEvaluator,
     calls: AggregateCalls,
     watermark: Watermark,
-    /// By start.
+    /// Keyed by start time.
     windows: BTreeMap<i128, WindowGroups>,
-    /// Windows up to this end are closed for good.
+    /// Windows that end at or before this time are closed.
     closed: i128,
     slots: Vec<u32>,
 }
 
 impl TimeWindow {
-    /// Windows of a grid that tumble.
+    /// The grid must be tumbling.
     pub fn new(grid: Grid, key: &[Key], aggregate: &Aggregate, context: &OperatorContext) -> TimeWindow {
         TimeWindow {
             grid,
@@ -55,7 +54,7 @@ impl TimeWindow {
         self.windows.first_key_value().map(|(start, _)| self.grid.last_end(*start))
     }
 
-    /// Fires every window whose end w has reached.
+    /// Fires every window that ends at or before the watermark `w`.
     fn fire(&mut self, w: i128, progress: &Progress, results: &mut AggregateResults) {
         while let Some(end) = self.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
@@ -77,7 +76,7 @@ impl TimeWindow {
         }
     }
 
-    /// Adds the rows from `first` on that no window fires before. Gives the first row that was not taken.
+    /// Adds rows from `first` until a window must fire. Returns the first unprocessed row.
     fn add_until_fire(&mut self, input: &WindowInput, first: usize, context: &OperatorContext) -> usize {
         let rows = input.rows;
         let mut next = self.next();
@@ -139,7 +138,7 @@ impl Operator for TimeWindow {
             }
         }
         if let Some(snapshot) = into.changes() {
-            // Windows that have fired are known by the watermark.
+            // Fired windows need no tombstones, because the watermark identifies them.
             into.since(snapshot);
         }
     }

@@ -1,7 +1,7 @@
 //! `timer(d, initial_delay: e)`: records at start + e + n·d, each before the record that reaches it.
 //!
-//! In a replay event time is the clock: the start is the first event time, and no record comes behind the last one of the
-//! input. Live it is the wall clock, by which chunks are cut: the start is that of the first chunk.
+//! A replay uses event time: it starts at the first event, and nothing ticks after the last one. A live run uses the
+//! wall-clock times of chunks, starting with the first.
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
@@ -53,7 +53,7 @@ impl Operator for Timer {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        // A live chunk is cut at one time: all that is due comes before its first record.
+        // A live chunk has a single timestamp, so all due ticks precede its first record.
         let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| [now]);
         let clocks = cut.as_ref().map_or(&chunk.clocks[..], |cut| cut);
         // The rows of table files have no clock.

@@ -30,7 +30,7 @@ impl TieBreaker for u64 {
 
 #[derive(Serialize, Deserialize)]
 struct UnansweredRecord<T> {
-    /// Its rank is its time, its number among all that have waited, and the hash of its key.
+    /// Its rank is (time, sequence number, key hash).
     record: WindowRecord,
     released: Option<Released>,
     tie: T,
@@ -50,18 +50,17 @@ pub struct WaitingRecords<T> {
     free: Vec<usize>,
     /// Time, number, tie breaker and slot.
     order: BinaryHeap<Reverse<(i64, u64, u64, usize)>>,
-    /// The number of the next one.
+    /// The next sequence number.
     next: u64,
     changed: ChangedKeys,
 }
 
 impl<T: TieBreaker> WaitingRecords<T> {
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.order.len()
     }
 
-    /// The time of the earliest.
+    /// Returns the time of the earliest record.
     pub fn first(&self) -> Option<i64> {
         self.order.peek().map(|Reverse((time, ..))| *time)
     }
@@ -95,7 +94,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
         {
             self.order.pop();
             self.free.push(slot);
-            let waiting = self.slots[slot].take().expect("what is in order has a slot");
+            let waiting = self.slots[slot].take().expect("queued records have slots");
             self.changed.remove(|| waiting.id());
             positions.push(pos);
             let mut rank = ResultRank::fired(number, 0, 0);
@@ -113,7 +112,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
         })
     }
 
-    /// Writes them down.
+    /// Writes the records to a snapshot.
     pub fn save(&mut self, into: &mut SnapshotWriter) {
         let changed = self.changed.take(self.slots.len(), |slot| self.slots[slot].is_some(), None, into);
         for waiting in changed.into_iter().flat_map(|slot| &self.slots[slot]) {
@@ -121,7 +120,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
         }
     }
 
-    /// Takes them over. `is_same`: have they the columns that they had?
+    /// Restores the records. `is_same` is whether their columns are unchanged.
     pub fn restore(
         &mut self,
         from: &SnapshotReader<'_>,

@@ -1,4 +1,4 @@
-//! One chunk on its way through a window, with all that is worked out of it at once.
+//! The input of a window for one chunk, with its precomputed keys and arguments.
 
 use super::aggregate::Arguments;
 use super::key::KeyColumns;
@@ -6,7 +6,7 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use std::ops::RangeInclusive;
 
-/// One chunk on its way through a time window with an aggregate.
+/// One chunk's input to an aggregating time window.
 pub struct WindowInput<'p> {
     pub chunk: &'p Chunk,
     /// The watermark at each of its records.
@@ -15,7 +15,7 @@ pub struct WindowInput<'p> {
     /// The instant by which each row is placed.
     pub instants: &'p [i64],
     pub columns: KeyColumns,
-    /// What the aggregate functions take of them.
+    /// The arguments of the aggregate functions.
     pub arguments: Arguments,
 }
 
@@ -26,18 +26,18 @@ impl WindowInput<'_> {
         (self.rows.pos[row] >> phase::BITS) as usize
     }
 
-    /// The rows from `first` on that are of one span, as long as no window fires that is reached with this record; gives the first
-    /// that is not.
+    /// Returns the end of the run of rows from `first` that fall within `span` and do not follow record `reached`,
+    /// where a window fires.
     pub fn end_of_run(&self, first: usize, reached: usize, span: RangeInclusive<i64>) -> usize {
         let before_fire = self.rows.pos[first..].partition_point(|pos| (pos >> phase::BITS) as usize <= reached);
         first + times_within(&self.instants[first..first + before_fire], *span.start(), *span.end())
     }
 }
 
-/// How many times from the first one on lie in a span. A function of its own, so that its loop has the registers for itself.
+/// Counts the leading times within `first..=last`. Not inlined, to avoid register pressure in its loop.
 #[inline(never)]
 fn times_within(times: &[i64], first: i64, last: i64) -> usize {
-    /// Most runs are long: so many are looked at without a branch.
+    /// Most runs are long, so blocks of this size are checked without branching.
     const BLOCK: usize = 16;
     let length = last.abs_diff(first);
     let is_outside = |time: &i64| time.wrapping_sub(first) as u64 > length;

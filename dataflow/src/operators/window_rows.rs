@@ -26,7 +26,7 @@ pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
 /// A record that a window holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WindowRecord {
-    /// Its place in the content.
+    /// Its sort key within the window.
     pub rank: Rank,
     event: Arc<str>,
     values: Vec<Value>,
@@ -56,7 +56,7 @@ impl WindowRecord {
         instant.saturating_add((pos & WINDOW_RESULT == WINDOW_RESULT).into())
     }
 
-    /// Records with so many columns as a batch, at these positions and with the times of their ranks.
+    /// Builds a batch from records, with these positions and the times from their ranks.
     pub fn rows(mut records: Vec<WindowRecord>, pos: Vec<u64>, columns: usize) -> Rows {
         let column =
             |place: usize| from_values(records.iter_mut().map(|of| std::mem::take(&mut of.values[place])).collect());
@@ -68,20 +68,18 @@ impl WindowRecord {
     }
 }
 
-/// The columns of held records, which are written down with them: name, hidden.
+/// The name and hidden flag of each column, saved with the stored records.
 pub type WindowColumns = Vec<(Arc<str>, bool)>;
 
-/// The columns that records of a layout are held with.
+/// Returns the column descriptions for records of a layout.
 pub fn held_columns(layout: &Layout) -> WindowColumns {
     layout.columns.iter().map(|column| (column.name.clone(), column.hidden)).collect()
 }
 
-/// Puts the values of records that were written down into the columns of today's layout: another part of the program may
-/// read more or fewer fields than it did then.
+/// Maps the columns of saved records to the current layout, because an edited program may read more or fewer fields.
 pub struct ColumnAlignment(Vec<Option<usize>>);
 
 impl ColumnAlignment {
-    /// From these columns to a layout.
     pub fn new(saved: &WindowColumns, layout: &Layout) -> ColumnAlignment {
         let place = |column: &ColumnDef| {
             saved.iter().position(|(name, hidden)| *name == column.name && *hidden == column.hidden)
@@ -89,7 +87,7 @@ impl ColumnAlignment {
         ColumnAlignment(layout.columns.iter().map(place).collect())
     }
 
-    /// A record of the layout. What was not read then is null.
+    /// Converts a saved record to the current layout. Columns that were not saved are null.
     pub fn held(&self, held: WindowRecord) -> WindowRecord {
         let value = |place: &Option<usize>| place.and_then(|place| held.values.get(place).cloned()).unwrap_or_default();
         WindowRecord { values: self.0.iter().map(value).collect(), ..held }
@@ -111,7 +109,7 @@ pub struct ReleasedRows {
 }
 
 impl ReleasedRows {
-    /// For records with the layout of the node.
+    /// Creates a collector with the node's output layout.
     pub fn new(context: &OperatorContext) -> ReleasedRows {
         let names: Vec<Arc<str>> = context.layout().columns.iter().map(|column| column.name.clone()).collect();
         let columns = vec![Vec::new(); names.len()];
@@ -136,7 +134,7 @@ impl ReleasedRows {
         released: Released,
         content: impl Iterator<Item = &'h WindowRecord>,
     ) {
-        // Numbers of windows are one peer's own.
+        // Window instance numbers are local to a peer.
         let released = Released { instance: rank.fingerprint(released.instance), ..released };
         for held in content {
             self.pos.push(pos);

@@ -1,4 +1,4 @@
-//! Puts the envelopes of a chunk together again, and chunks into order, by counting.
+//! Reassembles chunks from their envelopes and puts them in order, by counting.
 //!
 //! Every edge carries exactly one envelope per chunk and sending peer, so a consumer knows when it has all of a chunk.
 
@@ -16,7 +16,7 @@ pub struct CompleteChunk {
     pub chunk: Arc<Chunk>,
     /// Per port.
     pub ports: Vec<Vec<Rows>>,
-    /// Where the rows of all peers stand, if that was said.
+    /// The arrival positions of all peers' rows, if they were sent.
     pub places: Vec<ArrivalPlace>,
     /// Only a single sender combines rows.
     pub partials: Option<PartialAggregates>,
@@ -85,7 +85,6 @@ impl ChunkAligner {
         Ok(())
     }
 
-    /// Is nothing waiting?
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }

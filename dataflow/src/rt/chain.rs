@@ -1,6 +1,6 @@
-//! Applies operators to chunks, one chunk after the other, and keeps account of it.
+//! Applies operators to chunks in sequence, and records metrics and snapshots.
 //!
-//! Invariant: a panic fails the pipeline of the operator alone, and after a failure nothing is applied any more.
+//! Invariant: a panic fails only the operator's own pipeline, and nothing is applied after a failure.
 
 use super::route::is_replicated;
 use crate::arrival;
@@ -14,20 +14,18 @@ use rarog_lang::plan::{NodeId, Op};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// An operator and its surroundings.
+/// An operator and its context.
 pub struct OperatorRunner {
     operator: Box<dyn Operator>,
-    /// What it may use.
     context: OperatorContext,
     size_meter: StateSizeMeter,
-    /// By which its rows are numbered, if that is not done where those of several peers come together.
+    /// The order for numbering its rows, unless they are numbered where several peers' rows are merged.
     numbering: Option<Arc<ArrivalOrder>>,
-    /// Which peer it is at, of how many that share its keys.
+    /// This peer's index, and the number of peers that share the keys.
     peer: (usize, usize),
 }
 
 impl OperatorRunner {
-    /// This operator, with the state that it has.
     pub fn new(
         operator: Box<dyn Operator>,
         context: OperatorContext,
@@ -56,7 +54,7 @@ impl OperatorRunner {
             let late = context.late_rows(&chunk);
             let gauges = &context.shared.counters.gauges;
             let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return (rows, late) };
-            // A barrier tells the size for nothing.
+            // A barrier's snapshot provides the size for free.
             if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
                 let began = Instant::now();
                 let mut weighed = SnapshotWriter::weighing(version);
@@ -83,7 +81,7 @@ impl OperatorRunner {
         Batch { chunk, rows, late }
     }
 
-    /// Nothing follows.
+    /// Called after the last chunk.
     fn end(&self) {
         let OperatorContext { shared, node, run_ends, .. } = &self.context;
         shared.discarded(self.operator.open());
@@ -122,7 +120,7 @@ fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorConte
     }
 }
 
-/// Nodes, each of which takes what the one before it gives.
+/// Fused nodes, each of which reads the output of the previous one.
 pub struct OperatorChain {
     runners: Vec<OperatorRunner>,
     turn: Arc<ThreadTurn>,
@@ -142,14 +140,14 @@ impl OperatorChain {
         &self.runners[0].context
     }
 
-    /// It will get chunks.
+    /// Called before the first chunk.
     pub fn begin(&mut self) {
         for of in &mut self.runners {
             of.operator.begin(&of.context);
         }
     }
 
-    /// A chunk is complete: lets the first node ask for what it needs.
+    /// Lets the first node start its requests for a complete chunk.
     pub fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
         let OperatorRunner { operator, context, .. } = &mut self.runners[0];
         if !context.shared.failed() {
@@ -157,12 +155,12 @@ impl OperatorChain {
         }
     }
 
-    /// Can the next chunk be applied?
+    /// Returns whether the next chunk can be applied.
     pub fn is_ready(&self) -> bool {
         self.runners[0].operator.is_ready() || self.runners[0].context.shared.failed()
     }
 
-    /// Applies one chunk: its rows by port of the first node.
+    /// Applies one chunk. `ports` holds the input rows of the first node.
     pub fn turn(
         &mut self,
         chunk: Arc<Chunk>,
@@ -174,7 +172,7 @@ impl OperatorChain {
         let mut stopwatch = Stopwatch::start(&chunk);
         let mut batch = Batch { chunk, rows: None, late: None };
         for turns in &mut self.runners {
-            // What has changed in the table of a lookup does not pass it.
+            // Table changes do not count as input rows of a lookup.
             let counted = if matches!(turns.context.node().op, Op::Lookup(_)) { 1 } else { ports.len() };
             let taken = combined.take().unwrap_or_else(|| ports[..counted].iter().map(count).sum());
             let node = turns.context.node;
@@ -188,7 +186,7 @@ impl OperatorChain {
         Batch { rows: ports.pop().flatten(), ..batch }
     }
 
-    /// Nothing follows.
+    /// Called after the last chunk.
     pub fn end(&self) {
         for runner in &self.runners {
             runner.end();
@@ -196,7 +194,7 @@ impl OperatorChain {
     }
 }
 
-/// Rows, if there are any.
+/// Returns the number of rows.
 pub fn count(rows: &Option<Rows>) -> u64 {
     rows.as_ref().map_or(0, Rows::len) as u64
 }

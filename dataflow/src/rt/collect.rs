@@ -1,5 +1,5 @@
-//! The foot of a graph: at the first peer of each process, takes what every leaf and output has of a chunk, in the order of
-//! chunks, hands it to the host and gives the chunk's credit back.
+//! The end of the graph. On the first peer of each process, it collects each chunk from all leaves and outputs in chunk
+//! order, passes it to the host and returns the chunk's credit.
 
 use super::align::{ChunkAligner, CompleteChunk};
 use super::envelope::{Envelope, SentRows};
@@ -20,9 +20,9 @@ use timely::dataflow::operators::generic::Operator as _;
 pub struct CollectorInputs<'scope> {
     shared: Arc<RunState>,
     edges: Vec<EnvelopeStream<'scope>>,
-    /// The node behind each port; ports without a node only say that they are done.
+    /// The output node of each port. Ports without one only signal completion.
     nodes: Vec<Option<NodeId>>,
-    /// Envelopes of every chunk.
+    /// The number of envelopes per chunk.
     expected: usize,
     /// Further envelopes of the chunks that this process has read.
     expected_of_own: usize,
@@ -38,13 +38,13 @@ impl<'scope> CollectorInputs<'scope> {
         self.nodes.push(output);
     }
 
-    /// Leads an edge to the collector of the same process.
+    /// Connects an edge to the collector of the same process.
     pub fn add(&mut self, edge: BatchStream<'scope>, spread: Spread, output: Option<NodeId>) {
         self.connect(edge, self.shared.layout.first_peer(), output);
         self.expect(spread);
     }
 
-    /// Applies rules to an edge, and leads their outputs to the collector of the same process.
+    /// Applies rules to an edge, and sends their outputs to the collector of the same process.
     pub fn add_rules(&mut self, edge: BatchStream<'scope>, spread: Spread, mut rules: RuleSet) {
         let to = self.shared.layout.first_peer();
         let shared = self.shared.clone();
@@ -60,7 +60,7 @@ impl<'scope> CollectorInputs<'scope> {
         self.expected_of_own += usize::from(spread == Spread::Local);
     }
 
-    /// Leads an output to the collector of the first process.
+    /// Connects an output to the collector of the first process.
     pub fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId) {
         self.connect(edge, 0, Some(output));
         if self.shared.layout.process == 0 {
@@ -111,7 +111,7 @@ impl Collector {
         });
     }
 
-    /// Takes an envelope; chunks that it completes go to the host.
+    /// Adds an envelope, and passes any completed chunks to the host.
     fn push(&mut self, envelope: Envelope) {
         self.align.push(envelope).unwrap_or_else(|error| self.shared.fail(error.to_string()));
         while let Some(CompleteChunk { chunk, ports, outputs: of_rules, .. }) = self.align.pop() {
@@ -121,7 +121,7 @@ impl Collector {
                 .zip(ports)
                 .filter_map(|(node, parts)| Some(OutputRows { node: (*node)?, rows: Rows::in_order(parts)? }))
                 .collect();
-            // What a failed operator did not do has not happened: nothing of it is complete.
+            // After a failure, results may be missing, so no chunk counts as complete.
             if self.shared.failed() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! The exchange in front of a time window whose rows are [combined](Combiner) before they leave their process.
+//! The exchange before a time window whose rows are [combined](Combiner) before they leave their process.
 //!
 //! It follows the window's watermark through the chunks of all processes, so it knows exactly which rows are on time.
 

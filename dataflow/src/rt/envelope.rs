@@ -1,4 +1,4 @@
-//! What timely carries: the rows of a chunk, with the input port they are for and the peer they go to.
+//! The messages on timely edges: the rows of a chunk, with their destination port and peer.
 
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
@@ -8,12 +8,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A batch on its way along one edge.
+/// A batch in transit on one edge.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Envelope {
     /// Input port of the consumer.
     pub port: u32,
-    /// Peer that takes it, if the edge is exchanged.
+    /// The destination peer, if the edge is exchanged.
     pub to: u64,
     /// Number of the chunk.
     pub seq: u64,
@@ -29,14 +29,14 @@ pub enum EnvelopeContent {
     Local(Arc<Chunk>, SentRows),
 }
 
-/// What one peer has of a chunk for another.
+/// The part of a chunk that one peer sends to another.
 #[derive(Clone, Debug, Default)]
 pub struct SentRows {
     pub rows: Option<Rows>,
-    /// Where the rows stand that the sender has for all peers, if their numbers are asked for.
+    /// The arrival positions of the sender's rows for all peers, if the receiver needs row numbers.
     pub places: Option<Arc<Vec<ArrivalPlace>>>,
     pub partials: Option<PartialAggregates>,
-    /// Those of a rule set, for the collector of the same process.
+    /// The outputs of a rule set, for the collector of the same process.
     pub outputs: Vec<OutputRows>,
 }
 

@@ -1,4 +1,4 @@
-//! The operators that put batches into envelopes for the peers that take them.
+//! Operators that wrap batches in envelopes for their destination peers.
 
 use super::envelope::{Envelope, EnvelopeContent, SentRows};
 use super::layout::PeerLayout;
@@ -25,7 +25,7 @@ pub type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
 pub type EnvelopeStream<'scope> = Stream<'scope, Tick, Vec<Envelope>>;
 pub type Batches = CapacityContainerBuilder<Vec<Batch>>;
 
-/// Characters of a hot key that are shown.
+/// The maximum number of characters shown for a hot key.
 const KEY_CHARS: usize = 64;
 
 /// Builds an operator that maps each item to any number of others.
@@ -54,7 +54,7 @@ pub(super) fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>,
     }
 }
 
-/// Sends all batches to one peer. Without `with_rows`, they only say that their chunk is done.
+/// Sends all batches to one peer. Without `with_rows`, they only signal that their chunk is done.
 pub fn enclose<'scope>(
     edge: BatchStream<'scope>,
     port: u32,
@@ -67,7 +67,7 @@ pub fn enclose<'scope>(
     })
 }
 
-/// Sends the batches of an input, which are where `spread` says, to the peers that take them.
+/// Routes the batches of an input, distributed as `spread`, to their destination peers.
 pub fn address<'scope>(
     input: (BatchStream<'scope>, Spread),
     port: u32,
@@ -114,7 +114,7 @@ pub(super) struct KeyScatter {
     port: usize,
     keys: KeyEvaluator,
     numbering: Option<Arc<ArrivalOrder>>,
-    /// The rows before the next one whose key is sampled.
+    /// The number of rows until the next key sample.
     until_sample: usize,
 }
 

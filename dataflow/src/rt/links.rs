@@ -1,7 +1,7 @@
 //! Connections between the processes of a computation, and timely's view of them.
 //!
-//! Timely panics if a socket fails. [`LinkStream`] never fails: after an error it ends the run, discards what is written,
-//! and reads the message with which a timely process says goodbye.
+//! Timely panics if a socket fails. [`LinkStream`] never fails: after an error it ends the run, discards writes, and
+//! yields timely's shutdown message.
 
 use super::run::RunError;
 use crate::run_state::RunState;
@@ -25,7 +25,7 @@ pub trait Link: Send + Sync {
     fn close(&self);
 }
 
-/// A link within one machine.
+/// A link within one host.
 pub struct SocketLink(UnixStream);
 
 impl SocketLink {
@@ -59,7 +59,8 @@ pub(super) struct LinkStream {
     remote: usize,
     shared: Arc<RunState>,
     received: Vec<u8>,
-    /// The end of the complete messages in `received`. Timely gets only these, so that a goodbye can follow them.
+    /// The end of the complete messages in `received`. Timely gets only these, so that a shutdown message can follow
+    /// them.
     complete: usize,
     /// How many of these bytes timely has read.
     read: usize,

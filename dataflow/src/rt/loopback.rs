@@ -58,7 +58,7 @@ impl Intake for IntakeOfProcess {
 
 struct HostOfProcess {
     host: Arc<dyn Host>,
-    /// By process, the parts of the chunks that some other has not completed.
+    /// For each process, its parts of the chunks that another process has not completed yet.
     parts: Arc<Mutex<Vec<VecDeque<CompletedChunk>>>>,
     process: usize,
 }
@@ -107,7 +107,7 @@ impl Host for HostOfProcess {
 
 /// Connects every process to every other.
 fn meshes(job: &PipelineJob, processes: usize) -> std::io::Result<Vec<ProcessMesh>> {
-    // Both ways for outputs are in use.
+    // Exercise both gathered and local outputs.
     let outputs = (0..).zip(&job.plan.nodes).filter(|(_, node)| node.op.is_sink());
     let gathered = outputs.map(|(node, _)| node).skip(processes % 2).step_by(2).collect();
     let mut meshes = vec![ProcessMesh { links: vec![None; processes], gathered }; processes];

@@ -6,7 +6,7 @@ use crate::run_state::OutputRows;
 use rarog_lang::plan::{Plan, StreamId};
 use std::collections::HashMap;
 
-/// Position, time of a tick, stream, time of what was fired, order among both, output, row.
+/// The sort key: position, tick time, stream, firing time, rank, output and row.
 type OutputPlace = (u64, i64, usize, i64, ResultRank, usize, usize);
 
 /// Returns (output, row) index pairs, ordered by the record that caused each row. The results of one record within one
@@ -26,7 +26,7 @@ pub fn outputs_in_order(plan: &Plan, outputs: &[&OutputRows]) -> Vec<(usize, usi
             (rows.pos[row], time(ticked), stream, time(timed), ResultRank::of(rows, row), index, row)
         }));
     }
-    // Those of each output are in order already.
+    // The rows of each output are already sorted.
     places.sort();
     places.into_iter().map(|(.., index, row)| (index, row)).collect()
 }

@@ -22,13 +22,13 @@ pub struct PreparedOperators {
     shared: Arc<RunState>,
     clock_mode: ClockMode,
     operators: Mutex<OperatorsByNode>,
-    /// Those that have got a state.
+    /// The nodes whose state was restored.
     restored: Vec<NodeId>,
     /// The serialized size of those states.
     pub(crate) state_bytes: usize,
 }
 
-/// Operators that do not run tell nobody anything.
+/// A no-op host for operators that are not running yet.
 struct NoHost;
 
 impl Host for NoHost {
@@ -91,7 +91,7 @@ impl PreparedOperators {
         followed.unwrap_or_else(|| Err("its state cannot be restored".into()))
     }
 
-    /// The states of these operators, written down anew with their watermarks at the lowest time of a span.
+    /// Serializes these operators again, with each watermark moved back to the start of its span.
     pub(super) fn states_within(&self, spans: &BTreeMap<NodeId, WatermarkSpan>) -> Result<OperatorStates, String> {
         let mut operators = self.operators.lock();
         let written = |(id, span): (&NodeId, &WatermarkSpan)| {
@@ -111,23 +111,23 @@ impl PreparedOperators {
         operators.get(&id).is_some_and(|operator| operator.takes_changes())
     }
 
-    /// Has an operator got a state?
+    /// Returns whether an operator's state was restored.
     pub(crate) fn has_state(&self, id: NodeId) -> bool {
         self.restored.contains(&id)
     }
 
-    /// What ends their evaluations when it is set.
+    /// Returns the cancellation flag for the operators' evaluations.
     pub(super) fn halted(&self) -> Arc<AtomicBool> {
         self.shared.halted()
     }
 
-    /// The operator of a node, once.
+    /// Removes and returns the operator of a node.
     pub(super) fn take(&self, id: NodeId) -> Option<Box<dyn Operator + Send>> {
         self.operators.lock().remove(&id)
     }
 }
 
-/// The operator of a node, which is alone, with its state if there is one.
+/// Builds the operator of a node for a single peer, and restores its state if there is one.
 fn built(
     shared: &Arc<RunState>,
     id: NodeId,
@@ -142,7 +142,7 @@ fn built(
     Ok(operator)
 }
 
-/// Gives an operator the state that the run begins with.
+/// Restores an operator's initial state.
 pub(super) fn restore(
     operator: &mut dyn Operator,
     from: &SnapshotReader<'_>,

@@ -1,14 +1,15 @@
-//! Which nodes one operator of timely takes together: chains of nodes each of which alone reads the one before it (a filter, its
-//! projection, its output). timely's bookkeeping per operator and chunk costs as much as filtering hundreds of rows.
+//! Decides which nodes are fused into one timely operator: chains in which each node is the only reader of the previous
+//! one (a filter, its projection, its output). Timely's overhead per operator and chunk costs as much as filtering
+//! hundreds of rows.
 //!
 //! ```text
-//! input ─┬─► filter ► project ► emit        two chains behind one input
+//! input ─┬─► filter ► project ► emit        two chains that read one input
 //!        └─► filter ► window ► project ► emit
 //! ```
 
 use rarog_lang::plan::{NodeId, Op, Plan};
 
-/// Who reads the output of which node.
+/// The readers of each node.
 pub struct Readers(Vec<Vec<NodeId>>);
 
 impl Readers {
@@ -23,7 +24,7 @@ impl Readers {
         Readers(readers)
     }
 
-    /// Does nobody read it?
+    /// Returns whether a node has no readers.
     pub fn is_leaf(&self, id: NodeId) -> bool {
         self.0[id as usize].is_empty()
     }
@@ -44,7 +45,7 @@ impl Readers {
         filters.map(line).filter(|line: &Vec<NodeId>| line.last().is_some_and(|last| self.is_leaf(*last))).collect()
     }
 
-    /// The node that may go on in the same operator: it reads nothing else, and nobody else reads this one.
+    /// Returns the node that can be fused after this one: its only reader, if that has no other input.
     pub fn next(&self, plan: &Plan, id: NodeId) -> Option<NodeId> {
         let [reader] = self.0[id as usize][..] else { return None };
         let node = &plan.nodes[reader as usize];

@@ -1,4 +1,4 @@
-//! From the plan to timely: one operator per chain of nodes, and an exchange in front of every keyed node.
+//! Renders a plan as a timely dataflow: one operator per chain of nodes, and an exchange before every keyed node.
 
 use super::align::{ChunkAligner, CompleteChunk};
 use super::chain::{OperatorChain, OperatorRunner, count};
@@ -28,10 +28,10 @@ use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
 
-/// Fewer rules over one stream are operators of their own.
+/// The minimum number of rules on one stream that are combined into one operator.
 const LEAST_RULES: usize = 4;
 
-/// The output of a node, and where it is.
+/// The output stream of a node, and its distribution.
 type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
 
 /// The graph of one peer while it is built.
@@ -43,7 +43,7 @@ struct GraphBuilder<'scope, 'run> {
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
     /// With several processes, the chunks of all of them.
     chunks: Option<BatchStream<'scope>>,
-    /// What the last node of each chain gives: those in front of it have no other reader.
+    /// The output of the last node of each chain. Earlier nodes have no readers outside the chain.
     rendered: Vec<Option<RenderedNode<'scope>>>,
 }
 
@@ -81,7 +81,7 @@ pub fn render<'scope>(
 }
 
 impl<'scope> GraphBuilder<'scope, '_> {
-    /// The rows of one input of the plan, chunk by chunk; `None`: the chunks alone.
+    /// Returns the stream of one plan input, or with `None` the chunks without rows.
     fn input(&self, input: Option<usize>) -> RenderedNode<'scope> {
         let edge = flat_map(self.source.clone(), "input", move |SourceBatch { chunk, inputs }, give| {
             give(Batch { chunk, rows: input.and_then(|input| inputs[input].clone()), late: None });
@@ -104,7 +104,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok((edge, spread))
     }
 
-    /// The inputs of a node. Of replicated ones it gets only the first copy, unless it works with each.
+    /// Returns the inputs of a node. A replicated input contributes only its first copy, unless the node reads the
+    /// local one.
     fn inputs(&self, id: NodeId) -> Result<Vec<RenderedNode<'scope>>, String> {
         let node = &self.shared.plan.nodes[id as usize];
         let layout = self.shared.layout;
@@ -130,7 +131,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         node.inputs.iter().enumerate().map(input).collect()
     }
 
-    /// The node that takes its inputs like this, those that follow it without an exchange, and where their output is.
+    /// Builds the chain of a node and the successors that need no exchange. Also returns its output distribution.
     fn chain(&self, id: NodeId, take: InputRouting, spreads: &[Spread]) -> Result<(OperatorChain, Spread), String> {
         let plan = &self.shared.plan;
         let layout = self.shared.layout;
@@ -153,7 +154,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok((chain, spread))
     }
 
-    /// The operator of a node, with the state that the run begins with.
+    /// Builds the operator of a node, with its initial state.
     fn runner(&self, id: NodeId, take: InputRouting) -> Result<OperatorRunner, String> {
         let start = &self.shared.start;
         let layout = self.shared.layout;
@@ -258,7 +259,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok(rules.concat())
     }
 
-    /// Sends the inputs of a node to the peers that take them.
+    /// Routes the inputs of a node to their destination peers.
     fn addressed(
         &self,
         inputs: Vec<RenderedNode<'scope>>,
@@ -273,7 +274,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         (0..).zip(inputs).map(|(port, input)| address(input, port, take, context)).collect()
     }
 
-    /// Leads every output, every leaf and the chunks to the collector.
+    /// Connects all outputs, all leaves and the chunk stream to the collector.
     fn collector(self, mut inputs: CollectorInputs<'scope>, gathered: &[NodeId]) {
         let (chunks, spread) = self.chunks.clone().map_or_else(|| self.input(None), |chunks| (chunks, Spread::All));
         inputs.add(chunks, spread, None);
@@ -284,7 +285,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
             if is_gathered {
                 inputs.gather(edge.clone(), spread, id);
             }
-            // A reader in another process does not tell this one that its own part of the node is done.
+            // A reader in another process does not signal to this one that the local part of the node is done.
             if is_output || self.readers.is_leaf(id) || self.chunks.is_some() {
                 inputs.add(edge, spread, (is_output && !is_gathered).then_some(id));
             }
@@ -293,7 +294,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     }
 }
 
-/// One input whose chunks come as they must be taken: no envelopes, nothing to align.
+/// Renders a chain whose single input needs neither envelopes nor alignment.
 fn direct<'scope>(edge: BatchStream<'scope>, mut chain: OperatorChain) -> BatchStream<'scope> {
     let mut open = true;
     edge.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", move |_, _| {
@@ -312,13 +313,13 @@ fn direct<'scope>(edge: BatchStream<'scope>, mut chain: OperatorChain) -> BatchS
     })
 }
 
-/// A chain whose chunks have to be put together, or into order, first.
+/// A chain whose chunks must first be reassembled or reordered.
 struct AlignedChain {
     chain: OperatorChain,
     align: ChunkAligner,
-    /// By which its rows are numbered among those of all peers.
+    /// The order for numbering its rows across all peers.
     numbering: Option<Arc<ArrivalOrder>>,
-    /// Chunks that wait for answers, with their rows by port.
+    /// Chunks that wait for responses, with their rows by port.
     complete: VecDeque<AlignedChunk>,
 }
 
@@ -329,7 +330,7 @@ type InputHandle<P> = timely::dataflow::operators::generic::InputHandleCore<Tick
 type OutputHandle<'a> = timely::dataflow::operators::generic::OutputBuilderSession<'a, Tick, Batches>;
 
 impl AlignedChain {
-    /// What has become complete is applied, one chunk after the other.
+    /// Returns the operator logic, which applies chunks as they become complete.
     fn logic<P: timely::communication::Pull<timely::dataflow::channels::Message<Tick, Vec<Envelope>>>>(
         mut self,
         capability: timely::dataflow::operators::Capability<Tick>,

@@ -33,10 +33,11 @@ pub fn join_watermarks(
 ) -> Result<Vec<OperatorStates>, String> {
     let goes_by_it = |id: &NodeId| plan.nodes[*id as usize].op.goes_by_watermark() && plan.key_clock(*id).is_none();
     let mut spans: BTreeMap<NodeId, WatermarkSpan> = BTreeMap::new();
-    // The common part of the replica that is farthest, with its watermark: it has the clocks that all go on with.
+    // The most advanced replica, with its watermark. Its common part has the clocks from which all replicas resume.
     let mut farthest: BTreeMap<NodeId, (i64, usize)> = BTreeMap::new();
     for (replica, of) in replicas.iter().enumerate() {
-        // One that holds nothing has no keys to go back for. What an operator holds may become results for others, which hold nothing yet.
+        // A replica without keyed state need not hold back the watermark. All operators count, because one's state can
+        // become another's input.
         let holds = of.states.values().any(|state| !state.bins.is_empty());
         for (id, state) in of.states.iter().filter(|(id, _)| goes_by_it(id)) {
             let watermark: SavedWatermark =

@@ -1,7 +1,7 @@
 //! Where a node runs and how its inputs get there.
 //!
-//! Operators without state run where their input is, keyed ones at all peers behind an exchange on the key, and those over
-//! the whole stream at peer 0. With several processes, each has a copy of every table, and looks up its own rows in it.
+//! Stateless operators run where their input is, keyed ones on all peers after an exchange by key, and global ones on
+//! peer 0. With several processes, each has a copy of every table and looks up its own rows in it.
 
 use super::layout::PeerLayout;
 use rarog_lang::plan::{Distribution, Expr, Node, NodeId, Op, Plan};
@@ -11,13 +11,13 @@ use rarog_lang::plan::{Distribution, Expr, Node, NodeId, Op, Plan};
 pub enum Spread {
     /// The peer that decoded the chunk.
     Local,
-    /// Every peer a part.
+    /// Partitioned across all peers.
     All,
     /// Peer 0.
     One,
-    /// The first peer of every process a part.
+    /// Partitioned across the first peers of all processes.
     PerProcess,
-    /// The first peer of every process a copy.
+    /// Copied to the first peer of every process.
     Replicated,
 }
 
@@ -42,16 +42,16 @@ impl Spread {
     }
 }
 
-/// How a node takes its inputs. Except in place, it takes chunks in order.
+/// How a node's inputs are routed. All modes but `InPlace` deliver chunks in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputRouting {
-    /// Where they are.
+    /// Rows stay on their peer.
     InPlace,
     /// By the hash of the key.
     Keyed,
     /// Everything at peer 0.
     Single,
-    /// At the first peer of the process where they are.
+    /// Rows go to the first peer of their current process.
     PerProcess,
     /// Everything at the first peer of every process.
     Replicated,
@@ -96,7 +96,7 @@ pub fn is_replicated(op: &Op) -> bool {
     matches!(op, Op::Table(_) | Op::View(_) | Op::Changes(_))
 }
 
-/// How this node takes its inputs, given where they are.
+/// Chooses the routing for a node, given the distribution of its inputs.
 pub fn take(node: &Node, inputs: &[Spread], layout: PeerLayout) -> InputRouting {
     let is_split = |spread: &Spread| matches!(spread, Spread::All | Spread::PerProcess);
     let is_distributed = layout.processes > 1;
@@ -116,7 +116,7 @@ pub fn take(node: &Node, inputs: &[Spread], layout: PeerLayout) -> InputRouting 
     }
 }
 
-/// The key by which the rows of an input of a node are sent to peers: equal keys, of whatever inputs, meet at one.
+/// Returns the exchange key of a node's input. Equal keys from all inputs go to the same peer.
 pub fn key(plan: &Plan, node: NodeId, port: usize) -> Vec<Expr> {
     if let Some((_, operator)) = plan.key_clock(node) {
         return vec![operator.key[port].clone()];
@@ -127,7 +127,7 @@ pub fn key(plan: &Plan, node: NodeId, port: usize) -> Vec<Expr> {
     }
 }
 
-/// Where the output is.
+/// Returns the distribution of a node's output.
 pub fn spread(take: InputRouting, inputs: &[Spread]) -> Spread {
     match take {
         InputRouting::InPlace => inputs.first().copied().unwrap_or(Spread::Local),

@@ -43,7 +43,7 @@ impl ColumnBound {
 /// The rules whose conditions compare one column with constants.
 #[derive(Default)]
 struct ColumnIndex {
-    /// By the hash of the constant; each with a bound that it has too.
+    /// Equality rules by the hash of their constant, each with an optional additional bound.
     equal: HashMap<u64, Vec<(u32, Option<ColumnBound>)>>,
     /// The limits with a positive and with a negative sign; ascending.
     bounds: [Vec<(f64, u32)>; 2],
@@ -102,8 +102,8 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// Appends the comparisons of a column with a constant that a conjunction starts with. Returns whether it has nothing else.
-/// What follows another part is left out, because that part could produce a dead letter.
+/// Appends the leading column-constant comparisons of a conjunction, and returns whether it has no other terms. It
+/// stops at any other term, because that could produce a dead letter.
 fn leading_comparisons<'e>(condition: &'e Expr, found: &mut Vec<(u32, BinOp, &'e Value)>) -> bool {
     match condition {
         Expr::And(first, second) => leading_comparisons(first, found) && leading_comparisons(second, found),

@@ -75,7 +75,7 @@ impl ProcessMesh {
         PeerLayout { process, processes: self.links.len().max(1), threads }
     }
 
-    /// Returns the allocators of the peers, and what joins the network threads when it is dropped.
+    /// Returns the peers' allocators, and a guard that joins the network threads on drop.
     fn allocators(&self, shared: &Arc<RunState>) -> Result<(Vec<AllocatorBuilder>, Box<dyn Any + Send>), String> {
         let PeerLayout { process, processes, threads } = shared.layout;
         let hooks = Hooks::default();

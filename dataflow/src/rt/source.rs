@@ -18,9 +18,8 @@ use timely::dataflow::operators::generic::operator::source;
 use timely::dataflow::{Scope, Stream};
 use timely::scheduling::SyncActivator;
 
-/// Chunks under way per peer.
 const CHUNKS_IN_FLIGHT_PER_PEER: u64 = 4;
-/// A timer that is already set serves one that is due up to this much earlier.
+/// An existing timer is reused if the new deadline is at most this much earlier.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
 
 pub struct DecodedChunk {
@@ -103,7 +102,7 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
         if is_live {
             shared.host.log("warn", explanation)
         } else {
-            // Files have records of other types, too: it matters if there is nothing else.
+            // Files often contain other types, so this matters only if no record is read.
             _ = shared.counters.unread.set(explanation);
         }
     }

@@ -195,7 +195,7 @@ pub(crate) fn job(plan: Plan, intake: Arc<dyn Intake>) -> (PipelineJob, Arc<Kept
     )
 }
 
-/// Readings that run up to 4 s behind and are at times later than that.
+/// Readings that are up to 4 s out of order, and occasionally more.
 fn readings() -> Vec<Reading> {
     let mut state = 7u64;
     let mut random = |bound: u64| {
@@ -210,7 +210,7 @@ fn readings() -> Vec<Reading> {
         .collect()
 }
 
-/// What the pipeline must give, record by record and straight from the definition.
+/// Computes the expected results with a record-by-record model.
 fn expected(readings: &[Reading], out_of_order: i64) -> (Vec<String>, u64) {
     let mut windows: BTreeMap<i64, Vec<(u8, i64, i64)>> = BTreeMap::new();
     let mut lines = Vec::new();
@@ -290,7 +290,7 @@ fn a_pipeline_that_fails_leaves_its_neighbours_alone() {
         let (job, kept) = job(plan(0), chunks);
         let failed = thread.install(job).unwrap().wait();
         assert!(matches!(failed, Err(RunError::Failed(_))), "{failed:?}");
-        // What is not complete is not acknowledged.
+        // Incomplete chunks are not acknowledged.
         assert_eq!(kept.completed.load(std::sync::atomic::Ordering::SeqCst), 0);
     }
     for (running, kept) in neighbours {
@@ -341,7 +341,7 @@ fn pipelines_come_and_go_while_others_run() {
     }
 }
 
-/// What an onlooker has seen, by node.
+/// Counts the observed rows by node.
 #[derive(Debug, Default)]
 struct Seen {
     rows: Mutex<BTreeMap<u32, u64>>,
@@ -382,9 +382,9 @@ fn what_passes_each_operator_is_counted_and_shown() {
         assert_eq!(flow, [(total, total), (total, above), (above, results), (results, results)], "{workers} workers");
         assert!(passed.iter().all(|it| it.chunks > 0 && it.busy_ns > 0), "{passed:?}");
         let weighed: Vec<bool> = passed.iter().map(|it| it.state_bytes > Some(0)).collect();
-        assert_eq!(weighed, [false, false, true, false], "only the window keeps something, and somebody had asked");
+        assert_eq!(weighed, [false, false, true, false], "only the window has state, and its size was requested");
         let seen: Vec<u64> = all.rows.lock().values().copied().collect();
         assert_eq!(seen, [total, above, results, results]);
-        assert!(some.rows.lock()[&0] < total, "who has seen enough is not shown more");
+        assert!(some.rows.lock()[&0] < total, "a finished observer gets no more rows");
     }
 }

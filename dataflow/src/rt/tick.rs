@@ -13,7 +13,7 @@ use timely::progress::{PathSummary, Timestamp};
 pub struct Tick(u64);
 
 impl Tick {
-    /// At an event time in ns since 1970.
+    /// Converts an event time in ns since the Unix epoch.
     pub fn at(time: i64) -> Tick {
         Tick((time as u64) ^ (1 << 63))
     }

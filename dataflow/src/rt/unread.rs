@@ -1,12 +1,12 @@
-//! What to say of messages that no stream reads: what came, why it is not read, and what would read it.
+//! Explains messages that no stream reads: what arrived, why it is not read, and how to read it.
 
 use crate::decode::{TypeOrigin, UnreadRecord};
 use rarog_lang::plan::{Op, Plan, Subscription, UntypedMessage};
 
-/// Characters of a text from outside.
+/// The maximum number of characters shown of untrusted text.
 const SHOWN_CHARS: usize = 80;
 
-/// The first record of a run that no stream reads.
+/// Returns the warning for the first record of a run that no stream reads.
 pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
     let is_read = |index: usize| plan.nodes.iter().any(|node| matches!(node.op, Op::Input(id) if id as usize == index));
     let read = plan.inputs.iter().enumerate().filter(|(index, _)| is_read(*index));
@@ -39,7 +39,7 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
     )
 }
 
-/// Text from outside, on one line.
+/// Truncates and escapes untrusted text to one line.
 fn shown(text: &str) -> String {
     text.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect()
 }

@@ -1,4 +1,4 @@
-//! The form in which chunks and rows travel between processes.
+//! The wire format for chunks and rows between processes.
 //!
 //! Columns are sent without the text of the chunk that they point into, and positions, times and clocks as differences.
 //! The format is not stored, and processes use it only between equal versions of rarog.
@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[error("invalid data from another worker: {0}")]
 pub struct WireError(#[from] postcard::Error);
 
-/// Rows that hold only their own text, with differences in place of positions and times, and without the starts of spans.
+/// Rows with only their own text, delta-encoded positions and times, and no span starts.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PackedBatch(Rows);
 
@@ -108,17 +108,17 @@ pub(super) fn unpack_rows(bytes: &[u8]) -> Result<SentRows, WireError> {
     Ok(SentRows { rows: rows.map(PackedBatch::unpack), places, partials, outputs: Vec::new() })
 }
 
-/// A chunk with differences in place of its clocks, and only some of its records.
+/// A chunk with delta-encoded clocks, and only some of its records.
 #[derive(Serialize, Deserialize)]
 struct PackedChunk {
     chunk: Chunk,
-    /// The number of records, which is more than that of the clocks if no operator reads those.
+    /// The number of records. The clocks are omitted if no operator reads them.
     records: u32,
     /// The indices of the records in [`Chunk::records`].
     sent: Vec<u32>,
 }
 
-/// Leaves out of chunks what the operators of a plan do not need.
+/// Serializes chunks, omitting the parts that the plan's operators do not need.
 pub(super) struct ChunkPacker {
     has_clocks: bool,
     /// The smallest out-of-order tolerance. `None`: late records are results, so all records are sent.

@@ -49,7 +49,7 @@ impl PipelineJob {
         }
     }
 
-    /// What the peers of its run will share; `changes` is counted up when it fails or comes through.
+    /// Creates the state shared by the run's peers. `changes` is incremented when the run fails or finishes.
     pub(crate) fn begin(&self, changes: Arc<AtomicU64>, end: &RunOutcome) -> RunState {
         let plan = self.plan.clone();
         let host = self.host.clone();
@@ -61,7 +61,7 @@ impl PipelineJob {
 enum ThreadCommand {
     Install(PipelineJob, Arc<RunOutcome>),
     Drop(Arc<RunOutcome>),
-    /// Leave when the last pipeline has ended.
+    /// Exit when the last pipeline has ended.
     Leave,
 }
 
@@ -70,14 +70,14 @@ enum ThreadCommand {
 pub struct RunOutcome {
     result: Mutex<Option<Result<(), RunError>>>,
     ended: Condvar,
-    /// Wants to know of it.
+    /// Called when the run ends.
     waker: Mutex<Option<Box<dyn FnOnce() + Send>>>,
-    /// Nobody wants what is under way.
+    /// Whether the run was cancelled.
     given_up: Arc<AtomicBool>,
 }
 
 impl RunOutcome {
-    /// Of a job that is to begin.
+    /// Creates the outcome for a job that is about to start.
     fn of(job: &PipelineJob) -> RunOutcome {
         let given_up = job.start.operators.as_ref().map(|prepared| prepared.halted()).unwrap_or_default();
         RunOutcome { given_up, ..RunOutcome::default() }
@@ -94,7 +94,7 @@ impl RunOutcome {
     /// ended.
     pub fn on_end(&self, waker: impl FnOnce() + Send + 'static) {
         *self.waker.lock() = Some(Box::new(waker));
-        // An end either finds the waker or is seen here.
+        // A concurrent `set` either finds the waker or is observed here.
         if self.get().is_some() {
             self.wake();
         }
@@ -161,7 +161,7 @@ impl RunHandle {
     /// Drops the pipeline with its state and in-flight data, and blocks until it is gone.
     pub fn drop_now(&self) {
         self.end.give_up();
-        // A thread that has ended has ended its pipelines.
+        // If the thread has exited, its pipelines have already ended.
         if self.commands.send(ThreadCommand::Drop(self.end.clone())).is_ok() {
             self.thread.unpark();
             _ = self.end.wait();
@@ -201,15 +201,15 @@ impl WorkerThread {
 impl WorkerThread {
     /// Detaches the thread, which exits when its last pipeline ends.
     pub fn detach(mut self) {
-        // What is dropped now tells the thread to leave, and has nobody to wait for.
+        // Without the join handle, `drop` signals the thread to exit but does not wait.
         drop(self.join.take());
     }
 }
 
 impl Drop for WorkerThread {
-    /// Waits for the pipelines to end; does not if the thread that drops it panics, since they might never.
+    /// Waits for the pipelines to end, unless the current thread is panicking, because then they might never end.
     fn drop(&mut self) {
-        // A thread that is gone need not be told.
+        // Sending fails only if the thread has already exited.
         _ = self.commands.send(ThreadCommand::Leave);
         if let Some(join) = self.join.take().filter(|_| !std::thread::panicking()) {
             join.thread().unpark();
@@ -223,13 +223,13 @@ struct InstalledPipeline {
     end: Arc<RunOutcome>,
 }
 
-/// The thread's own side.
+/// The state owned by the worker thread.
 struct Pipelines {
     worker: Worker,
     commands: Receiver<ThreadCommand>,
-    /// By timely's number of the dataflow.
+    /// Keyed by timely's dataflow index.
     installed: BTreeMap<usize, InstalledPipeline>,
-    /// Counts pipelines that came through or failed, so that the loop looks for them only then.
+    /// Counts finished and failed pipelines, so that the loop scans for them only when needed.
     changes: Arc<AtomicU64>,
     seen: u64,
     closed: bool,
@@ -308,7 +308,7 @@ impl Pipelines {
         self.installed.insert(number, InstalledPipeline { shared, end });
     }
 
-    /// Takes out what has come through or failed.
+    /// Removes finished and failed pipelines.
     fn reap(&mut self) {
         let changes = self.changes.load(Ordering::Acquire);
         if changes == self.seen {
@@ -332,7 +332,7 @@ impl Pipelines {
         }
     }
 
-    /// Something panicked outside of the operators, which catch their own panics: nobody knows which pipeline it was.
+    /// Fails all pipelines after a panic outside the operators, which cannot be attributed to one of them.
     fn fail_all(&mut self) {
         for installed in self.installed.values() {
             installed.shared.fail("the worker thread failed outside of an operator".into());

@@ -21,11 +21,10 @@ pub enum SnapshotError {
 /// Appends a value.
 pub(super) fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
     let taken = std::mem::take(bytes);
-    *bytes =
-        postcard::to_extend(value, taken).expect("states have lengths that are known, and memory takes everything");
+    *bytes = postcard::to_extend(value, taken).expect("all lengths are known, and writing to a Vec cannot fail");
 }
 
-/// The value at the front, and what is behind it.
+/// Deserializes the leading value, and returns it with the remaining bytes.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), SnapshotError> {
     postcard::take_from_bytes(bytes).map_err(|_| SnapshotError::Damaged)
 }

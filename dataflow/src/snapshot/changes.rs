@@ -91,7 +91,7 @@ impl LaterState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateChanges(pub(super) OperatorState);
 
-/// Stands for the length of an entry that is gone.
+/// The length that marks a tombstone.
 const GONE: u32 = u32::MAX;
 
 impl EntryId {
@@ -118,12 +118,12 @@ pub(super) fn write(bytes: &mut Vec<u8>, id: EntryId, entry: impl FnOnce(&mut Ve
     bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Says that an entry is gone.
+/// Appends a tombstone.
 pub(super) fn write_gone(bytes: &mut Vec<u8>, id: EntryId) {
     id.write(bytes, GONE);
 }
 
-/// An entry, or nothing if it is gone; and what is behind it.
+/// An entry's id, its bytes (`None` for a tombstone), and the remaining input.
 type ReadEntry<'s> = (EntryId, Option<&'s [u8]>, &'s [u8]);
 
 pub(super) fn read(bytes: &[u8]) -> Result<ReadEntry<'_>, SnapshotError> {
@@ -139,7 +139,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<ReadEntry<'_>, SnapshotError> {
     Ok((id, Some(entry), rest))
 }
 
-/// Entries in the order in which they came first.
+/// The latest version of each entry, in order of first appearance.
 #[derive(Default)]
 struct LatestEntries<'s> {
     places: HashMap<EntryId, usize, BuildHasherDefault<IdHasher>>,
@@ -162,12 +162,12 @@ impl<'s> LatestEntries<'s> {
         Ok(())
     }
 
-    /// Those that are there.
+    /// Concatenates the live entries.
     fn bytes(&self) -> Vec<u8> {
         self.entries.iter().filter_map(|(_, entry)| *entry).collect::<Vec<_>>().concat()
     }
 
-    /// The same, and those that are gone, as changes.
+    /// Serializes the live entries and tombstones in the incremental format.
     fn changes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (id, entry) in &self.entries {
@@ -180,7 +180,7 @@ impl<'s> LatestEntries<'s> {
     }
 }
 
-/// The last word of several snapshots, oldest first, on each entry.
+/// Collects the latest version of each entry from snapshots ordered oldest first.
 fn latest<'s>(snapshots: &[StateView<'s>]) -> Result<LatestBins<'s>, SnapshotError> {
     let mut bins = LatestBins::new();
     for snapshot in snapshots.iter().filter(|snapshot| snapshot.since.is_some()) {
@@ -191,7 +191,7 @@ fn latest<'s>(snapshots: &[StateView<'s>]) -> Result<LatestBins<'s>, SnapshotErr
     Ok(bins)
 }
 
-/// The state that several snapshots make together, oldest first; the last one if they are no changes.
+/// Merges snapshots, ordered oldest first, into one state. If the last one is a full snapshot, it is used alone.
 fn merged(snapshots: &[StateView<'_>]) -> Result<OperatorState, SnapshotError> {
     let Some((newest, _)) = snapshots.split_last() else { return Ok(OperatorState::default()) };
     let bins: BTreeMap<u8, Vec<u8>> = match newest.since {
@@ -203,7 +203,7 @@ fn merged(snapshots: &[StateView<'_>]) -> Result<OperatorState, SnapshotError> {
     Ok(OperatorState { version: *version, common: common.to_vec(), bins, since: *since, ..OperatorState::default() })
 }
 
-/// An operator's part in snapshots from one on, oldest first.
+/// Returns an operator's state in each snapshot from `since` on, oldest first.
 fn of_operator<'s, K: Ord, S>(
     snapshots: &'s BTreeMap<u64, BTreeMap<K, S>>,
     operator: &K,
@@ -288,7 +288,9 @@ mod tests {
         let merged = newest_states(&both).expect("they are whole").remove(&()).expect("it is there");
         assert_eq!((&merged.common[..], &merged.bins[&0][..]), (&[7][..], &b"a4c3"[..]));
         let changes = |takes| later_states(&both, 7, |()| takes).expect("they are whole").remove(&());
-        let Some(LaterState::Changes(StateChanges(changed))) = changes(true) else { panic!("it takes them") };
+        let Some(LaterState::Changes(StateChanges(changed))) = changes(true) else {
+            panic!("expected incremental changes")
+        };
         let entries = LatestEntries::default().with(&changed.bins[&0]);
         assert_eq!(entries, [(2, None), (1, Some(&b"a4"[..])), (4, None)]);
         assert_eq!(changes(false), Some(LaterState::Whole(merged)));

@@ -51,21 +51,21 @@ pub struct SnapshotWriter {
     bins: Vec<Vec<u8>>,
     /// The lowest and highest bin that [`SnapshotWriter::keyed`] has written.
     keyed_bins: (u8, u8),
-    /// What was only counted.
+    /// Set if entries are only measured.
     weighed: Option<WeighedEntries>,
-    /// How large all entries are that may change or go.
+    /// The estimated size of all incrementally tracked entries.
     entries: SizeEstimate,
-    /// What was written of them.
+    /// The bytes written for those entries.
     entry_bytes: usize,
-    /// The number of the snapshot, if only changes are wanted.
+    /// The snapshot's number, if it is incremental.
     changes: Option<u64>,
-    /// Together with those from this one on it is the state; `None`: it is by itself.
+    /// The oldest snapshot needed to restore this one, or `None` if it is self-contained.
     since: Option<u64>,
-    /// Which peer writes it, of how many that share the bins.
+    /// This peer's index, and the number of peers that share the bins.
     peer: (usize, usize),
-    /// Must all be written that no snapshot has?
+    /// Whether all state that no snapshot contains yet must be written.
     is_to_be_complete: bool,
-    /// Is something missing that later ones will have?
+    /// Whether state was left for later snapshots.
     is_partial: bool,
     /// Whether a run that starts from it gets exactly the chunks that follow it.
     pub(crate) is_for_replay: bool,
@@ -78,7 +78,7 @@ struct WeighedEntries {
     bytes: usize,
 }
 
-/// So many entries are all weighed, and of more only one in so many: the others are taken to be like them.
+/// The number of entries that are measured exactly. After that, one in `SAMPLE_INTERVAL` is measured and extrapolated.
 const ALL_WEIGHED: usize = 4096;
 const WEIGHED_SHARE: usize = 16;
 
@@ -210,7 +210,7 @@ impl SnapshotWriter {
         std::iter::once((None, std::mem::take(&mut self.common))).chain(bins).collect()
     }
 
-    /// How many bytes the whole state takes, about.
+    /// Returns the estimated size of the full state.
     pub(crate) fn state_bytes(&self) -> u64 {
         let others = self.written_bytes() - self.entry_bytes as u64 + self.weighed.unwrap_or_default().bytes as u64;
         others + self.entries.bytes()
@@ -228,7 +228,7 @@ pub struct SnapshotReader<'s> {
     state: &'s OperatorState,
     peer: usize,
     peers: usize,
-    /// Are its bins changes?
+    /// Whether the bins hold incremental changes.
     follows: bool,
 }
 
@@ -274,7 +274,7 @@ impl<'s> SnapshotReader<'s> {
         if rest.is_empty() { Ok(value) } else { Err(SnapshotError::Damaged) }
     }
 
-    /// Reads what was written first into the common part.
+    /// Deserializes the first value of the common part.
     pub(crate) fn front<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
         bytes::read(&self.state.common).map(|(value, _)| value)
     }

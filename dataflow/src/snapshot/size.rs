@@ -24,10 +24,10 @@ impl EntrySample {
 pub struct SizeEstimate {
     sample: EntrySample,
     sample_bytes: usize,
-    /// The largest entry of the sample, and how many there are.
+    /// The size of the sample's largest entry, and its entry count.
     largest: usize,
     entries: usize,
-    /// All that belongs to earlier samples, and what stands for itself.
+    /// The bytes of earlier samples and of entries that are not extrapolated.
     others: u64,
 }
 
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn entries_that_change_often_say_nothing_of_the_others() {
         let mut estimate = SizeEstimate::default();
-        // Of a thousand keys ten are written again, two of whose places are empty; a hundred others have changed.
+        // Ten of a thousand slots are rewritten, and two of those are empty. A hundred other keys have changed.
         estimate.begin(EntrySample { entries: 8, looked_at: 10, all: 1000 });
         for _ in 0..8 {
             estimate.add(50);
@@ -78,7 +78,7 @@ mod tests {
         }
         let sampled = 50 + 7 * 50 * 999 / 9;
         assert_eq!(estimate.bytes(), sampled + 1_000_000);
-        // Of 300 records 30 are written, together.
+        // 30 of 300 records are written as one entry.
         estimate.begin(EntrySample::of_all(30, 300));
         estimate.add(600);
         assert_eq!(estimate.bytes(), sampled + 1_000_000 + 6_000);

@@ -32,7 +32,7 @@ pub type StateParts = Vec<(Option<u8>, Vec<u8>)>;
 pub type OperatorStates = BTreeMap<NodeId, OperatorState>;
 
 impl OperatorState {
-    /// Puts the parts of all peers together.
+    /// Merges the parts of all peers.
     pub(crate) fn of(parts: Vec<SnapshotWriter>) -> OperatorState {
         let mut state = OperatorState::default();
         for (index, part) in parts.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! `.ttl`: when rows expire. It keeps a time for each page of slots and none for each row, which pipelines could not share.
+//! Row expiry for `.ttl`. It tracks one time per page of slots, because pipelines could not share per-row times.
 
 use super::TIMELESS;
 use super::pages::PAGE;
@@ -9,47 +9,46 @@ use std::ops::Range;
 #[derive(Default)]
 pub struct Expiry {
     ttl: Option<i64>,
-    /// What lasts until here has expired.
+    /// Rows with an expiry time up to this have expired.
     reached: i64,
-    /// By page: nothing in it expires earlier.
+    /// A lower bound on the expiry times in each page.
     earliest: Vec<i64>,
-    /// The same by time.
+    /// The same bounds, ordered by time.
     due: BTreeSet<(i64, usize)>,
 }
 
 impl Expiry {
-    /// For rows that last so long, ns.
+    /// `ttl` is in ns.
     pub fn new(ttl: Option<i64>) -> Expiry {
         Expiry { ttl, reached: NEVER, ..Expiry::default() }
     }
 
-    /// Do rows expire?
     pub fn has_ttl(&self) -> bool {
         self.ttl.is_some()
     }
 
-    /// When a row of this time expires, if it does.
+    /// Returns the expiry time of a row with this event time, if it has one.
     #[inline]
     pub fn end(&self, time: i64) -> Option<i64> {
         time.checked_add(self.ttl?).filter(|end| time != TIMELESS && *end != FOREVER)
     }
 
-    /// The same if it has.
+    /// Returns the expiry time of a row that has already expired.
     pub fn expired_at(&self, time: i64) -> Option<i64> {
         self.end(time).filter(|end| *end <= self.reached)
     }
 
-    /// What lasts until here has expired.
+    /// Returns the time up to which rows have expired.
     pub fn reached(&self) -> i64 {
         self.reached
     }
 
-    /// Nothing expires earlier.
+    /// Returns a lower bound on the next expiry time.
     pub fn next(&self) -> Option<i64> {
         self.due.first().map(|(end, _)| *end)
     }
 
-    /// A slot has a row of this time.
+    /// Registers a slot's row with this event time.
     pub fn note(&mut self, slot: u32, time: i64) {
         let (Some(end), page) = (self.end(time), slot as usize / PAGE) else { return };
         if self.earliest.len() <= page {
@@ -61,7 +60,8 @@ impl Expiry {
         }
     }
 
-    /// Slots among which are all that expire until a time. Those that do not have to be noted again.
+    /// Returns slot ranges that include every row expiring by `time`. The caller must register the surviving rows
+    /// again.
     pub fn take_due(&mut self, time: i64) -> Vec<Range<u32>> {
         let mut slots = Vec::new();
         while let Some((_, page)) = self.due.first().copied().filter(|(end, _)| *end <= time) {
@@ -72,7 +72,7 @@ impl Expiry {
         slots
     }
 
-    /// What lasts until this time has expired.
+    /// Advances the expiry clock to `time`.
     pub fn advance(&mut self, time: i64) {
         self.reached = self.reached.max(time);
     }

@@ -32,7 +32,7 @@ impl TableExport {
 
     /// Returns the records as maps with their event times, in event-time order.
     pub fn records(mut self) -> impl Iterator<Item = (i64, Value)> + Send {
-        // A key may be computed from any fields, so a removal is told with one of its rows.
+        // A key may be computed from any fields, so a deletion is exported with the fields of one of its rows.
         let rows: HashMap<Packed, Packed> =
             self.versions.iter().filter_map(|(_, key, row)| Some((key.clone(), row.clone()?))).collect();
         self.versions.sort_unstable();

@@ -1,11 +1,11 @@
-//! Bytes with dense numbers, each kept once and for as long as somebody refers to it.
+//! A reference-counted interner that maps byte strings to dense ids.
 
 use super::packed::{Packed, PackedRows};
 use crate::key_hash::hash_bytes;
 use hashbrown::HashTable;
 use std::hint::black_box;
 
-/// A number that nothing has.
+/// The id that no entry has.
 pub const NONE: u32 = 0;
 pub const RESERVED: u32 = 1;
 
@@ -17,7 +17,7 @@ struct Interned {
 }
 
 pub struct Interner {
-    /// Half of each hash, and the number.
+    /// The lower half of each hash, and the id.
     index: HashTable<(u32, u32)>,
     entries: Vec<Interned>,
     free: Vec<u32>,
@@ -33,32 +33,32 @@ impl Default for Interner {
     }
 }
 
-/// The index grows without a look at the bytes.
+/// Expands a stored half hash, so that the index can grow without rehashing the bytes.
 #[inline]
 fn spread(half: u32) -> u64 {
     u64::from(half) << 32 | u64::from(half)
 }
 
 impl Interner {
-    /// The bytes of a number.
+    /// Returns the bytes for an id.
     #[inline]
     pub fn get(&self, number: u32) -> &Packed {
         &self.entries[number as usize].bytes
     }
 
-    /// The number of these bytes, or [`NONE`].
+    /// Returns the id of these bytes, or [`NONE`].
     pub fn find(&self, bytes: &[u8]) -> u32 {
         self.find_by(hash_bytes(bytes), |number| **self.get(number) == *bytes)
     }
 
-    /// The first number that fits among those whose bytes may have this hash, or [`NONE`].
+    /// Returns the first id with this hash that satisfies `fits`, or [`NONE`].
     #[inline]
     pub fn find_by(&self, hash: u64, fits: impl Fn(u32) -> bool) -> u32 {
         let found = self.index.find(spread(hash as u32), |(half, number)| *half == hash as u32 && fits(*number));
         found.map_or(NONE, |(_, number)| *number)
     }
 
-    /// The numbers of many. Each pass asks memory for one thing per row, so that the processor waits for many at once.
+    /// Looks up many ids. Each pass does one memory access per row, so that the cache misses overlap.
     pub fn find_all(&self, all: &PackedRows) -> Vec<u32> {
         let hashes: Vec<u64> = all.iter().map(hash_bytes).collect();
         let mut numbers: Vec<u32> = hashes.iter().map(|hash| self.find_by(*hash, |_| true)).collect();
@@ -71,14 +71,14 @@ impl Interner {
         numbers
     }
 
-    /// Brings the bytes of these numbers into the cache, by loops so short that many of their reads overlap.
+    /// Loads the bytes of these ids into the cache, in tight loops whose reads overlap.
     pub fn prefetch(&self, numbers: &[u32]) {
         black_box(numbers.iter().fold(0, |all, number| all ^ self.entries[*number as usize].references));
         let ends = |bytes: &[u8]| bytes.first().zip(bytes.last()).map_or(0, |(first, last)| first ^ last);
         black_box(numbers.iter().fold(0, |all, number| all ^ ends(self.get(*number))));
     }
 
-    /// One more reference to these bytes; their number.
+    /// Interns the bytes, adds a reference and returns the id.
     pub fn acquire(&mut self, bytes: &[u8]) -> u32 {
         let hash = hash_bytes(bytes);
         let mut number = self.find_by(hash, |number| **self.get(number) == *bytes);
@@ -94,7 +94,7 @@ impl Interner {
         number
     }
 
-    /// One reference less.
+    /// Drops a reference.
     pub fn release(&mut self, number: u32) {
         if number <= RESERVED {
             return;
@@ -111,7 +111,6 @@ impl Interner {
         self.free.push(number);
     }
 
-    /// How many there are.
     #[cfg(test)]
     pub fn count(&self) -> usize {
         self.index.len()

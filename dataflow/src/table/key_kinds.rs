@@ -9,7 +9,7 @@ use rarog_lang::value::Value;
 /// The number of key parts that are examined. Each can double the number of spellings.
 const PARTS_LIMIT: usize = 6;
 
-/// For each part of a table's key, whether it has ever been a number, and a text.
+/// For each part of a table's key, whether it has ever been a number, and whether it has been a string.
 #[derive(Default)]
 pub struct KeyKinds {
     numbers: [bool; PARTS_LIMIT],

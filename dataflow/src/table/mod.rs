@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  pipeline 1: TableRows ── slot ► row, time ──┐
-//!  pipeline 2: TableRows ── slot ► row, time ──┼──► RowStore: key ► slot, each row once, pages that are alike once
+//!  pipeline 2: TableRows ── slot ► row, time ──┼──► RowStore: key ► slot, deduplicated rows and pages
 //!                  ▲     └─► lookups, views, changes, queries
 //!           its operator writes
 //! ```
@@ -49,7 +49,7 @@ pub const TIMELESS: i64 = i64::MIN;
 /// version. No row has it: only views can have an empty key, and they are never cleared.
 const CLEARS: &[u8] = &[];
 
-/// The row of a key has become another one.
+/// A change to the row of a key.
 #[derive(Clone, Debug)]
 pub(crate) struct RowChange {
     /// As [`crate::batch::Rows::pos`].
@@ -58,14 +58,14 @@ pub(crate) struct RowChange {
     pub key: Packed,
     pub before: Option<Packed>,
     pub after: Option<Packed>,
-    /// Is it the first row of its key, which earlier events get, too?
+    /// Whether this is the key's first row, which also applies to earlier events.
     pub is_first: bool,
 }
 
-/// A table for its operator and its readers.
+/// A table shared by its operator and its readers.
 pub(crate) type SharedTable = Arc<RwLock<TableRows>>;
 
-/// The rows that one pipeline has of a table.
+/// One pipeline's rows of a table.
 pub(crate) struct TableRows {
     pub table: Table,
     pub format: RowFormat,
@@ -80,24 +80,24 @@ pub(crate) struct TableRows {
     key_kinds: KeyKinds,
     /// The removals in this run that left a row in place because it is newer.
     pub ignored_removals: u64,
-    /// Without lookups nobody asks for the past.
+    /// Without lookups, old versions are not needed.
     has_lookups: bool,
-    /// Do all of them wait until tables are loaded?
+    /// Whether all lookups wait for the initial load.
     do_lookups_wait: bool,
-    /// What has come of a refresh, with the slots.
+    /// The versions received so far in a refresh, with their slots.
     staged: Vec<(u32, Version)>,
-    /// Edges to operators that read it.
+    /// The number of edges to reading operators.
     readers: usize,
-    /// By chunk that some of these have not taken: how many, and its changes.
+    /// For each chunk that some readers have not consumed: the number of those readers, and the changes.
     unread: BTreeMap<u64, (usize, Arc<Vec<RowChange>>)>,
-    /// Those of these chunks that backdated a row.
+    /// The unconsumed chunks that backdated a row.
     backdating: BTreeSet<u64>,
-    /// Versions that ended until this time may be forgotten.
+    /// Versions superseded at or before this time may have been dropped.
     horizon: i64,
 }
 
 impl TableRows {
-    /// None, for a node of a plan.
+    /// Creates an empty table for a plan node.
     pub fn new(plan: &Plan, node: NodeId, table: &Table) -> TableRows {
         let readers =
             || plan.nodes.iter().flat_map(|of| of.inputs.iter().filter(|input| **input == node).map(|_| &of.op));
@@ -127,7 +127,7 @@ impl TableRows {
         }
     }
 
-    /// Lookups for earlier times may get a later row than there was.
+    /// Returns the history horizon. Lookups for earlier times may get a newer row than was valid then.
     pub fn horizon(&self) -> i64 {
         self.horizon
     }
@@ -137,7 +137,8 @@ impl TableRows {
         self.backdating.contains(&chunk)
     }
 
-    /// Looks keys up, each behind a record and for an event time, and lets `read` take what it needs of the rows. Records are in order.
+    /// Looks up each key as of the record and event time from `at`, and passes the rows to `read`. Records must be in
+    /// order.
     pub fn look_up<R>(
         &self,
         keys: &PackedRows,
@@ -184,7 +185,7 @@ impl TableRows {
         Some([keys.get(row).into(), other])
     }
 
-    /// A reader is done with a chunk, but for its changes. Each says that once of each chunk.
+    /// Marks a chunk as consumed by one reader, and returns its changes. Each reader calls this once per chunk.
     pub fn pass(&mut self, chunk: u64) -> Arc<Vec<RowChange>> {
         let Some((left, changes)) = self.unread.get_mut(&chunk) else { return Arc::default() };
         let changes = changes.clone();
@@ -201,7 +202,7 @@ impl TableRows {
         changes
     }
 
-    /// All rows that it has now, as if they had just come.
+    /// Returns all current rows as insertions.
     pub fn insertions(&self) -> Vec<RowChange> {
         let store = self.store.read();
         let insertion = |slot| {
@@ -224,7 +225,7 @@ pub(crate) fn not_ahead(time: i64, now: Option<i64>) -> i64 {
     now.filter(|now| time > now.saturating_add(MAX_AHEAD_NS)).unwrap_or(time)
 }
 
-/// Each version refers to its key and its row.
+/// Creates a version, which holds a reference to its key and its row.
 fn acquire(store: &mut RowStore, key: &[u8], time: i64, row: Option<&[u8]>) -> (u32, Version) {
     (store.keys.acquire(key), Version { time, row: row.map_or(DELETED, |row| store.rows.acquire(row)) })
 }

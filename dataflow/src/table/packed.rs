@@ -1,5 +1,5 @@
-//! Values as bytes, one behind the other: the keys and rows of tables and views. Equal bytes are equal values, so they are hashed,
-//! compared and stored without being read.
+//! The binary encoding of keys and rows in tables and views. Equal bytes mean equal values, so they can be hashed,
+//! compared and stored without decoding.
 //!
 //! ```text
 //! null, false, true    tag
@@ -7,7 +7,7 @@
 //! short text           tag + length, bytes
 //! text, array, map     tag, length in 4 bytes, content; that of a map is name, value, name, value, … by name
 //! ```
-//! Invariant: checkpoints have these bytes, so tags never change; any bytes give some values, never a panic.
+//! Invariant: checkpoints contain these bytes, so tags never change. Decoding arbitrary bytes never panics.
 
 use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
 use rarog_lang::eval::order::{compare, compare_int_float};
@@ -34,19 +34,19 @@ const ARRAY: u8 = 8;
 const MAP: u8 = 9;
 const SHORT_TEXT: u8 = 16;
 
-/// Bytes in front of the content of a long text, an array or a map.
+/// The header size of a long string, an array or a map.
 const HEAD_BYTES: usize = 5;
-/// So many bytes need no allocation.
+/// Values up to this size need no allocation.
 const INLINE_BYTES: usize = 22;
-/// No value is nested deeper.
+/// The maximum nesting depth.
 const DEPTH: u32 = 512;
 
-/// Some values, each a *cell*. Copies share their bytes.
+/// A sequence of encoded values, called *cells*. Clones share their bytes.
 #[derive(Clone, Debug)]
 pub enum Packed {
     /// Length and bytes.
     Inline(u8, [u8; INLINE_BYTES]),
-    /// More of them.
+    /// Longer data on the heap.
     Shared(Arc<[u8]>),
 }
 
@@ -93,12 +93,12 @@ impl PartialOrd for Packed {
     }
 }
 
-/// By the bytes; [`compare_cells`] has the order of the values.
+/// Orders by bytes. Use [`compare_cells`] to order by value.
 impl Ord for Packed {
-    // Differential sorts and merges at many places.
+    // Not inlined, because differential sorts and merges in many places.
     #[inline(never)]
     fn cmp(&self, other: &Packed) -> Ordering {
-        // Inline bytes are filled up with zeros.
+        // Inline bytes are zero-padded.
         let words = |bytes: &[u8; INLINE_BYTES]| {
             (bytes.first_chunk().copied().map(u128::from_be_bytes), bytes.last_chunk().copied().map(u64::from_be_bytes))
         };
@@ -128,12 +128,12 @@ impl<'de> Deserialize<'de> for Packed {
 }
 
 impl Packed {
-    /// These bytes, one behind the other.
+    /// Concatenates encoded parts.
     pub fn join(parts: &[&[u8]]) -> Packed {
         parts.concat()[..].into()
     }
 
-    /// One value.
+    /// Encodes one value.
     pub fn of(value: &Value, form: CellForm) -> Packed {
         let mut bytes = Vec::new();
         pack(&mut bytes, value, form);
@@ -144,9 +144,9 @@ impl Packed {
 /// How a value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CellForm {
-    /// So that it is read back as it is.
+    /// Round-trips exactly.
     Exact,
-    /// Alike for all that are the same key: `1.0` as `1`.
+    /// Canonical for equal keys: `1.0` is encoded as `1`.
     Key,
 }
 
@@ -233,7 +233,7 @@ pub fn cells(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The cell at a place; null if there is none.
+/// Returns the cell at an index, or null if there is none.
 #[inline]
 pub fn cell(bytes: &[u8], place: usize) -> &[u8] {
     cells(bytes).nth(place).unwrap_or(NULL)
@@ -278,7 +278,7 @@ pub fn unpack(cell: &[u8]) -> Value {
     unpack_within(cell, DEPTH)
 }
 
-/// The same for a part of a key that has this static type.
+/// Decodes a key part that has this static type.
 pub fn unpack_key(cell: &[u8], ty: &Type) -> Value {
     match (unpack(cell), ty) {
         (Value::Int(int), Type::Float) => Value::Float(int as f64),
@@ -304,7 +304,7 @@ fn unpack_within(cell: &[u8], depth: u32) -> Value {
     }
 }
 
-/// The language's order of two keys.
+/// Compares two keys in the language's order.
 pub fn compare_cells(a: &[u8], b: &[u8]) -> Ordering {
     let part = |(a, b)| text(a).zip(text(b)).map_or_else(|| compare(&unpack(a), &unpack(b)), |(a, b)| a.cmp(b));
     cells(a).zip(cells(b)).map(part).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
@@ -351,7 +351,7 @@ pub struct PackedRows {
 }
 
 impl PackedRows {
-    /// Of columns with so many rows.
+    /// Encodes `rows` rows from columns.
     pub fn of(columns: &[Column], rows: usize, form: CellForm) -> PackedRows {
         let mut bytes = Vec::with_capacity(rows * columns.len() * 16);
         let mut bounds = Vec::with_capacity(rows + 1);
@@ -365,7 +365,7 @@ impl PackedRows {
         PackedRows { bytes, bounds }
     }
 
-    /// Of rows that are already packed.
+    /// Collects rows that are already encoded.
     pub fn of_packed<'r>(rows: impl Iterator<Item = &'r Packed>) -> PackedRows {
         let mut bytes = Vec::new();
         let mut bounds = vec![0];

@@ -1,4 +1,4 @@
-//! An array whose pages are shared with all others that have the same content, and copied when they are written.
+//! A paged array with content-based page deduplication and copy-on-write.
 
 use foldhash::fast::FixedState;
 use std::collections::HashSet;
@@ -12,25 +12,24 @@ pub const PAGE: usize = 256;
 #[derive(Default)]
 pub struct PagePool<T> {
     pages: HashSet<Arc<[T; PAGE]>, FixedState>,
-    /// With more than so many it is looked which are not used any more.
+    /// The pool size above which unused pages are removed.
     room: usize,
 }
 
-/// What was never written is the default.
+/// A paged array. Unwritten elements have the default value.
 #[derive(Default)]
 pub struct Pages<T> {
     pages: Vec<Arc<[T; PAGE]>>,
-    /// Those that no pool has.
+    /// The indices of the pages that are not in a pool.
     own: Vec<usize>,
 }
 
 impl<T: Copy + Default + Eq + Hash> Pages<T> {
-    /// Nothing was written from here on.
+    /// Returns an upper bound on the written indices.
     pub fn end(&self) -> usize {
         self.pages.len() * PAGE
     }
 
-    /// An element.
     #[inline]
     pub fn get(&self, place: u32) -> T {
         self.pages.get(place as usize / PAGE).map_or_else(T::default, |page| page[place as usize % PAGE])
@@ -49,7 +48,7 @@ impl<T: Copy + Default + Eq + Hash> Pages<T> {
         Arc::make_mut(page)[place as usize % PAGE] = value;
     }
 
-    /// Takes the pool's pages for those that were written, and gives it the others.
+    /// Replaces modified pages with equal ones from the pool, or adds them to it.
     pub fn share(&mut self, pool: &mut PagePool<T>) {
         for number in self.own.drain(..) {
             let page = &mut self.pages[number];

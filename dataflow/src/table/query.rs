@@ -16,7 +16,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 #[derive(Default)]
 pub struct Tables {
     running: Mutex<BTreeMap<NodeId, SharedTable>>,
-    /// Who wants which table in front of which chunk.
+    /// Pending export requests: the table, the chunk before which to export it, and the reply channel.
     requests: Mutex<Vec<(NodeId, u64, Sender<TableExport>)>>,
 }
 
@@ -36,7 +36,7 @@ impl fmt::Debug for Tables {
 }
 
 impl Tables {
-    /// The operator of a table runs.
+    /// Registers a table whose operator has started.
     pub(crate) fn add(&self, node: NodeId, table: SharedTable) {
         self.running.lock().insert(node, table);
     }
@@ -75,7 +75,7 @@ impl Tables {
             let table = table.read();
             (table.rows_of(key), table.format.clone())
         };
-        // The pipeline does not wait while they are sorted.
+        // Sort outside the lock, so that the pipeline is not blocked.
         Some(found.map(|mut found| {
             let total = found.len();
             let end = offset.saturating_add(limit);
@@ -96,10 +96,10 @@ impl Tables {
         receiver
     }
 
-    /// A table is about to take a chunk.
+    /// Serves the export requests that are due before a table applies `chunk`.
     pub(crate) fn export(&self, node: NodeId, chunk: u64, rows: &TableRows) {
         let due: Vec<_> = self.requests.lock().extract_if(.., |(of, from, _)| *of == node && *from <= chunk).collect();
-        // Who has asked may be gone.
+        // The requester may have dropped its receiver.
         for (.., sender) in due {
             _ = sender.send(TableExport::of(rows));
         }
@@ -107,7 +107,7 @@ impl Tables {
 }
 
 impl TableRows {
-    /// Keys that begin so, with their rows.
+    /// Returns the keys with this prefix, and their rows.
     fn rows_of(&self, key: &[String]) -> Result<Vec<(Packed, Packed)>, String> {
         let parts = &self.table.key;
         if key.len() > parts.len() {
@@ -131,7 +131,8 @@ impl TableRows {
     }
 }
 
-/// What a text may stand for as a part of a key. Where no type is declared, `17` is the text and the number.
+/// Returns the possible values of a key part given as text. Without a declared type, `17` is both a string and a
+/// number.
 fn meanings(part: &TableField, text: &str) -> Result<Vec<Packed>, String> {
     let is_json = part.ty != Type::Str && serde_json::from_str::<serde_json::Value>(text).is_ok();
     let values = std::iter::once(Value::Str(text.into())).chain(is_json.then(|| decode::read(text.trim())));

@@ -1,4 +1,4 @@
-//! Which cell of a row is which field, and rows as columns and maps.
+//! Maps fields to the cells of a row, and converts rows to columns and maps.
 
 use super::packed::{self, NULL, Packed, cell, cells, member, unpack, unpack_key};
 use crate::column::{Column, from_values};
@@ -7,7 +7,7 @@ use rarog_lang::value::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A cell for each known field, and behind them perhaps a map of others.
+/// One cell per known field, optionally followed by a map of the other fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RowFormat {
     fields: Vec<Arc<str>>,
@@ -15,7 +15,6 @@ pub struct RowFormat {
 }
 
 impl RowFormat {
-    /// That of a table.
     pub fn of(table: &Table) -> RowFormat {
         RowFormat {
             fields: table.fields.iter().map(|field| field.name.clone()).collect(),
@@ -23,7 +22,7 @@ impl RowFormat {
         }
     }
 
-    /// What finds a field in rows.
+    /// Returns an accessor for a field.
     pub(super) fn field(&self, name: &str) -> impl Fn(&[u8]) -> &[u8] {
         let place = self.fields.iter().position(|field| **field == *name);
         move |row| match place {
@@ -43,7 +42,7 @@ impl RowFormat {
         Value::Map(Arc::new(map))
     }
 
-    /// A row that an earlier version of the program has stored. Fields that it did not have are null.
+    /// Converts a row stored by an earlier version of the program. Missing fields are null.
     pub fn converted(&self, from: &RowFormat, row: Packed) -> Packed {
         if self == from {
             return row;
@@ -63,7 +62,7 @@ impl RowFormat {
     }
 }
 
-/// A part of these keys of a table, or all parts; `None`: the column is not one of keys.
+/// Builds the column for one key part or the whole key. Returns `None` if `source` is not a key column.
 pub fn key_column<'k>(table: &Table, source: &ColumnSource, keys: impl Iterator<Item = &'k Packed>) -> Option<Column> {
     let part = |key: &Packed, place: usize| unpack_key(cell(key, place), &table.key[place].ty);
     Some(from_values(match source {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub struct RowIndexes(BTreeMap<Vec<Arc<str>>, RowIndex>);
 
-/// By the hash of the fields' values and the slot, how many versions have those values.
+/// The number of versions for each (hash of the field values, slot).
 type RowIndex = BTreeMap<(u64, u32), i32>;
 
 impl RowIndexes {

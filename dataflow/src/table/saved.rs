@@ -1,4 +1,4 @@
-//! A table in snapshots: an entry for each version, so that a key with a long past costs no more than what has changed.
+//! Table snapshots. Each version is its own entry, so a key with a long history costs only its changes.
 
 use super::interner::NONE;
 use super::packed::Packed;
@@ -11,7 +11,7 @@ use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What belongs to no key.
+/// The unkeyed part of a table's state.
 #[derive(Serialize, Deserialize)]
 pub struct SavedTable {
     format: RowFormat,
@@ -23,7 +23,7 @@ pub struct SavedTable {
 /// Key, time and row.
 type SavedVersion = (Packed, i64, Option<Packed>);
 
-/// Names a version. Who has the key can tell the time.
+/// Returns the entry id of a version. The time can be recovered from the id and the key.
 pub(super) fn id(key: &[u8], time: i64) -> EntryId {
     EntryId { hash: hash_bytes(key), check: check_bytes(key) ^ time as u64 }
 }
@@ -47,7 +47,7 @@ impl TableRows {
         });
     }
 
-    /// Takes versions over, or changes of them. Others that use the store go on meanwhile.
+    /// Restores a full or incremental snapshot, without blocking other users of the store for the duration.
     pub fn restore(&mut self, saved: SavedTable, from: &SnapshotReader<'_>) -> Result<(), SnapshotError> {
         self.horizon = saved.horizon;
         self.versions.expire(saved.expired);

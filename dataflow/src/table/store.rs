@@ -1,6 +1,7 @@
-//! What the pipelines of a group share of a table within a process: each key and each row once, and the index of the keys.
+//! The table storage that a group's pipelines share within a process: deduplicated keys and rows, and the key index.
 //!
-//! Invariant: it says nothing of which rows a pipeline has, so no result depends on who else uses it. It goes with its last user.
+//! Invariant: the store does not record which rows a pipeline has, so results never depend on its other users. It is
+//! freed with its last user.
 
 use super::interner::Interner;
 use super::packed::Packed;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 #[derive(Default)]
 pub struct RowStore {
-    /// The number of a key is its *slot*.
+    /// A key's id is its *slot*.
     pub keys: Interner,
     pub rows: Interner,
     pub row_pages: PagePool<u32>,
@@ -26,16 +27,15 @@ impl RowStore {
     }
 }
 
-/// A store and all who use it.
 pub type SharedStore = Arc<RwLock<RowStore>>;
 
 /// Group and table.
 type StoreName = (Arc<str>, Arc<str>);
 
-/// Operators are made on any thread and before their pipelines run, so they find each other here.
+/// A global registry, because operators are built on arbitrary threads before their pipelines run.
 static STORES: Mutex<BTreeMap<StoreName, Weak<RwLock<RowStore>>>> = Mutex::new(BTreeMap::new());
 
-/// The store of a table; without a group one of its own.
+/// Returns the group's store for a table, or a private one if there is no group.
 pub fn open(group: Option<&Arc<str>>, table: &Arc<str>) -> SharedStore {
     let Some(group) = group else { return SharedStore::default() };
     let mut stores = STORES.lock();
@@ -45,7 +45,7 @@ pub fn open(group: Option<&Arc<str>>, table: &Arc<str>) -> SharedStore {
     store
 }
 
-/// Is this the last user of a store? Then nobody finds it any more.
+/// Unregisters the store if the caller is its last user, and returns whether it was.
 pub fn close(store: &SharedStore) -> bool {
     let mut stores = STORES.lock();
     let is_last = Arc::strong_count(store) == 1;

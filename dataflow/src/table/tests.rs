@@ -1,4 +1,4 @@
-//! What pipelines share of a table, and what they give back.
+//! Tests of row sharing between pipelines, and of memory reclamation.
 
 use super::packed::{CellForm, Packed, PackedRows, unpack};
 use super::*;
@@ -18,7 +18,7 @@ fn table_of(group: &str, text: &str) -> TableRows {
     TableRows::new(&plan, node, table)
 }
 
-/// Gives keys the rows `key + time`, or none, and forgets what lookups from this time on do not need.
+/// Sets each key's row to `key + time` or deletes it, then compacts the versions that later lookups do not need.
 fn put(rows: &mut TableRows, keys: std::ops::Range<i64>, time: i64, has_rows: bool) {
     let int = |int| Packed::of(&Value::Int(int), CellForm::Key);
     rows.write(0, |writer| {
@@ -50,7 +50,7 @@ fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
     for round in 1..=20 {
         put(&mut ahead, 0..100, round * 1000, true);
     }
-    assert_eq!(stored(&ahead), (1000, 1100), "who is behind holds its own rows, and none of those between");
+    assert_eq!(stored(&ahead), (1000, 1100), "a lagging pipeline retains no intermediate versions");
     assert_eq!([&ahead, &behind].map(|rows| row(rows, 7, 30_000)), [20_007, 7].map(|int| Some(Value::Int(int))));
 
     drop(behind);

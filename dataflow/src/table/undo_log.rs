@@ -1,5 +1,5 @@
-//! What a table was like a few records ago. It takes whole chunks, and may be some of them ahead of a lookup, which has to see it
-//! as it was behind its own record: else results would depend on where chunks are cut.
+//! Reconstructs recent states of a table. A table applies whole chunks and can be several ahead of a lookup, which must
+//! see it as of its own record. Otherwise results would depend on chunk boundaries.
 
 use super::interner::NONE;
 use super::versions::{DELETED, Version, Versions};
@@ -9,33 +9,33 @@ use std::collections::{BTreeMap, HashMap};
 /// A chunk, and a record in it.
 pub type RecordStamp = (u64, u32);
 
-/// How a change of one version is taken back.
+/// The information to undo a change to one version.
 #[derive(Clone, Copy, Debug)]
 pub struct Undo {
-    /// What has caused the change.
+    /// The record that caused the change.
     pub stamp: RecordStamp,
-    /// The version before it; its row is [`NONE`] if there was none at this time.
+    /// The replaced version. Its row is [`NONE`] if there was none at this time.
     pub old: Version,
-    /// The newest version of the slot before it.
+    /// The slot's newest version before the change.
     pub newest: Option<Version>,
 }
 
-/// By slot, the oldest first.
+/// Undo entries by slot, oldest first.
 #[derive(Default)]
 pub struct UndoLog(HashMap<u32, Vec<Undo>, FixedState>);
 
 impl UndoLog {
-    /// Has nothing changed that a lookup must not see?
+    /// Returns whether there are no changes to hide from lookups.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A version has changed.
+    /// Records a change to a version.
     pub fn push(&mut self, slot: u32, undo: Undo) {
         self.0.entry(slot).or_insert_with(|| Vec::with_capacity(1)).push(undo);
     }
 
-    /// Nobody asks for this chunk or earlier ones any more. `gone` is told the slots and rows of the versions that these replaced.
+    /// Drops the entries up to and including `chunk`. Calls `on_drop` with the slot and row of each replaced version.
     pub fn forget(&mut self, chunk: u64, mut gone: impl FnMut(u32, u32)) {
         self.0.retain(|slot, undos| {
             let over = undos.partition_point(|undo| undo.stamp.0 <= chunk);
@@ -49,8 +49,8 @@ impl UndoLog {
         }
     }
 
-    /// Gives for a slot, a record and an event time the last version that is not later, else the first row. It has to be asked for
-    /// later records first.
+    /// Returns a function that finds a slot's version as of a record and event time, falling back to the first row. It
+    /// must be called in descending record order.
     pub fn rewinding<'t>(&'t self, versions: &'t Versions) -> impl FnMut(u32, RecordStamp, i64) -> Option<Version> {
         let mut rewound: HashMap<u32, RewoundSlot<'_>, FixedState> = HashMap::default();
         move |slot, stamp, time| {
@@ -67,13 +67,13 @@ impl UndoLog {
     }
 }
 
-/// The versions of a slot while its changes are taken back.
+/// The versions of a slot while its changes are being undone.
 struct RewoundSlot<'t> {
     versions: &'t Versions,
     slot: u32,
-    /// Those that are still to be taken back.
+    /// The changes that have not been undone yet.
     undos: &'t [Undo],
-    /// By the times that changes have touched, the nearest versions before and after that none has.
+    /// For each changed time, the nearest unchanged versions before and after it.
     untouched: BTreeMap<i64, [Option<Version>; 2]>,
     /// The versions at these times.
     touched: BTreeMap<i64, Version>,

@@ -4,8 +4,8 @@
 //! slot 7    08:00 row 12 ── 08:10 deleted ── 08:30 row 31
 //!           └────────── past ─────────────┘  └─ newest ─┘
 //! ```
-//! A version *ends* where the next one begins. The newest one ends at once if it is a deletion, and else when it expires.
-//! Invariant: `ended` has exactly the versions that have ended, whatever the order was in which they came.
+//! A version *ends* where the next one begins. The newest one ends immediately if it is a deletion, and otherwise when
+//! it expires. Invariant: `ended` holds exactly the versions that have ended, regardless of their arrival order.
 
 use super::expiry::Expiry;
 use super::interner::{NONE, RESERVED};
@@ -15,43 +15,43 @@ use crate::operators::changed_keys::ChangedKeys;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stands for the row of a version that is a deletion.
+/// The row id that marks a deletion.
 pub const DELETED: u32 = RESERVED;
 
-/// What a key has from a time on.
+/// The row of a key from an event time onward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
     pub time: i64,
-    /// Its number in the store, or [`DELETED`].
+    /// The row's id in the store, or [`DELETED`].
     pub row: u32,
 }
 
 #[derive(Default)]
 pub struct Versions {
-    /// Of the newest ones, by slot.
+    /// The row of each slot's newest version.
     rows: Pages<u32>,
     times: Pages<i64>,
-    /// By slot and time: the row, and a place in `places`.
+    /// Older versions by slot and time: the row, and an index into `places`.
     past: BTreeMap<(u32, i64), (u32, u32)>,
-    /// Snapshots go through dense numbers.
+    /// Dense indices for the older versions, which change tracking needs.
     places: Vec<(u32, i64)>,
     free: Vec<u32>,
     /// End, slot, time.
     ended: BTreeSet<(i64, u32, i64)>,
     pub expiry: Expiry,
-    /// Keys that have a row now.
+    /// The number of keys with a current row.
     count: usize,
     changed_newest: ChangedKeys,
     changed_past: ChangedKeys,
 }
 
 impl Versions {
-    /// None, for rows that last so long, ns.
+    /// `ttl` is in ns.
     pub fn new(ttl: Option<i64>) -> Versions {
         Versions { expiry: Expiry::new(ttl), ..Versions::default() }
     }
 
-    /// Keys that have a row now.
+    /// Returns the number of keys with a current row.
     pub fn count(&self) -> usize {
         self.count
     }
@@ -69,7 +69,7 @@ impl Versions {
         (version.row != NONE).then_some(version)
     }
 
-    /// The same if it is a row that has not expired.
+    /// Returns the newest version, unless it is a deletion or has expired.
     pub fn current(&self, slot: u32) -> Option<Version> {
         self.newest(slot).filter(|newest| self.end_of_newest(*newest).is_none())
     }
@@ -85,7 +85,7 @@ impl Versions {
         self.slots().filter_map(|slot| Some((slot, self.newest(slot)?))).chain(past)
     }
 
-    /// Has each key the same row at all times?
+    /// Returns whether every key has the same row at all times.
     pub fn is_timeless(&self) -> bool {
         self.past.is_empty() && !self.expiry.has_ttl()
     }
@@ -96,7 +96,7 @@ impl Versions {
         if newest.time <= time { Some(newest) } else { self.past_within(slot, i64::MIN, time).next_back() }
     }
 
-    /// The first one that is not earlier.
+    /// Returns the first version of a slot at or after `time`.
     pub fn at_or_after(&self, slot: u32, time: i64) -> Option<Version> {
         let newest = self.newest(slot).filter(|newest| newest.time >= time)?;
         Some(self.past_within(slot, time, i64::MAX).next().unwrap_or(newest))
@@ -110,13 +110,14 @@ impl Versions {
         if newest.row == DELETED { Some(newest.time) } else { self.expiry.expired_at(newest.time) }
     }
 
-    /// Gives a slot this version; with [`NONE`] as its row none at this time. The row that it had at this time, or [`NONE`].
+    /// Sets a slot's version at one time, or removes it if its row is [`NONE`]. Returns the previous row at that time,
+    /// or [`NONE`].
     pub fn set(&mut self, slot: u32, version: Version) -> u32 {
         let Version { time, row } = version;
         let old = self.at_or_before(slot, time).filter(|old| old.time == time);
         let new = Some(version).filter(|_| row != NONE);
         let later = time.checked_add(1).and_then(|time| self.at_or_after(slot, time));
-        // Where one takes the place of another, nothing changes for the one before.
+        // Replacing a version does not affect its predecessor.
         let earlier = time.checked_sub(1).filter(|_| old.is_some() != new.is_some());
         let earlier = earlier.and_then(|time| self.at_or_before(slot, time));
         if let Some(earlier) = earlier {
@@ -134,7 +135,7 @@ impl Versions {
         old.map_or(NONE, |old| old.row)
     }
 
-    /// Adds a version, which this one follows.
+    /// Adds a version whose successor is `next`.
     fn link(&mut self, slot: u32, version: Version, next: Option<Version>) {
         match next.map(|next| next.time).or_else(|| self.end_of_newest(version)) {
             Some(end) => _ = self.ended.insert((end, slot, version.time)),
@@ -157,7 +158,7 @@ impl Versions {
         self.changed_past.touch(place as usize);
     }
 
-    /// Takes a version out, which this one follows.
+    /// Removes a version whose successor is `next`.
     fn unlink(&mut self, slot: u32, version: Version, next: Option<Version>) {
         match next.map(|next| next.time).or_else(|| self.end_of_newest(version)) {
             Some(end) => _ = self.ended.remove(&(end, slot, version.time)),
@@ -172,7 +173,7 @@ impl Versions {
         }
     }
 
-    /// The watermark is here: the rows that expire by that, each with its end and its slot.
+    /// Expires rows up to the watermark. Returns the expiry time and slot of each.
     pub fn expire(&mut self, watermark: i64) -> Vec<(i64, u32)> {
         let due = self.expiry.take_due(watermark);
         let due: Vec<(u32, i64)> =
@@ -191,23 +192,23 @@ impl Versions {
         expired
     }
 
-    /// End, slot and time of the version that has ended first, if more than so many have.
+    /// Returns the end, slot and time of the earliest ended version, if more than `spared` have ended.
     pub fn first_ended(&self, spared: usize) -> Option<(i64, u32, i64)> {
         if self.ended.len() > spared { self.ended.first().copied() } else { None }
     }
 
-    /// Shares what is the same in other pipelines.
+    /// Deduplicates pages against those of other pipelines.
     pub fn share(&mut self, store: &mut RowStore) {
         self.rows.share(&mut store.row_pages);
         self.times.share(&mut store.time_pages);
     }
 
-    /// A version is gone that a snapshot may have.
+    /// Records the removal of a version, for the next snapshot's tombstones.
     pub fn note_gone(&mut self, id: impl FnOnce() -> EntryId) {
         self.changed_newest.remove(id);
     }
 
-    /// Lets a snapshot write the versions that it needs.
+    /// Calls `write` for each version that a snapshot needs.
     pub fn write_changed(
         &mut self,
         into: &mut SnapshotWriter,
@@ -224,7 +225,8 @@ impl Versions {
         }
     }
 
-    /// What is here was restored, and written by this snapshot or later; `None`: the next ones write everything.
+    /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
+    /// rewrite everything.
     pub fn go_on_since(&mut self, snapshot: Option<u64>) {
         self.changed_newest.go_on_since(snapshot);
         self.changed_past.go_on_since(snapshot);

@@ -1,6 +1,6 @@
-//! What one chunk does to a table: upserts and deletes, clears, refreshes, expiry, and compaction.
+//! Applies one chunk to a table: upserts, deletes, clears, refreshes, expiry and compaction.
 //!
-//! Invariant: the row of a key is its version with the latest time, and among several of that time the one that came last.
+//! Invariant: a key's current row is its version with the latest time. On a tie, the last to arrive wins.
 
 use super::interner::NONE;
 use super::packed::{Packed, compare_cells};
@@ -29,7 +29,7 @@ pub struct TableWriter<'t> {
     now: Option<i64>,
     /// See [`TableWriter::note_tolerance`].
     tolerance: Option<i64>,
-    /// The expiries that successors have shown. They belong before the other changes of their records.
+    /// Expiries implied by a newer version. They precede the other changes of their records.
     overdue: Vec<RowChange>,
 }
 
@@ -57,7 +57,7 @@ fn expiry_pos(pos: u64) -> u64 {
 }
 
 impl TableRows {
-    /// Takes a chunk; what has changed by it.
+    /// Applies a chunk and returns its changes.
     pub fn write(&mut self, chunk: u64, write: impl FnOnce(&mut TableWriter<'_>)) -> Arc<Vec<RowChange>> {
         let is_shared = Arc::strong_count(&self.store) > 1;
         let store = self.store.clone();
@@ -90,17 +90,17 @@ impl TableRows {
         changes
     }
 
-    /// Takes a chunk that changes nothing, behind which the watermark is here.
+    /// Advances the watermark past a chunk without changes.
     pub fn skip(&mut self, watermark: i64) {
         self.versions.expiry.advance(watermark);
     }
 
-    /// Nothing expires before the watermark is here.
+    /// Returns a lower bound on the watermark of the next expiry.
     pub fn next_expiry(&self) -> Option<i64> {
         self.versions.expiry.next()
     }
 
-    /// Nothing is forgotten before the watermarks of its lookups are here.
+    /// Returns the lookup watermark at which the next compaction is due.
     pub fn next_compaction(&self) -> Option<i64> {
         let (history, spared) = self.table.history.map_or((HISTORY_NS, PAST_VERSIONS), |history| (history, 0));
         self.versions.first_ended(spared).and_then(|(end, ..)| end.checked_add(history)?.checked_add(1))
@@ -108,12 +108,11 @@ impl TableRows {
 }
 
 impl TableWriter<'_> {
-    /// The table as it is.
     pub fn rows(&self) -> &TableRows {
         self.rows
     }
 
-    /// A key has this row from a time on, or none, until its next version.
+    /// Sets or deletes a key's row from `time` until its next version.
     pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) -> Option<Superseded> {
         if self.rows.by_arrival {
             self.replace(pos, key, time, row);
@@ -133,7 +132,7 @@ impl TableWriter<'_> {
     }
 
     fn put_by_time(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
-        // Without `.delete_when` a removal had no time of its own, and gives way to any row.
+        // Without `.delete_when`, a deletion has no timestamp of its own, so any row overrides it.
         let are_removals_untimed = self.rows.table.deletes.is_none();
         self.add_version(pos, key, time, row, |newest| newest.row == DELETED && are_removals_untimed);
     }
@@ -153,7 +152,8 @@ impl TableWriter<'_> {
         self.add_version(pos, key, time, row, |_| false);
     }
 
-    /// Deletes the row that each key has at `time`, in key order. Later versions stay, unless rows go by arrival.
+    /// Deletes the row that each key has at `time`, in key order. Later versions stay, unless rows are versioned by
+    /// arrival.
     pub fn clear(&mut self, pos: u64, time: i64) -> Option<Superseded> {
         let versions = &self.rows.versions;
         let by_arrival = self.rows.by_arrival;
@@ -198,12 +198,12 @@ impl TableWriter<'_> {
         self.changes.get(first).is_none_or(|change| change.time >= end).then_some(end)
     }
 
-    /// Like [`TableWriter::put`], in the place of all later versions.
+    /// Like [`TableWriter::put`], but replaces all later versions.
     pub fn replace(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
         self.add_version(pos, key, time, row, |_| true);
     }
 
-    /// `gives_way`: is asked of the newest version, if that is later.
+    /// If the newest version is later, `is_replaceable` decides whether it is replaced.
     fn add_version(
         &mut self,
         pos: u64,
@@ -271,7 +271,7 @@ impl TableWriter<'_> {
         self.backlog = waited;
     }
 
-    /// Puts a row that is not for earlier events, even if it is the first of its key.
+    /// Puts a row that does not apply to earlier events, even if it is the first of its key.
     pub fn update(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
         if self.rows.versions.newest(self.store.keys.find(key)).is_none() {
             self.put_by_time(pos, key, TIMELESS, None);
@@ -279,24 +279,25 @@ impl TableWriter<'_> {
         self.put_by_time(pos, key, time, Some(row));
     }
 
-    /// No lookup goes on with this chunk or an earlier one, unless it waits for nothing.
+    /// Skips undo logging during the initial load, if all lookups wait for the load.
     pub fn note_loading(&mut self) {
         self.logs_undos &= !self.rows.do_lookups_wait;
     }
 
-    /// Keeps a version until its refresh is over.
+    /// Stages a version until its refresh ends.
     pub fn stage(&mut self, key: &[u8], time: i64, row: Option<&[u8]>) {
         self.rows.staged.push(acquire(self.store, key, time, row));
     }
 
-    /// Forgets these.
+    /// Discards the staged versions.
     pub fn drop_staged(&mut self) {
         for (slot, version) in std::mem::take(&mut self.rows.staged) {
             release(self.store, slot, version.row);
         }
     }
 
-    /// Takes these in one step of this time. They count whatever their times are; if they are complete, all other rows go.
+    /// Applies the staged versions atomically at `time`, regardless of their own times. With `is_complete`, all other
+    /// rows are deleted.
     pub fn refresh(&mut self, is_complete: bool, pos: u64, time: i64) {
         // A refresh makes one change per key.
         self.tolerance = None;
@@ -326,7 +327,7 @@ impl TableWriter<'_> {
         self.drop_staged();
     }
 
-    /// The staged versions of one slot, in order.
+    /// Applies the staged versions of one slot, which are in time order.
     fn refresh_key(&mut self, versions: &Staged, pos: u64, time: i64) {
         let (slot, latest) = versions[versions.len() - 1];
         let newest = self.rows.versions.newest(slot).unwrap_or(Version { time: TIMELESS, row: NONE });
@@ -346,8 +347,8 @@ impl TableWriter<'_> {
         }
     }
 
-    /// The same for a key with versions in the future. Its previous row is no longer in the content, so the last of
-    /// `present` replaces it at once, whatever its time.
+    /// Refreshes a key that has future versions. Its previous row is not in the new content, so the last of `present`
+    /// replaces it immediately, regardless of its time.
     fn refresh_scheduled(&mut self, key: &[u8], present: &Staged, future: &Staged, pos: u64, time: i64) {
         for (_, version) in present {
             self.put_staged(pos, key, *version);
@@ -363,7 +364,7 @@ impl TableWriter<'_> {
         self.put_by_time(pos, key, version.time, self.store.row(version).cloned().as_deref());
     }
 
-    /// Lets rows expire in front of the record that brings the watermark here.
+    /// Expires rows before the record that advances the watermark to `watermark`.
     pub fn expire(&mut self, record: usize, watermark: i64) {
         let mut expired = self.rows.versions.expire(watermark);
         let keys = &self.store.keys;
@@ -384,11 +385,11 @@ impl TableWriter<'_> {
         }
     }
 
-    /// Forgets what is not needed from a record on, in front of which the watermarks of lookups are here.
+    /// Drops the versions that lookups no longer need. `watermark` is the lookups' watermark before `record`.
     pub fn compact(&mut self, record: usize, watermark: i64) {
         while self.rows.next_compaction().is_some_and(|due| due <= watermark) {
             let Some((horizon, ..)) = self.rows.versions.first_ended(0) else { return };
-            // All of one time together: the order of slots depends on who else uses the store.
+            // Drop all versions with the same end together, because slot order depends on the store's other users.
             while let Some((_, slot, time)) = self.rows.versions.first_ended(0).filter(|(end, ..)| *end <= horizon) {
                 self.set((record as u64) << phase::BITS, slot, Version { time, row: NONE });
             }
@@ -416,7 +417,7 @@ impl TableWriter<'_> {
     }
 
     fn changed(&mut self, mut change: RowChange) {
-        // What stands at one position is put in order by its times.
+        // Changes at one position are sorted by time, so times must not decrease.
         if let Some(last) = self.changes.last().filter(|last| last.pos == change.pos) {
             change.time = change.time.max(last.time);
         }

@@ -1,7 +1,7 @@
 //! Splits a text into chunks of complete records.
 //!
 //! ```text
-//!  bytes ─► UTF-8 ─► …;1\n…;"2\n3"\n…  ─► chunk: the text of some records, where each ends, where they stand in the original
+//!  bytes ─► UTF-8 ─► …;1\n…;"2\n3"\n…  ─► chunk: the text of some records, their ends, and their offset in the original
 //! ```
 //! The cutter does no I/O: the caller pushes bytes and takes chunks. Of an oversized record it keeps only enough to
 //! reject it, so memory stays bounded. Invariant: record boundaries depend only on the text, not on how it is split
@@ -16,7 +16,7 @@ use memchr::{memchr2, memrchr2};
 
 /// A chunk is cut when it has this many bytes.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Bytes of a character at the most.
+/// The maximum length of a UTF-8 character.
 const LONGEST_CHARACTER: usize = 4;
 
 /// How the ends of records are found.
@@ -27,14 +27,14 @@ enum RecordScanner {
     Csv(RowScanner),
 }
 
-/// A record that is too long: its end is looked for, and what stands before that is dropped.
+/// An oversized record, whose excess bytes are dropped while scanning for its end.
 #[derive(Clone, Debug)]
 struct LongRecord {
-    /// Up to here its text is kept.
+    /// The end of the retained text.
     kept: usize,
     /// Bytes of the original that were dropped.
     dropped: u64,
-    /// It ends with its line, because its quotes say nothing.
+    /// Whether it ends at the next line break, because its quotes are malformed.
     by_line: bool,
 }
 
@@ -43,22 +43,22 @@ pub struct TextCutter {
     syntax: TextSyntax,
     decoder: TextDecoder,
     scanner: RecordScanner,
-    /// So many records per chunk; `None`: by size.
+    /// The number of records per chunk, or `None` to cut by size.
     rows: Option<usize>,
-    /// Records of a chunk at the most.
+    /// The maximum number of records per chunk.
     most: usize,
-    /// What has not been handed out, as UTF-8.
+    /// The buffered text, as UTF-8.
     text: Vec<u8>,
-    /// Where in the original it begins.
+    /// The offset of `text` in the original.
     offset: u64,
     /// Ends of whole records.
     ends: Vec<u32>,
-    /// How far the scanner has seen.
+    /// The number of bytes scanned so far.
     scanned: usize,
-    /// Rows that begin before this end with their lines: quotes were misused there.
+    /// Rows that start before this offset end at their line break, because of malformed quotes.
     plain_until: usize,
     long: Option<LongRecord>,
-    /// Bytes of the original that are missing behind the last record. It ends its chunk.
+    /// The number of original bytes dropped after the last record. A gap ends the chunk.
     gap: u64,
     ended: bool,
 }
@@ -89,12 +89,11 @@ impl TextCutter {
         self.most = records.max(1);
     }
 
-    /// Adds bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         let from = self.text.len();
         self.decoder.push(bytes, self.ended, &mut self.text);
         if matches!(self.scanner, RecordScanner::Lines) {
-            // However lines end, they end alike for whoever reads them; an empty one is nothing.
+            // Normalize line endings. CRLF yields an empty line, which is ignored.
             for byte in self.text[from..].iter_mut().filter(|byte| **byte == b'\r') {
                 *byte = b'\n';
             }
@@ -144,14 +143,15 @@ impl TextCutter {
         self.ends.last().map_or(0, |end| *end as usize)
     }
 
-    /// Is there enough for a chunk? Rows that end with their lines stay together: whoever begins behind them finds the same rows.
+    /// Returns whether a chunk is full. Misquoted rows stay in one chunk, so that resuming after it finds the same
+    /// rows.
     fn is_full(&self) -> bool {
         let end = self.behind_records();
         let is_enough = self.rows.map_or(end >= CHUNK_BYTES, |rows| self.ends.len() >= rows);
         self.gap > 0 || (is_enough || self.ends.len() >= self.most) && end >= self.plain_until
     }
 
-    /// Looks for the end of the next record; false: more bytes are needed.
+    /// Scans for the end of the next record. Returns false if more bytes are needed.
     fn find_end(&mut self) -> bool {
         let begin = self.behind_records();
         let from = self.scanned;
@@ -186,13 +186,13 @@ impl TextCutter {
         end.is_some() || is_over
     }
 
-    /// Is there nothing but what stands between JSON values?
+    /// Returns whether the remaining text has only JSON separators.
     fn has_no_value(&self, begin: usize) -> bool {
         let (start, end) = value_span(&self.text[begin..]);
         start == end
     }
 
-    /// The record that was looked at ends here.
+    /// Ends the current record at `end`.
     fn take(&mut self, mut end: usize) {
         if let Some(LongRecord { kept, dropped, .. }) = self.long.take() {
             self.gap = dropped + self.decoder.encoding().width(&self.text[kept..end]);
@@ -204,7 +204,7 @@ impl TextCutter {
         self.scanned = end;
     }
 
-    /// The record goes on in bytes that have not come. Of one that is too long no more is kept.
+    /// Handles an incomplete record, truncating it if it is oversized.
     fn wait(&mut self, begin: usize) {
         let begin = match self.scanner {
             RecordScanner::Json(_) => begin + value_span(&self.text[begin..]).0,
@@ -223,7 +223,7 @@ impl TextCutter {
         self.scanned = self.text.len();
     }
 
-    /// Quotes were misused between these places: the rows that begin there end with their lines.
+    /// Falls back to line-based splitting for the rows between `begin` and a quoting error at `failure`.
     fn end_with_lines(&mut self, begin: usize, failure: usize) -> bool {
         if let Some(long) = &mut self.long {
             long.by_line = true;
@@ -237,8 +237,7 @@ impl TextCutter {
     }
 }
 
-/// A row that goes on in quotes for longer than a record may be: does its second line look like a row, so that the quotes were not
-/// meant to open?
+/// Returns whether an oversized quoted field is probably a stray quote, because its second line looks like a row.
 fn is_misquoted(syntax: &TextSyntax, row: &[u8]) -> bool {
     let TextSyntax::Csv(layout) = syntax else { return false };
     row.len() > MESSAGE_BYTES + LONGEST_CHARACTER
@@ -246,7 +245,7 @@ fn is_misquoted(syntax: &TextSyntax, row: &[u8]) -> bool {
 }
 
 impl RecordScanner {
-    /// At the beginning of a record.
+    /// Creates a scanner at the start of a record.
     fn of(syntax: &TextSyntax) -> RecordScanner {
         match syntax {
             TextSyntax::JsonLines | TextSyntax::Evt => RecordScanner::Lines,

@@ -1,13 +1,13 @@
-//! Whatever the pieces and the chunks are, the records are the same.
+//! Tests that records are independent of read sizes and chunk boundaries.
 
 use super::super::{FormGuess, TextEncoding, TextFormat, guess};
 use super::*;
 use crate::decode::csv::WantedColumns;
 
-/// Records as the decoder gets them, with the places that they have in the original.
+/// Returns the records as the decoder gets them, with their offsets in the original.
 fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) -> Vec<(u64, String)> {
     let FormGuess::Form { form, begin, .. } = guess(bytes, true, Some(format), &WantedColumns::default()) else {
-        panic!("it has a form")
+        panic!("expected a detected format")
     };
     let mut cutter = TextCutter::new(&form, begin, rows);
     let mut records = Vec::new();
@@ -56,7 +56,7 @@ fn rows_are_the_same_in_all_encodings_and_pieces() {
     for bytes in [text.as_bytes(), &cp1252, &utf16] {
         let whole = records(bytes, TextFormat::Csv, bytes.len(), None);
         assert_eq!(texts(&whole), expected);
-        // A place of the original is where the record begins there.
+        // Each offset points to the record's start in the original.
         for (place, record) in &whole {
             let encoding = TextEncoding::of(bytes).0;
             let rest = &bytes[*place as usize..];
@@ -96,7 +96,7 @@ fn of_a_long_record_enough_is_kept_to_refuse_it() {
         for piece in [64 * 1024, text.len()] {
             let cut = records(text.as_bytes(), format, piece, None);
             assert_eq!(cut.len(), 2, "{format:?}");
-            // One that comes whole is there anyway.
+            // A record that arrives in one read is not truncated.
             let kept = if piece == text.len() { text.len() } else { MESSAGE_BYTES + 2 * piece };
             assert!((MESSAGE_BYTES + 1..kept).contains(&cut[0].1.len()), "{format:?}: {}", cut[0].1.len());
             assert!(text[cut[1].0 as usize..].starts_with(&cut[1].1) && cut[1].1.len() < 10);

@@ -19,7 +19,8 @@ pub enum TextEncoding {
     Ascii,
 }
 
-/// Characters of cp1252 from 0x80 on; the others up to 0xff are those of Unicode. Five are not assigned.
+/// The cp1252 characters from 0x80 to 0x9f, five of which are unassigned. All other bytes equal their Unicode code
+/// points.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}', '\u{90}', '‘', '’',
     '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
@@ -32,14 +33,14 @@ impl TextEncoding {
             [0xef, 0xbb, 0xbf, ..] => (TextEncoding::Utf8, 3),
             [0xff, 0xfe, ..] => (TextEncoding::Utf16Le, 2),
             [0xfe, 0xff, ..] => (TextEncoding::Utf16Be, 2),
-            // Without a mark, ASCII characters show it: every other byte is zero.
+            // Without a byte order mark, ASCII in UTF-16 is recognizable by its alternating zero bytes.
             [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] => (TextEncoding::Utf16Le, 0),
             [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => (TextEncoding::Utf16Be, 0),
             _ => (TextEncoding::by_characters(head), 0),
         }
     }
 
-    /// Whether characters of UTF-8 or bytes that are none come more often: a few of the others are errors.
+    /// Chooses by majority between valid multi-byte UTF-8 characters and invalid bytes.
     fn by_characters(head: &[u8]) -> TextEncoding {
         // The last character may be cut off.
         let whole = match std::str::from_utf8(head) {
@@ -65,7 +66,7 @@ impl TextEncoding {
         let width = match self {
             TextEncoding::Utf8 | TextEncoding::Ascii => text.len(),
             TextEncoding::Windows1252 => text.iter().filter(is_first).count(),
-            // Characters of four bytes are two units.
+            // Four-byte characters are surrogate pairs.
             TextEncoding::Utf16Le | TextEncoding::Utf16Be => {
                 2 * (text.iter().filter(is_first).count() + text.iter().filter(|byte| **byte >= 0xf0).count())
             }
@@ -74,11 +75,11 @@ impl TextEncoding {
     }
 }
 
-/// Reads pieces of a text as UTF-8.
+/// An incremental transcoder to UTF-8.
 #[derive(Clone, Debug)]
 pub(super) struct TextDecoder {
     encoding: TextEncoding,
-    /// The beginning of a character whose rest is in the next piece.
+    /// The leading bytes of a character that continues in the next input.
     begun: Vec<u8>,
 }
 
@@ -91,7 +92,7 @@ impl TextDecoder {
         self.encoding
     }
 
-    /// Appends `piece` as UTF-8. UTF-8 input is copied without validation. `is_last` marks the end of input.
+    /// Appends `input` as UTF-8. UTF-8 input is copied without validation. `is_last` marks the end of input.
     pub fn push(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) {
         if self.begun.is_empty() {
             let used = self.read(piece, is_last, text);
@@ -105,7 +106,7 @@ impl TextDecoder {
         self.begun = joined;
     }
 
-    /// Appends what it can; gives the number of bytes that this was.
+    /// Appends all complete characters, and returns the number of bytes consumed.
     fn read(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) -> usize {
         match self.encoding {
             TextEncoding::Utf8 => text.extend_from_slice(piece),
@@ -145,7 +146,7 @@ fn push_char(text: &mut Vec<u8>, character: char) {
     text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
 }
 
-/// Whole characters; half ones, which nothing can follow, become the replacement character.
+/// Transcodes complete UTF-16 characters. Unpaired surrogates become the replacement character.
 fn utf16(piece: &[u8], unit: fn([u8; 2]) -> u16, is_last: bool, text: &mut Vec<u8>) -> usize {
     let (pairs, _) = piece.as_chunks::<2>();
     let is_begun = |pair: &[u8; 2]| (0xd800..0xdc00).contains(&unit(*pair));
@@ -161,7 +162,7 @@ fn utf16(piece: &[u8], unit: fn([u8; 2]) -> u16, is_last: bool, text: &mut Vec<u
 mod tests {
     use super::*;
 
-    /// What comes of a text in pieces of this size, and the encoding in the end.
+    /// Decodes `size` bytes at a time. Returns the text and the final encoding.
     fn read(bytes: &[u8], size: usize) -> (String, TextEncoding) {
         let (encoding, mark) = TextEncoding::of(bytes);
         let mut decoder = TextDecoder::new(encoding);

@@ -1,7 +1,7 @@
 //! Splits a stream of self-delimiting payloads, such as a CBOR sequence, into chunks.
 //!
-//! Such a stream has no marker at which to resynchronize. Bytes that are no payload are passed on as one, to become a
-//! dead letter.
+//! Such a stream has no marker at which to resynchronize. Invalid bytes are passed on as a single payload, which
+//! becomes a dead letter.
 
 use super::{TextChunk, TextSyntax};
 use crate::codec::{Codec, Frame};

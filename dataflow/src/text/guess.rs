@@ -40,7 +40,7 @@ pub enum FormGuess {
     Refused(String),
 }
 
-/// Files that are no texts, by their first bytes, and the way out.
+/// The magic numbers of binary files, each with a hint.
 const BINARY: [(&[u8], &str); 8] = [
     (b"\x1f\x8b", "it is compressed with gzip; unpack it with gunzip"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; unpack it with unzstd"),
@@ -69,7 +69,7 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
     let encoding = decoder.encoding();
     let text = of_same_length(text);
     let is_utf16 = matches!(encoding, TextEncoding::Utf16Le | TextEncoding::Utf16Be);
-    // Other bytes are wrong in JSON, and each record says so.
+    // JSON must be Unicode. Other bytes are reported per record.
     let unicode = if is_utf16 { encoding } else { TextEncoding::Utf8 };
     let form =
         |syntax| FormGuess::Form { form: TextForm { encoding: unicode, syntax }, begin: mark as u64, taken: None };
@@ -95,7 +95,7 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
     }
 }
 
-/// The text, with a sign for each byte that is wrong in it, so that places in it are those of the original.
+/// Replaces each invalid byte with `?`, which preserves offsets.
 fn of_same_length(text: Vec<u8>) -> String {
     let wrong = |text: &[u8]| {
         text.utf8_chunks().map(|chunk| chunk.valid().to_owned() + &"?".repeat(chunk.invalid().len())).collect()
@@ -103,13 +103,13 @@ fn of_same_length(text: Vec<u8>) -> String {
     String::from_utf8(text).unwrap_or_else(|error| wrong(error.as_bytes()))
 }
 
-/// Lines that end with a carriage return alone.
+/// Returns whether lines end with a bare carriage return.
 fn has_old_line_breaks(text: &str) -> bool {
     !text.contains('\n') && text.trim_end().contains('\r')
 }
 
 fn json(text: &str, is_whole: bool, is_utf16: bool, form: impl Fn(TextSyntax) -> FormGuess) -> FormGuess {
-    // What precedes the first record, such as a comment, says nothing.
+    // Ignore anything before the first record, such as a comment.
     let lines = text.split_inclusive('\n').scan(0, |end, line| {
         *end += line.len();
         Some(*end - line.len())
@@ -123,7 +123,7 @@ fn json(text: &str, is_whole: bool, is_utf16: bool, form: impl Fn(TextSyntax) ->
     }
 }
 
-/// Is the first value a record on a line of its own? `None`: its line has not come to its end.
+/// Returns whether the first value is a record on its own line, or `None` if the line is incomplete.
 fn has_record_lines(text: &str, is_whole: bool) -> Option<bool> {
     if text.starts_with('[') {
         return Some(false);
@@ -131,10 +131,11 @@ fn has_record_lines(text: &str, is_whole: bool) -> Option<bool> {
     let (line, has_end) = text.split_once('\n').map_or((text, is_whole), |(line, _)| (line, true));
     let line = line.trim_end();
     match JsonScanner::default().scan(line.as_bytes()) {
-        // Behind a record there is nothing on its line, neither a comma nor another record.
+        // In JSON lines, nothing follows a record on its line.
         Some(end) if end < line.len() => Some(false),
         Some(_) => has_end.then_some(true),
-        // A line that is cut off is a record that says so; indented ones are open behind these signs.
+        // Pretty-printed JSON breaks lines after these characters. Any other open line is a truncated record, reported
+        // later.
         None => has_end.then(|| !line.ends_with(['{', '[', ','])),
     }
 }
@@ -164,7 +165,7 @@ fn rows(found: CsvGuess, text: &str, encoding: TextEncoding, mark: usize) -> For
 mod tests {
     use super::*;
 
-    /// The guess in a word.
+    /// Summarizes the detection result.
     fn shown(head: &[u8], is_whole: bool, format: Option<TextFormat>) -> String {
         match guess(head, is_whole, format, &WantedColumns::default()) {
             FormGuess::Lines { json } => if json { "json lines" } else { "evt lines" }.into(),

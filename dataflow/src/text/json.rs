@@ -7,12 +7,12 @@
 //!   {"type": "B"}          {"type": "B"}
 //! ]
 //! ```
-//! Commas and the brackets of arrays outside of a value stand between records: each element of an array is one. So a record is found
-//! wherever reading begins, without what came before.
+//! Outside a value, commas and array brackets are separators, so each array element is a record. Scanning can therefore
+//! resume at any record without earlier context.
 
 use memchr::memchr2;
 
-/// Looks for the end of a value.
+/// An incremental scanner for the end of a value.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JsonScanner {
     /// Brackets that are open.
@@ -25,17 +25,17 @@ enum JsonPlace {
     /// Between values, or between the parts of one.
     #[default]
     Between,
-    /// In a text.
+    /// In a string.
     Text,
-    /// Behind a backslash in a text.
+    /// After a backslash in a string.
     Escape,
-    /// In something else outside of all brackets, such as a number.
+    /// In an unquoted top-level token, such as a number.
     Bare,
 }
 
 impl JsonScanner {
-    /// Goes on in the bytes that follow those that it has seen: behind how many the value ends that has begun last. Behind an end
-    /// it is between values.
+    /// Continues scanning with the next bytes, and returns the offset at which the current value ends. The scanner is
+    /// then between values.
     pub fn scan(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
@@ -75,14 +75,15 @@ fn is_separator(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | b',' | b'[' | b']')
 }
 
-/// Where in a record its value stands; nothing of it: there are only separators.
+/// Returns the range of the value in a record. It is empty if there are only separators.
 pub(crate) fn value_span(record: &[u8]) -> (usize, usize) {
     let start = record.iter().position(|byte| !is_separator(*byte)).unwrap_or(record.len());
     let end = record.iter().rposition(|byte| !byte.is_ascii_whitespace()).map_or(start, |at| at + 1);
     (start, end.max(start))
 }
 
-/// Appends a value as a line: line breaks between its parts become blanks. One in a text is not JSON, and stays wrong.
+/// Appends a value as one line, replacing line breaks with spaces. A line break in a string is invalid JSON and stays
+/// invalid.
 pub(crate) fn push_line(line: &mut String, value: &str) {
     let mut in_text = false;
     let mut is_escaped = false;
@@ -108,7 +109,7 @@ pub(crate) fn push_line(line: &mut String, value: &str) {
 mod tests {
     use super::*;
 
-    /// The values of a text that comes in pieces.
+    /// Returns the values in a text, scanning `size` bytes at a time.
     fn values(text: &str, size: usize) -> Vec<String> {
         let mut scanner = JsonScanner::default();
         let mut values = Vec::new();

@@ -84,7 +84,7 @@ pub struct TextChunk {
 /// Maps offsets in a chunk to offsets in the original. Ascending queries scan each byte only once.
 pub struct PlaceFinder<'c> {
     chunk: &'c TextChunk,
-    /// A byte of the text, and where it stands in the original.
+    /// The last queried offset, and its offset in the original.
     known: (usize, u64),
 }
 

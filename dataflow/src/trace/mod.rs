@@ -21,7 +21,7 @@ use rarog_lang::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A row in the output of a node. Those of one node are ordered as in its stream.
+/// A row in a node's output. The ids of one node sort in stream order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId {
     pub chunk: u64,
@@ -94,7 +94,7 @@ pub struct RunEvent {
     pub reads: Box<[Value]>,
 }
 
-/// What one node has done with one chunk.
+/// The trace of one node for one chunk.
 #[derive(Debug, Default)]
 pub struct NodeTrace {
     pub rows: Option<Rows>,

@@ -127,7 +127,7 @@ pub struct Retention {
     state: Mutex<RetentionState>,
 }
 
-/// What a replay starts from.
+/// The initial state and input of a replay.
 pub struct RetainedInput {
     pub states: Arc<OperatorStates>,
     /// Not empty.

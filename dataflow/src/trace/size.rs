@@ -1,4 +1,4 @@
-//! Estimates the memory that keeping a batch costs.
+//! Estimates the memory used by retained batches.
 
 use crate::batch::{Chunk, Rows};
 use crate::column::Column;

@@ -1,4 +1,4 @@
-//! Random batches: every physical type, with and without nulls, whatever standing in null rows.
+//! Random batches of every physical type, with and without nulls, and with garbage in null rows.
 
 use crate::kernel::random::Random;
 use rarog_dataflow::batch::{EventTypes, Released, Rows};
@@ -113,7 +113,7 @@ fn prim<T>(random: &mut Random, rows: usize, mut one: impl FnMut(&mut Random) ->
     Prim { valid: valid(random, rows), values: Arc::new((0..rows).map(|_| one(random)).collect()) }
 }
 
-/// Floats with anything in the null rows.
+/// Floats with garbage in the null rows.
 fn floats(random: &mut Random, rows: usize) -> Prim<f64> {
     let mut prim = prim(random, rows, float);
     if let Some(valid) = &prim.valid {
@@ -124,7 +124,7 @@ fn floats(random: &mut Random, rows: usize) -> Prim<f64> {
     prim
 }
 
-/// Texts in two buffers.
+/// Strings spread over both buffers.
 fn texts(random: &mut Random, rows: usize) -> StrColumn {
     let mut buffers = [String::new(), String::new()];
     let two = random.once_in(2);
@@ -150,7 +150,7 @@ fn column(random: &mut Random, kind: Kind, rows: usize) -> Column {
         return Column::Null(rows);
     }
     match kind {
-        // What a batch has need not fit the static type that an expression was made for.
+        // A column's physical type need not match the static type that an expression expects.
         _ if random.once_in(12) => {
             let kind = random.pick(&KINDS);
             from_values((0..rows).map(|_| value(random, kind, 1)).collect())

@@ -1,4 +1,4 @@
-//! Random expressions: mostly of a wanted kind, so that values come out, sometimes of any other.
+//! Random expressions. Most are well-typed, so that they yield non-null values.
 
 use crate::kernel::batches::{COLUMNS, KINDS, Kind, value};
 use crate::kernel::random::Random;
@@ -21,8 +21,9 @@ fn int(int: i64) -> Expr {
 /// Number of [`functions`].
 pub const FUNCTIONS: u32 = 11;
 
-/// User functions: number 0 counts down by calling itself (beyond 128 calls the limit is hit), 1 and 2 are straight, 3
-/// sums up in a loop, 4 calls 1 twice, 5 has statements without a loop, 6 never ends, and those after it are [`branching`].
+/// User functions: 0 counts down recursively (hitting the limit after 128 calls), 1 and 2 are single expressions, 3
+/// sums in a loop, 4 calls 1 repeatedly, 5 has loop-free statements, 6 never terminates, and the rest are
+/// [`branching`].
 pub fn functions() -> Vec<Function> {
     let function = |name: &str, params: &[Type], ret: Type, slots, body| Function {
         name: name.into(),
@@ -65,8 +66,8 @@ pub fn functions() -> Vec<Function> {
     .collect()
 }
 
-/// Functions in which it matters what a branch does: 7 sets a slot that the other way reads, 8 has a branch that is dear
-/// and reads slots, 9 goes on with what a branch has set, 10 has a value that only the interpreter makes.
+/// Functions that test branches: 7 sets a slot that the other branch reads, 8 has an expensive branch that reads slots,
+/// 9 uses a slot set in a branch, and 10 needs the interpreter.
 fn branching() -> [Vec<Stmt>; 4] {
     let p = |slot| b(Expr::Local(slot));
     let positive = || Expr::Binary(BinOp::Gt, p(0), b(int(0)));
@@ -88,16 +89,16 @@ fn branching() -> [Vec<Stmt>; 4] {
 /// Slots of the functions that [`Exprs::user_function`] makes; the first two are parameters.
 const SLOTS: u32 = 5;
 
-/// Makes expressions over columns or, for the body of a function, over its slots.
+/// Generates expressions over columns or, in a function body, over its slots.
 pub struct Exprs<'r> {
     random: &'r mut Random,
     in_function: bool,
-    /// The functions that may be called: all before this one.
+    /// Only functions with a lower index may be called.
     callable: u32,
 }
 
 impl Exprs<'_> {
-    /// Over columns, with calls of functions below this number.
+    /// Creates a generator over columns that calls only functions below `callable`.
     pub fn new(random: &mut Random, callable: u32) -> Exprs<'_> {
         Exprs { random, in_function: false, callable }
     }
@@ -112,7 +113,7 @@ impl Exprs<'_> {
         Function { name: "f".into(), params, ret: exprs.random.pick(&types), slots: SLOTS, body }
     }
 
-    /// The kind of a function's slot, mostly.
+    /// Returns the usual kind of a function's slot.
     fn kind_of(&mut self, slot: u32) -> Kind {
         match slot {
             1 => self.random.pick(&KINDS),
@@ -143,7 +144,7 @@ impl Exprs<'_> {
         statements
     }
 
-    /// Statements that mostly end the function.
+    /// Generates statements that usually end with a return.
     fn arm(&mut self, depth: u32) -> Vec<Stmt> {
         let mut statements = self.statements(depth);
         if !self.random.once_in(4) {
@@ -152,7 +153,7 @@ impl Exprs<'_> {
         statements
     }
 
-    /// A value in a function: mostly of operations that have loops over columns, so that calls can be put in place.
+    /// Generates an expression for a function body. Most are vectorizable, so that calls can be inlined.
     fn item(&mut self, kind: Kind) -> Expr {
         if self.random.once_in(12) { self.expr(kind, 2) } else { self.plain(kind, 2) }
     }
@@ -181,7 +182,7 @@ impl Exprs<'_> {
             Kind::Int | Kind::Float => match self.random.below(6) {
                 0 => Expr::Coalesce(first, second),
                 1 => Expr::Call(self.random.pick(&[Builtin::Abs, Builtin::Round]), vec![*first]),
-                // Dear enough to be evaluated only where it is needed.
+                // Expensive enough to be evaluated only for the rows that need it.
                 2 => Expr::Call(Builtin::Sqrt, vec![*first]),
                 3 if self.callable > FUNCTIONS => {
                     let function = FUNCTIONS + self.random.below((self.callable - FUNCTIONS) as usize) as u32;
@@ -193,13 +194,13 @@ impl Exprs<'_> {
         }
     }
 
-    /// Of any kind, nested at most this deep.
+    /// Generates an expression of any kind, up to this depth.
     pub fn any(&mut self, depth: u32) -> Expr {
         let kind = self.random.pick(&KINDS);
         self.expr(kind, depth)
     }
 
-    /// Probably of a kind.
+    /// Generates an expression that usually has this kind.
     pub fn expr(&mut self, kind: Kind, depth: u32) -> Expr {
         if self.random.once_in(14) {
             let kind = self.random.pick(&KINDS);
@@ -282,7 +283,7 @@ impl Exprs<'_> {
         self.expr(kind, depth)
     }
 
-    /// Probably a number.
+    /// Generates an expression that is usually numeric.
     pub fn number(&mut self, depth: u32) -> Expr {
         self.one_of(&[Kind::Int, Kind::Float, Kind::Any], depth)
     }
@@ -297,7 +298,7 @@ impl Exprs<'_> {
         }
     }
 
-    /// What calls user functions and lambdas, and may hit limits.
+    /// Generates calls to user functions and lambdas, which may hit limits.
     fn function(&mut self, kind: Kind, depth: u32) -> Expr {
         let slot = |slot| Expr::Local(SLOTS + slot);
         match self.random.below(if self.callable > FUNCTIONS { 14 } else { 10 }) {

@@ -1,4 +1,4 @@
-//! Is every function of the language, with every number of arguments, among the expressions that are compared?
+//! Checks that the generated expressions cover every built-in function at every arity.
 
 use crate::kernel::exprs::{Exprs, FUNCTIONS};
 use crate::kernel::pairs;
@@ -8,7 +8,7 @@ use rarog_lang::plan::{Builtin, Expr, Op};
 use std::cell::RefCell;
 use std::collections::HashSet;
 
-/// The functions as the language's description lists them, called; of those that take any number, some numbers.
+/// A call to each function in the language reference. Variadic ones appear with several arities.
 const CALLS: &str = "abs(x) sqrt(x) log(x) ln(x) log10(x) exp(x) sin(x) cos(x) tan(x) floor(x) ceil(x) round(x) round(x,y)
     pow(x,y) min(x,y) min(x,y,z) max(x,y) max(x,y,z) clamp(x,y,z) len(x) reverse(x) first(x) last(x) push(x,y) pop(x) sort(x)
     unique(x) sum(x) avg(x) contains(x,y) get(x,y) set(x,y,z) keys(x) values(x) range(x) range(x,y) map(x,e=>e)
@@ -18,10 +18,10 @@ const CALLS: &str = "abs(x) sqrt(x) log(x) ln(x) log10(x) exp(x) sin(x) cos(x) t
     is_float(x) is_string(x) is_bool(x) is_array(x) is_map(x) coalesce(x) coalesce(x,y) coalesce(x,y,z) if_null(x,y)
     event_time() event_type()";
 
-/// Nested expressions that are looked at; as many as are compared.
+/// The number of nested expressions to inspect, the same as in the differential test.
 const NESTED: u64 = 5_000;
 
-/// A function and its number of arguments; those without a number of their own are named by their form.
+/// A built-in function with its arity, or a function that has its own expression variant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Called {
     Builtin(Builtin, usize),
@@ -44,7 +44,7 @@ fn called(expr: &Expr) -> HashSet<Called> {
     found.into_inner()
 }
 
-/// What a call in a program becomes.
+/// Returns the functions that a call compiles to.
 fn planned(call: &str) -> HashSet<Called> {
     let compiled = compile(&format!("stream S = A .emit(r: {call})\n"), &CompileOptions::default());
     let plan = compiled.plan.unwrap_or_else(|| panic!("{call}: {:?}", compiled.diagnostics));

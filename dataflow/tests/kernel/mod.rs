@@ -1,5 +1,5 @@
-//! Kernels against their definition: for random expressions over random batches every row must have the value, and every
-//! limit the row, that the interpreter gives.
+//! Differential tests of kernels: for random expressions and batches, every value and limit hit must match the
+//! interpreter.
 //!
 //! Sources of expressions: nested ones of all kinds; every operator and function over operands of every physical type;
 //! numbers at the edges of their types; and logic around calls that hit limits, where it matters which operands are evaluated.
@@ -23,7 +23,7 @@ use rarog_lang::plan::{ColumnDef, Expr, Function, Layout};
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// What the interpreter reads of a row.
+/// A row as the interpreter reads it.
 struct Row<'r>(&'r Rows, usize);
 
 impl RecordAccess for Row<'_> {
@@ -47,7 +47,7 @@ impl RecordAccess for Row<'_> {
     }
 }
 
-/// The same value to the last bit: -0.0 is not 0.0 here, 1 is not 1.0.
+/// Compares values bitwise: -0.0 differs from 0.0, and 1 from 1.0.
 fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => a.to_bits() == b.to_bits(),
@@ -65,7 +65,7 @@ fn layout() -> Layout {
     Layout { columns: (0..COLUMNS).map(column).collect(), open: false }
 }
 
-/// Compares one kernel with the interpreter: how many rows have a value, or where they differ.
+/// Compares one kernel with the interpreter. Returns the number of non-null results, or the first difference.
 fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize, String> {
     let mut evaluator = Evaluator::new(functions.clone());
     let mut values = Vec::new();
@@ -105,12 +105,12 @@ fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize,
     Ok(values.iter().filter(|value| **value != Value::Null).count())
 }
 
-/// A number in the environment.
+/// Reads a number from an environment variable.
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Checks as many cases as asked for, each made from its own seed: an expression, and functions beside the usual ones.
+/// Checks the configured number of cases. Each seed generates an expression, a batch and any extra functions.
 fn check_cases(default: u64, mut case: impl FnMut(u64, &mut Random) -> (Expr, Rows, Vec<Function>)) {
     let first = number("RAROG_KERNEL_SEED").unwrap_or(1);
     let cases = number("RAROG_KERNEL_CASES").unwrap_or(default);

@@ -8,7 +8,7 @@ use rarog_lang::plan::{BinOp, Builtin, Expr, UnOp};
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
-/// What is applied.
+/// The operation under test.
 #[derive(Clone, Debug)]
 enum Operation {
     Unary(UnOp),
@@ -69,7 +69,7 @@ fn of_one() -> impl Iterator<Item = Operation> {
     let types =
         [Type::Bool, Type::Int, Type::Float, Type::Str, Type::Time, Type::Duration, Type::Array(Type::Int.into())];
     let others = [Operation::IsNull, Operation::Inlined(1), Operation::Inlined(5)];
-    // What matters of an array of constants is much.
+    // Repeated, because the result depends heavily on the array's contents.
     let others = others.into_iter().chain(std::iter::repeat_n(Operation::InConstants, 30));
     let signs = [UnOp::Neg, UnOp::BitNot, UnOp::Not].map(Operation::Unary);
     signs.into_iter().chain(types.map(Operation::Convert)).chain(others).chain(UNARY.map(Operation::Call))
@@ -94,7 +94,7 @@ fn of_three() -> impl Iterator<Item = Operation> {
 }
 
 impl Shape {
-    /// With random columns and constants of these kinds.
+    /// Builds the expression with random columns and constants of these kinds.
     pub fn expr(&self, random: &mut Random) -> Expr {
         let mut operands: Vec<Expr> = self.1.iter().map(|(kind, constant)| operand(random, *kind, *constant)).collect();
         let kind = self.1[0].0;
@@ -153,14 +153,14 @@ const OPERATORS: [BinOp; 17] = {
     [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr]
 };
 
-/// A column of values, in place of the first of a batch.
+/// Returns a random batch whose first column has these values.
 fn rows_of(values: &[Value]) -> Rows {
     let mut rows = batch(&mut Random::new(0), values.len());
     rows.columns[0] = from_values(values.to_vec());
     rows
 }
 
-/// Numbers at the edges of ints and floats with each other, as columns and as constants.
+/// Returns all pairs of int and float edge cases, as columns and as constants.
 pub fn edges() -> Vec<(Expr, Rows)> {
     let kinds = [INTS.map(Value::Int).to_vec(), FLOATS.map(Value::Float).to_vec()];
     let columns = kinds.each_ref().map(|values| rows_of(values));

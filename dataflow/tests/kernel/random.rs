@@ -1,6 +1,5 @@
-//! A seeded source of random numbers (splitmix64): a case is its seed.
+//! A seeded random number generator (splitmix64), so that a seed reproduces its test case.
 
-/// The source.
 pub struct Random(u64);
 
 impl Random {

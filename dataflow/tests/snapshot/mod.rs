@@ -1,9 +1,10 @@
-//! Cut anywhere, by random records through every operator that has state: a run that is ended behind a barrier and gone on
-//! with by another one, with another number of workers, gives what one run without a cut gives, record for record.
+//! Checkpoint tests of every stateful operator on random input. A run that is stopped at any barrier and resumed with a
+//! different number of workers must produce exactly the results of an uninterrupted run.
 //!
-//! A state goes through bytes on its way. What operators mean is held elsewhere, but for tables; here two runs are compared.
+//! State is serialized in between. These tests only compare two runs. Operator semantics are tested elsewhere, except
+//! for tables.
 //!
-//! `RAROG_PROGRAMS` is how many long inputs each program gets, `RAROG_SEED` a single one of them.
+//! `RAROG_PROGRAMS` sets the number of long inputs per program, and `RAROG_SEED` selects one of them.
 
 mod random;
 mod replicas;
@@ -137,12 +138,13 @@ const PROGRAMS: [(&str, &str); 32] = [
     ),
 ];
 
-/// Where a run is cut, and its number of workers.
+/// Generates restart points, each with a number of workers.
 fn legs() -> impl Strategy<Value = Vec<(usize, usize)>> {
     proptest::collection::vec((1..25_usize, prop_oneof![Just(1), Just(2), Just(4)]), 1..5)
 }
 
-/// The same to the letter, but for the last digits of a standard deviation (`sd`): it is rounded as its parts were merged.
+/// Compares lines exactly, except for the last digits of a standard deviation (`sd`), whose rounding depends on merge
+/// order.
 fn alike(a: &str, b: &str) -> bool {
     let a = without_spread(a);
     let b = without_spread(b);
@@ -200,7 +202,7 @@ fn check(name: &str) {
         None => 0..number("RAROG_PROGRAMS").unwrap_or(1),
     };
     for seed in seeds {
-        // Changes upon changes, from many keys of which most are not heard any more.
+        // Chained incremental snapshots over many keys, most of which become inactive.
         let input = waves(seed, 400);
         let rows = 3 + seed as usize % 7;
         let every = 1 + seed as usize % 3;
@@ -262,7 +264,7 @@ cut! {
     tables_of_streams: "tables of streams",
 }
 
-/// Programs that keep the records of each key apart.
+/// Programs that are partitioned by key.
 const BY_KEY: [(&str, &str); 13] = [
     (
         "tumbling",
@@ -320,7 +322,7 @@ fn what_replicas_hold_goes_on_in_one_whose_time_is_that_of_the_last() {
             let rows = 1 + seed as usize % 7;
             let replicas = 2 + seed as usize % 3;
             let place = 40 + seed as usize * 37 % 320;
-            // Times that fall are late for some of the replicas only.
+            // Out-of-order records would be late on only some replicas.
             let input =
                 if name.starts_with("disorder") { waves(seed, 400) } else { random::in_order(waves(seed, 400)) };
             let mut whole = run(&plan, Part::whole(&input, rows), 1);

@@ -1,4 +1,4 @@
-//! Random records: JSON lines of two types, with keys that are equal and look different, and times that run behind.
+//! Random JSON lines of two event types, with out-of-order times and equal keys in different representations.
 
 use proptest::prelude::*;
 
@@ -28,12 +28,12 @@ pub fn lines() -> impl Strategy<Value = Lines> {
     })
 }
 
-/// Records that are always the same.
+/// Returns deterministic records.
 pub fn fixed(count: usize) -> Lines {
     (0..count).map(|index| line("A", index as i64 / 2, index % 6, index as i64 % 20, index % 4)).collect()
 }
 
-/// Numbers below the bounds that it is given.
+/// Returns a seeded generator of numbers below a given bound.
 pub fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
     move |bound| {
@@ -42,7 +42,7 @@ pub fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
     }
 }
 
-/// Records of many keys that come in waves: each is heard for a while, falls silent, and some come again.
+/// Generates keys in waves: each is active for a while and then falls silent, and some reappear.
 pub fn waves(seed: u64, count: usize) -> Lines {
     let mut below = numbers(seed);
     let mut seconds = 100;
@@ -60,12 +60,12 @@ pub fn waves(seed: u64, count: usize) -> Lines {
     (0..count).map(record).collect()
 }
 
-/// Where a run is cut that is restored again and again, and its numbers of workers.
+/// Returns the restart points and worker counts for a run that is restored repeatedly.
 pub fn many_legs(seed: u64) -> Vec<(usize, usize)> {
     (0..12).map(|leg| (1 + (seed as usize * 7 + leg * 5) % 11, [1, 2, 4][(seed as usize + leg) % 3])).collect()
 }
 
-/// The same records, so that none has an earlier time than the one before it.
+/// Sorts records by time.
 pub fn in_order(mut lines: Lines) -> Lines {
     let time = |line: &String| {
         let (_, rest) = line.split_once(r#""ts":"#).expect("each has a time");

@@ -1,5 +1,5 @@
-//! Replicas that divide the records of a program by its key, each with its own records and so with its own clock, and one run that goes on
-//! with what all of them hold.
+//! Runs replicas that partition the input by key, each with its own clock, then resumes a single run from their merged
+//! state.
 
 use crate::snapshot::random::Lines;
 use crate::snapshot::run::{CLOCK, Part, Ran, run, stored};
@@ -10,14 +10,14 @@ use rarog_lang::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The replica that has a key.
+/// Returns the replica that owns a record's key.
 fn replica(line: &str, replicas: usize) -> usize {
     let (_, rest) = line.split_once(r#""k":""#).expect("each record has a key");
     let (key, _) = rest.split_once('"').expect("it ends");
     peer(bin(hash_values(&[Value::Str(key.into())])), replicas)
 }
 
-/// Runs the records before a place on so many replicas, and the others on one that has their states.
+/// Runs the records before `place` on `replicas` replicas, and the rest on one that restores their merged state.
 pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, place: usize) -> Ran {
     let (before, behind) = input.split_at(place);
     let mut all = Ran::default();
@@ -29,13 +29,13 @@ pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, pla
         // The end of the input would end event time, too.
         own.extend(std::iter::repeat_n(String::new(), 2 * rows));
         let ran = run(plan, Part { last, changes: Some(2), ..Part::whole(&own, rows) }, 1);
-        let states = stored(&newest_states(&ran.snapshots).expect("they are whole"));
+        let states = stored(&newest_states(&ran.snapshots).expect("valid checkpoints"));
         left.push(ReplicaStates { states, sources: None });
         all.outputs.extend(ran.outputs);
         all.dead += ran.dead;
         chunks = chunks.max(last + 1);
     }
-    // Chunks have numbers that no replica has seen, and the first one has no records.
+    // Chunk numbers continue after those of all replicas, and the first chunk is empty.
     let mut rest: Lines = vec![String::new(); (chunks + 1) * rows];
     rest.extend_from_slice(behind);
     let joined = join_watermarks(plan, CLOCK, left).expect("it is their program");

@@ -1,4 +1,4 @@
-//! Runs a part of an input, from a barrier to a barrier.
+//! Runs the part of an input between two barriers.
 
 use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
@@ -13,7 +13,7 @@ use rarog_lang::plan::{Op, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Chunks `first..=last` of an input that is cut into chunks of so many lines; one empty chunk, the end, is behind them.
+/// Chunks `first..=last` of an input split into chunks of `rows` lines. A final empty chunk ends the input.
 #[derive(Clone)]
 pub struct Part<'i> {
     pub input: &'i [String],
@@ -21,9 +21,9 @@ pub struct Part<'i> {
     pub first: usize,
     pub last: usize,
     pub states: OperatorStates,
-    /// Those that have their states already, for one worker.
+    /// Operators with preloaded state, for a single worker.
     pub operators: Option<Arc<PreparedOperators>>,
-    /// Behind how many chunks there is a snapshot of what has changed; `None`: there is one of everything at the end.
+    /// The number of chunks between incremental snapshots. `None` takes one full snapshot at the end.
     pub changes: Option<usize>,
 }
 
@@ -44,13 +44,13 @@ impl<'i> Part<'i> {
     }
 }
 
-/// What a run has given.
+/// The results of a run.
 #[derive(Default)]
 pub struct Ran {
-    /// Node and record, node by node in order.
+    /// Pairs of node and record, sorted by node.
     pub outputs: Vec<(u32, String)>,
     pub dead: u64,
-    /// By the chunk that they are behind.
+    /// Keyed by the last chunk that the snapshot covers.
     pub snapshots: BTreeMap<u64, OperatorStates>,
 }
 
@@ -97,7 +97,7 @@ pub fn plan(text: &str) -> Arc<Plan> {
     Arc::new(compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics)))
 }
 
-/// Runs a part on so many workers; the barrier is behind its last chunk.
+/// Runs a part on `workers` workers, with a barrier after its last chunk.
 pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
     let decoder = Arc::new(Decoder::new(plan));
     let mut carry_chain = TimeCarryChain::default();
@@ -133,7 +133,7 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
     ran
 }
 
-/// Runs an input in legs of so many chunks on so many workers, then the rest on one. `changes`: see [`Part::changes`].
+/// Runs an input in legs of `(chunks, workers)`, then the rest on one worker. For `changes`, see [`Part::changes`].
 pub fn in_legs(
     plan: &Arc<Plan>,
     input: &[String],
@@ -157,7 +157,7 @@ pub fn in_legs(
         whole.snapshots.extend(ran.snapshots);
         part.states = stored(&newest_states(&whole.snapshots).unwrap());
         if leg % 3 == 2 {
-            // As if it had come from elsewhere: the next run writes all of it again, little by little.
+            // Treat the state as imported, so that the next run rewrites all of it incrementally.
             for state in part.states.values_mut() {
                 state.since = None;
             }
@@ -168,7 +168,7 @@ pub fn in_legs(
     whole
 }
 
-/// Operators that got their states behind an earlier snapshot, and then what was written since.
+/// Restores operators from an earlier snapshot, then applies the later changes.
 fn followed(plan: &Arc<Plan>, snapshots: &BTreeMap<u64, OperatorStates>) -> Option<Arc<PreparedOperators>> {
     let known = *snapshots.keys().nth(snapshots.len() / 2)?;
     let until: BTreeMap<u64, OperatorStates> =
@@ -181,7 +181,7 @@ fn followed(plan: &Arc<Plan>, snapshots: &BTreeMap<u64, OperatorStates>) -> Opti
     Some(Arc::new(operators))
 }
 
-/// States as they come back from where their parts are stored.
+/// Round-trips states through their stored parts.
 pub fn stored(states: &OperatorStates) -> OperatorStates {
     let again = |state: &OperatorState| {
         let mut stored = OperatorState { version: state.version, since: state.since, ..OperatorState::default() };

@@ -1,4 +1,4 @@
-//! Avro to JSON. A union is its value, and logical types are timestamps, dates, times and numbers as JSON has them.
+//! Avro to JSON. Unions are unwrapped, and logical types become JSON timestamps, dates, times and numbers.
 
 use super::AvroSchema;
 use crate::codec::{DecodedPayload, Rejection};
@@ -7,7 +7,8 @@ use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, UuidSchema};
 use data_encoding::HEXLOWER;
 use std::fmt::Display;
 
-/// How many more items a collection may have than the payload has bytes. Only nulls and empty records take no bytes.
+/// The number of items by which a collection may exceed the payload's byte count. Only nulls and empty records take no
+/// bytes.
 const EMPTY_ITEMS: u64 = 65_536;
 const DAY_NS: i128 = 86_400_000_000_000;
 
@@ -69,7 +70,7 @@ impl<'p> AvroReader<'p> {
                 return Ok(());
             }
             if count < 0 {
-                // The size of the block.
+                // Skip the block's byte size.
                 self.long()?;
             }
             allowed = allowed

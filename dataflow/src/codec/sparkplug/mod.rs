@@ -155,9 +155,9 @@ fn advance(node: &mut EdgeNode, topic: &SparkplugTopic<'_>, payload: &Payload) -
         return false;
     };
     node.time = node.time.max(payload.timestamp.unwrap_or_default());
-    // A subscription without the node's own messages sees a new session only by the births of devices.
+    // A subscription that excludes node messages detects a new session only through device births.
     let may_restart = topic.kind == MessageKind::Birth && !node.births.contains_key("");
-    // The same number again is a redelivery.
+    // A repeated sequence number is a redelivery.
     node.seq.replace(seq).is_some_and(|last| seq != last.wrapping_add(1) && seq != last && !may_restart)
 }
 

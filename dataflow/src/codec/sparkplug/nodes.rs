@@ -1,4 +1,4 @@
-//! What births have announced about edge nodes and their devices, and the sequence numbers of their messages.
+//! Per-node state: metric definitions from birth messages, and sequence numbers.
 //!
 //! Invariant: the state holds at most [`STATE_LIMIT_BYTES`].
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The approximate memory that the definitions of all nodes may take.
 const STATE_LIMIT_BYTES: usize = 64 << 20;
-/// What an entry of a map costs beside its text.
+/// The overhead of a map entry, excluding its string.
 const ENTRY_BYTES: usize = 64;
 
 /// Edge nodes by `group/node`.
@@ -24,9 +24,9 @@ pub struct EdgeNodes {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EdgeNode {
-    /// Of its last message.
+    /// The sequence number of the last message.
     pub seq: Option<u8>,
-    /// Of its last NBIRTH. The NDEATH of the same session repeats it.
+    /// The `bdSeq` of the last NBIRTH. The NDEATH of the same session repeats it.
     pub bd_seq: Option<u64>,
     /// The latest payload timestamp of this session, in ms.
     pub time: u64,
@@ -94,7 +94,7 @@ impl EdgeNodes {
             self.resize(0, id.len() + 2 * ENTRY_BYTES)?;
             self.nodes.insert(id.into(), EdgeNode::default());
         }
-        Ok(self.nodes.get_mut(id).expect("it was added"))
+        Ok(self.nodes.get_mut(id).expect("inserted above"))
     }
 
     /// Replaces the definitions of a device. The birth of the node itself also invalidates those of its devices.

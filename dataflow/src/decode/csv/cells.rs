@@ -1,16 +1,15 @@
-//! The fields of a row: what stands between delimiters, without the blanks and quotes around it.
+//! Splits a CSV row into fields, stripping surrounding whitespace and quotes.
 
 use std::borrow::Cow;
 
-/// A field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CsvCell<'r> {
     pub text: Cow<'r, str>,
-    /// It was in quotes.
     pub quoted: bool,
 }
 
-/// The fields of a row without its line break; `None`, as the last one: its quotes do not close at its end.
+/// Iterates over the fields of a row that has no line terminator. A misquoted field yields `None` and ends the
+/// iteration.
 pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<CsvCell<'_>>> {
     let mut rest = Some(row);
     std::iter::from_fn(move || {
@@ -21,7 +20,7 @@ pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<Csv
     })
 }
 
-/// The first field, and what stands behind its delimiter, if it has one.
+/// Returns the first field and, if a delimiter follows it, the rest of the row.
 fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
     let is_blank = |c: char| matches!(c, ' ' | '\t') && c != char::from(delimiter);
     if let Some(inside) = row.trim_start_matches(is_blank).strip_prefix('"') {
@@ -37,7 +36,7 @@ fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
     Some((CsvCell { text: Cow::Borrowed(text.trim_matches(is_blank)), quoted: false }, rest))
 }
 
-/// A text up to the quote that closes it, and what follows that. Two quotes are one of the text.
+/// Returns the text up to the closing quote, and the remainder. A doubled quote is an escaped quote.
 fn quoted(inside: &str) -> Option<(Cow<'_, str>, &str)> {
     let mut from = 0;
     let mut has_quotes = false;

@@ -1,6 +1,7 @@
-//! The columns of a text as the fields that a program reads.
+//! Maps CSV columns to the fields that a program reads.
 //!
-//! Spreadsheets have `Event Type` where a program says `event_type`, and only the program knows that `1.50` is a text.
+//! Spreadsheets have `Event Type` where a program has `event_type`, and only the declaration shows that `1.50` is a
+//! string.
 
 use super::{CellContent, CsvLayout, DeclaredCell};
 use crate::decode::tables::{InputField, InputTable, InputTables, TIME_NAMES};
@@ -9,12 +10,12 @@ use rarog_lang::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Fields that say which type an event has.
+/// Fields that hold the event type.
 const TYPES: [&str; 2] = ["event_type", "type"];
-/// Columns that tell the time of a record if the program declares none, however they are written.
+/// Default timestamp columns if the program declares none. They match regardless of case and punctuation.
 const TOLD_TIMES: [&str; 2] = ["timestamp", "ts"];
 
-/// The fields that all events which have them declare as numbers, or as bools.
+/// The fields that are declared consistently across events as numbers or as bools.
 #[derive(Debug, Default)]
 pub(in crate::decode) struct DeclaredCells(BTreeMap<Arc<str>, DeclaredCell>);
 
@@ -44,13 +45,13 @@ impl CsvLayout {
         self
     }
 
-    /// The same columns, under the names and with the contents that the inputs of a plan declare.
+    /// Applies the field names and types that the plan's inputs declare.
     pub(in crate::decode) fn fitted(mut self, tables: &InputTables) -> CsvLayout {
         let fields = fields(tables);
         let is_column = |name: &str| self.columns.iter().any(|column| *column.name == *name);
         let mut missing: BTreeMap<String, Option<Arc<str>>> = BTreeMap::new();
         for name in fields.keys().filter(|name| !is_column(name)) {
-            // Two fields that differ in this alone have no column.
+            // Two fields with the same normalized name are ambiguous, so neither gets a column.
             missing.entry(letters(name)).and_modify(|other| *other = None).or_insert(Some(name.clone()));
         }
         for name in TOLD_TIMES.into_iter().filter(|name| !is_column(name) && !fields.contains_key(*name)) {
@@ -68,7 +69,7 @@ impl CsvLayout {
         for column in &mut self.columns {
             let undeclared = if TIME_NAMES.contains(&&*column.name) { CellContent::Time } else { CellContent::Any };
             let content = fields.get(&column.name).copied().unwrap_or(undeclared);
-            // What looks like days of a spreadsheet is that where a time is meant.
+            // Apparent spreadsheet serial dates are converted only in timestamp columns.
             column.content = match (column.content, content) {
                 (CellContent::Day, CellContent::Time) if !counts_days => CellContent::Day,
                 (CellContent::Day, CellContent::Any) => CellContent::Any,
@@ -78,7 +79,7 @@ impl CsvLayout {
         self
     }
 
-    /// The fields that an event has to give and no column has, in words.
+    /// Returns an error message if the event requires fields that have no column.
     pub(in crate::decode) fn missing(&self, input: &InputTable) -> Option<String> {
         let has = |field: &InputField| self.columns.iter().any(|column| column.name == field.name);
         let is_read = |field: &InputField| {
@@ -95,12 +96,12 @@ impl CsvLayout {
     }
 }
 
-/// Is it a field, and not what an event says to tables?
+/// Returns whether this is a data field rather than table change metadata.
 fn is_field(field: &&InputField) -> bool {
     ![TABLE_MEMBER, CHANGE_MEMBER].contains(&&*field.name)
 }
 
-/// What each field holds; `Any` where two events differ.
+/// Returns the content type of each field, or `Any` where events disagree.
 fn fields(tables: &InputTables) -> BTreeMap<Arc<str>, CellContent> {
     let mut fields: BTreeMap<Arc<str>, CellContent> = TYPES.map(|name| (name.into(), CellContent::Text)).into();
     for field in tables.inputs.iter().flat_map(|input| &input.fields).filter(is_field) {
@@ -119,12 +120,12 @@ fn fields(tables: &InputTables) -> BTreeMap<Arc<str>, CellContent> {
     fields
 }
 
-/// What is left of a name without case, blanks and signs.
+/// Lowercases a name and removes whitespace and punctuation.
 pub(super) fn letters(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-/// `Temperature` of `Temperature [°C]` or `Temperature (°C)`.
+/// Strips the unit from a name like `Temperature [°C]` or `Temperature (°C)`.
 pub(super) fn without_unit(name: &str) -> &str {
     let bracket = name.find(['[', '(']).filter(|at| *at > 0 && name.trim_end().ends_with([']', ')']));
     bracket.map_or(name, |at| &name[..at])

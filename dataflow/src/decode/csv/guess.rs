@@ -1,12 +1,12 @@
-//! The layout of a text that nobody has described, out of its first lines.
+//! Infers the CSV layout from the first lines.
 //!
 //! ```text
 //! Weekly report;;              ─┐ above the header
 //! ;;                           ─┘
-//! at;sensor;Temp. (°C)         ─  the header: the first row that names all that a program reads, else that is more than half filled
-//! 2026-01-01;s1;21,5           ─  `;` because most rows are as wide then, a decimal comma because of 21,5
+//! at;sensor;Temp. (°C)         ─  the header: the first row that names all required fields, or else is more than half filled
+//! 2026-01-01;s1;21,5           ─  `;` because it gives the most consistent row width, a decimal comma because of 21,5
 //! ```
-//! Invariant: a row that holds values is never taken for a header, which would lose it; such a text is refused.
+//! Invariant: a data row is never mistaken for a header, which would drop it. Such input is rejected.
 
 use super::cells::{CsvCell, cells};
 use super::declared::letters;
@@ -18,24 +18,23 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// In the order in which they are preferred if a text can be read with several: a comma is the likeliest to be part of a field.
+/// In order of preference when several would work. A comma is the most likely to occur inside a field.
 const DELIMITERS: [u8; 4] = [b'\t', b';', b'|', b','];
-/// Rows that are looked at.
+/// The maximum number of rows to sample.
 const ROWS_LIMIT: usize = 200;
-/// Characters that are shown of a row.
+/// The maximum number of characters of a row in an error message.
 const SHOWN_CHARS: usize = 60;
 
-/// What the first lines show.
+/// The result of layout inference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvGuess {
     pub layout: CsvLayout,
-    /// Behind the header: where the first row begins, in bytes.
+    /// The byte offset of the first row after the header.
     pub begin: usize,
-    /// The line in which the header is, from 1; 0 if there is none.
+    /// The 1-based line number of the header, or 0 if there is none.
     pub header_line: usize,
 }
 
-/// A row of the first lines.
 struct SampleRow<'t> {
     span: Range<usize>,
     cells: Vec<CsvCell<'t>>,
@@ -50,23 +49,23 @@ impl SampleRow<'_> {
         self.cells.iter().all(|cell| cell.quoted || cell.text.is_empty())
     }
 
-    /// Its non-empty cells, normalized for comparison with field names.
+    /// Returns the non-empty cells, normalized for comparison with field names.
     fn names(&self) -> BTreeSet<String> {
         self.cells.iter().filter(|cell| !cell.text.is_empty()).map(|cell| letters(&cell.text)).collect()
     }
 }
 
-/// What a program says about the columns of a text.
+/// The columns that a program expects.
 #[derive(Clone, Debug, Default)]
 pub struct WantedColumns {
-    /// Fields of which a header has all: for each event that a program reads those that it needs.
+    /// The required fields of each event that the program reads. A header contains at least one of these sets.
     pub headers: Vec<Vec<Arc<str>>>,
     /// `fields:`, the column names if there is no header.
     pub fields: Vec<Arc<str>>,
 }
 
-/// Guesses the layout. `is_whole`: these are all lines that there are, or that are waited for. `None`: more are needed; the error
-/// says why it cannot be read.
+/// Infers the layout. `is_whole` means that no more lines will be supplied. Returns `None` if more lines are needed, or
+/// an error if the input is unreadable.
 pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Option<CsvGuess>, String> {
     let (said, above) = separator_line(text);
     let sample = |delimiter: u8| rows(text, above, delimiter, is_whole);
@@ -154,8 +153,8 @@ fn layout_of_fields(samples: Vec<Sample<'_>>, fields: &[Arc<str>], is_whole: boo
 }
 
 impl CsvLayout {
-    /// Columns of these names for rows without a header, such as a message: only what stands between their fields, and how numbers are
-    /// written, is guessed.
+    /// Creates a layout with these column names for headerless rows, such as a message. Only the delimiter and the
+    /// number format are inferred.
     ///
     /// ```
     /// use rarog_dataflow::decode::csv::CsvLayout;
@@ -173,7 +172,7 @@ impl CsvLayout {
     }
 }
 
-/// The delimiter in a first line `sep=;`, which spreadsheets write for each other, and where the lines behind it begin.
+/// Parses a leading `sep=;` line, as written by spreadsheets. Returns the delimiter and the offset of the next line.
 fn separator_line(text: &str) -> (Option<u8>, usize) {
     let end = text.find('\n').map_or(text.len(), |at| at + 1);
     let line = text[..end].trim_end_matches(['\r', '\n']).trim_matches('"');
@@ -186,7 +185,8 @@ fn separator_line(text: &str) -> (Option<u8>, usize) {
 
 type Sample<'t> = (u8, Vec<SampleRow<'t>>);
 
-/// The row that names all that is wanted, with the delimiter with which most rows behind it are as wide: the places of both.
+/// Finds the row that names all required fields, preferring the delimiter for which most later rows match its width.
+/// Returns the indices of the sample and the row.
 fn wanted_header(samples: &[Sample<'_>], wanted: &WantedColumns) -> Option<(usize, usize)> {
     let wanted: Vec<BTreeSet<String>> = wanted.headers.iter().map(|fields| normalized(fields)).collect();
     let names_all = |row: &SampleRow<'_>| {
@@ -203,7 +203,7 @@ fn wanted_header(samples: &[Sample<'_>], wanted: &WantedColumns) -> Option<(usiz
     best.map(|(_, std::cmp::Reverse(sample), header)| (sample, header))
 }
 
-/// The delimiter with which more rows are equally wide; the one before if they are as many.
+/// Picks the sample with more rows of equal width, or the earlier one on a tie.
 fn better<'t>(best: Option<Sample<'t>>, other: Sample<'t>) -> Option<Sample<'t>> {
     match best {
         Some(best) if widest(&best.1).0 >= widest(&other.1).0 => Some(best),
@@ -212,7 +212,7 @@ fn better<'t>(best: Option<Sample<'t>>, other: Sample<'t>) -> Option<Sample<'t>>
     }
 }
 
-/// How many rows have the most frequent number of fields above one, and that number; 0 and 1 if no row has several.
+/// Returns `(row count, width)` for the most common row width above one, or `(0, 1)` if there is none.
 fn widest(rows: &[SampleRow<'_>]) -> (usize, usize) {
     let widths = rows.iter().map(|row| row.cells.len()).filter(|width| *width > 1);
     let mut counts = std::collections::BTreeMap::new();
@@ -222,7 +222,7 @@ fn widest(rows: &[SampleRow<'_>]) -> (usize, usize) {
     counts.into_iter().map(|(width, count)| (count, width)).max().unwrap_or((0, 1))
 }
 
-/// The first rows, without those whose quotes do not fit.
+/// Parses the first rows, skipping misquoted ones.
 fn rows(text: &str, mut start: usize, delimiter: u8, is_whole: bool) -> Vec<SampleRow<'_>> {
     let bytes = text.as_bytes();
     let mut rows = Vec::new();
@@ -244,7 +244,7 @@ fn rows(text: &str, mut start: usize, delimiter: u8, is_whole: bool) -> Vec<Samp
     rows
 }
 
-/// A number, a date or a time: columns are not called so.
+/// Returns whether a cell is a number, date or time, and thus not a column name.
 fn is_value(cell: &str) -> bool {
     let digits = cell.trim_start_matches(['-', '+', '\u{2212}']);
     digits.starts_with(|c: char| c.is_ascii_digit())
@@ -253,7 +253,7 @@ fn is_value(cell: &str) -> bool {
             .all(|c| c.is_ascii_digit() || matches!(c, '.' | ',' | ':' | '-' | '+' | '/' | ' ' | 'T' | 'Z' | 'E'))
 }
 
-/// Are all fields of a column days as spreadsheets count them, of this century?
+/// Returns whether all values in a column are spreadsheet serial dates in this century.
 fn counts_days(column: usize, data: &[&SampleRow<'_>]) -> bool {
     let mut cells = data.iter().filter_map(|row| row.cells.get(column)).filter(|cell| !cell.text.is_empty()).peekable();
     let is_day = |cell: &CsvCell<'_>| {
@@ -266,9 +266,9 @@ fn counts_days(column: usize, data: &[&SampleRow<'_>]) -> bool {
     cells.peek().is_some() && cells.all(is_day)
 }
 
-/// The columns that a header names, each by a name of its own.
+/// Builds the columns from a header, making their names unique.
 fn columns(header: &[CsvCell<'_>], data: &[&SampleRow<'_>]) -> Vec<CsvColumn> {
-    // Names that are taken, each with the number that the next column of that name may have.
+    // Maps each used name to the suffix for its next duplicate.
     let mut taken: HashMap<Arc<str>, usize> = HashMap::new();
     let column = |(index, cell): (usize, &CsvCell<'_>)| {
         // Names may have line breaks in a spreadsheet.
@@ -288,12 +288,12 @@ fn columns(header: &[CsvCell<'_>], data: &[&SampleRow<'_>]) -> Vec<CsvColumn> {
     header.iter().enumerate().map(column).collect()
 }
 
-/// What the fields of a column say of the decimal mark.
+/// Evidence for the decimal separator in one column.
 #[derive(Default)]
 struct MarkEvidence {
     point: bool,
     comma: bool,
-    /// `1.234` and `1,234`, which are either a thousand and more, or one and a fraction.
+    /// `1.234` and `1,234`, where the mark could be a thousands or a decimal separator.
     grouped_by_point: bool,
     grouped_by_comma: bool,
     /// Numbers below a thousand without any mark.
@@ -322,8 +322,8 @@ impl MarkEvidence {
         }
     }
 
-    /// What other numbers do not tell: beside those without a mark, and in fields that commas part, a mark before three digits stands
-    /// between thousands.
+    /// Resolves ambiguous evidence. A mark before three digits is a thousands separator if the column also has small
+    /// numbers without a mark, or if the delimiter is a comma.
     fn settled(self, delimiter: u8) -> (bool, bool) {
         match (self.point, self.comma) {
             _ if self.dotted => (false, false),
@@ -335,7 +335,7 @@ impl MarkEvidence {
     }
 }
 
-/// What stands before the fractions of numbers. Columns count, not fields: a list such as `1,2` may be in one of them.
+/// Infers the decimal separator. Each column has one vote, because a single column may hold lists such as `1,2`.
 fn decimal_mark(delimiter: u8, data: &[&SampleRow<'_>]) -> DecimalMark {
     let width = data.iter().map(|row| row.cells.len()).max().unwrap_or(0);
     let mut points = 0;

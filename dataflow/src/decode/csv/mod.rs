@@ -54,7 +54,7 @@ pub struct CsvColumn {
     pub content: CellContent,
     /// Whether the header has no name for the column. If so, its empty fields are omitted.
     pub unnamed: bool,
-    /// It follows from the program, so it is not stored.
+    /// Derived from the program, so it is not serialized.
     #[serde(skip)]
     pub declared: DeclaredCell,
 }
@@ -169,7 +169,7 @@ impl CsvLayout {
         written
     }
 
-    /// Has a line a field for each of several columns?
+    /// Returns whether there are multiple columns and the line has one field for each.
     pub(crate) fn is_filled_by(&self, line: &[u8]) -> bool {
         let line = String::from_utf8_lossy(line);
         let cells: Option<Vec<CsvCell<'_>>> = cells(line.trim_end_matches(['\n', '\r']), self.delimiter).collect();
@@ -195,12 +195,12 @@ impl CsvLayout {
         if fields > self.columns.len() {
             return Err(CsvError::TooManyFields { fields, columns: self.columns.len(), delimiter: self.delimiter });
         }
-        // Spreadsheets leave out empty fields at the end of a row. So does the object.
+        // Spreadsheets omit trailing empty fields, and so does the JSON object.
         json.push('}');
         Ok(fields > 0)
     }
 
-    /// Is it the header once more, as in the middle of files that were joined?
+    /// Returns whether the row repeats the header, as in concatenated files.
     fn is_header_again(&self, row: &str) -> bool {
         let first = |text: &str| text.chars().find(|c| c.is_alphanumeric()).map(|c| c.to_lowercase().next());
         let named = self.columns.iter().find(|column| !column.unnamed).filter(|_| self.columns.len() > 1);
@@ -258,9 +258,9 @@ impl CsvLayout {
     }
 }
 
-/// Is it a line between rows, as databases print it? `+----+-----+`
+/// Returns whether the row is a table border as printed by database shells: `+----+-----+`.
 fn is_frame(row: &str) -> bool {
-    // Two of them alone stand for a value that is missing.
+    // Three dashes are required, because `--` denotes a missing value.
     row.contains("---")
         && row.contains(['+', '|'])
         && row.bytes().all(|byte| matches!(byte, b'+' | b'-' | b'=' | b'|' | b':' | b' '))

@@ -1,14 +1,14 @@
-//! Numbers as people and spreadsheets write them, as JSON writes them.
+//! Converts numbers in spreadsheet and locale formats to JSON numbers.
 //!
-//! Invariant: no digit is lost. What may be one number or another is none, unless the column is known to hold numbers.
+//! Invariant: no digit is lost. An ambiguous number stays a string, unless the column is declared numeric.
 
 use super::DecimalMark;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::value::Value;
 use std::borrow::Cow;
 
-/// The number that a field is written as, if it can be nothing else: `007`, `+49 30 1234`, and an integer of more than 64 bits
-/// are texts.
+/// Returns the field as a JSON number if it is unambiguously one. `007`, `+49 30 1234` and integers of more than 64
+/// bits are strings.
 pub(super) fn written(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     if !cell.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
         return None;
@@ -28,20 +28,20 @@ pub(super) fn written(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
             return Some(Cow::Owned(number));
         }
     }
-    // With both signs there is only one way to read it.
+    // With both separators the number is unambiguous.
     if has_comma && cell.contains('.') { ungrouped(cell, mark).map(Cow::Owned) } else { None }
 }
 
-/// Digits with one E in them, such as `12E4`, are rather a name than a number of that size.
+/// Returns whether the text is digits around one E, such as `12E4`, which is more likely an identifier than a number.
 pub(in crate::decode) fn is_code(text: &str) -> bool {
     let (digits, others) = text.split_once(['e', 'E']).unwrap_or_default();
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_digits(digits) && is_digits(others)
 }
 
-/// The local time that is so many days after the end of 1899.
+/// Converts a spreadsheet serial date (days since the end of 1899) to a local time.
 pub(super) fn day(number: &str) -> String {
-    /// 1970 in days of spreadsheets.
+    /// The Unix epoch as a serial date.
     const FIRST_DAY: i64 = 25_569;
     const DAY_SECONDS: f64 = 86_400.0;
     let (day, part) = number.split_once('.').unwrap_or((number, "0"));
@@ -52,13 +52,13 @@ pub(super) fn day(number: &str) -> String {
     time.trim_end_matches('Z').to_owned()
 }
 
-/// The number that a field of a column of whole numbers holds: a mark before three digits stands between thousands.
+/// Parses a field of an integer column, where a mark before three digits is a thousands separator.
 pub(super) fn integer(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     let group = ['.', ','].into_iter().find(|group| is_grouped(cell, *group));
     group.map(|group| Cow::Owned(cell.replace(group, ""))).or_else(|| declared(cell, mark))
 }
 
-/// The number that a field of a column of numbers holds: `1.234` is a thousand more where a comma stands before fractions.
+/// Parses a field of a numeric column. With a decimal comma, `1.234` is 1234.
 pub(super) fn declared(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     written(cell, mark).or_else(|| {
         let cell = cell.replace('\u{2212}', "-");
@@ -66,7 +66,7 @@ pub(super) fn declared(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     })
 }
 
-/// A number without the separators between its thousands.
+/// Removes the thousands separators from a number.
 fn ungrouped(cell: &str, mark: DecimalMark) -> Option<String> {
     let by_comma = match mark {
         DecimalMark::Comma => true,
@@ -75,7 +75,7 @@ fn ungrouped(cell: &str, mark: DecimalMark) -> Option<String> {
     };
     let (decimal, group) = if by_comma { (',', '.') } else { ('.', ',') };
     let (whole, fraction) = cell.split_once(decimal).unwrap_or((cell, ""));
-    // The second and third blank do not break, the last is what Swiss spreadsheets write.
+    // Includes two non-breaking spaces, and the apostrophes that Swiss spreadsheets use.
     let group = [group, ' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'].into_iter().find(|group| whole.contains(*group));
     let whole = match group {
         Some(group) if is_grouped(whole, group) => whole.replace(group, ""),
@@ -105,7 +105,7 @@ fn has_fraction(number: &str) -> bool {
     number.contains(['.', 'e', 'E'])
 }
 
-/// Is it `1.234` or `12.345.678`, with this between groups of three digits?
+/// Returns whether the text has `group` as a thousands separator, like `1.234` or `12.345.678`.
 pub(super) fn is_grouped(text: &str, group: char) -> bool {
     let mut groups = text.strip_prefix('-').unwrap_or(text).split(group);
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,54 +1,53 @@
-//! Where rows end: at line breaks, those in quotes aside.
+//! Finds row boundaries: line breaks outside of quotes.
 //!
-//! Bytes are looked at once, whatever pieces they come in. Which quotes a field may have is the same here as where fields are read.
+//! Each byte is scanned once, however the input is split. The quoting rules match those of the field parser.
 
 use memchr::{memchr, memchr3};
 
-/// Looks for the end of a row.
+/// An incremental scanner for the end of a row.
 #[derive(Clone, Debug)]
 pub struct RowScanner {
     delimiter: u8,
     place: RowPlace,
 }
 
-/// Where in a row it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowPlace {
-    /// Nothing but blanks of a field so far.
+    /// At the start of a field, after whitespace only.
     Begin,
     /// In a field without quotes.
     Bare,
     /// In quotes.
     Quoted,
-    /// Behind a quote that closes the field, unless another one follows.
+    /// After a quote that closes the field, unless another one follows.
     Quote,
-    /// Behind the quotes.
+    /// After the closing quote.
     Closed,
 }
 
-/// What looking has found.
+/// The result of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowScan {
-    /// The row ends behind so many bytes, its line break among them.
+    /// The row ends after this many bytes, including the line break.
     End(usize),
-    /// Something follows quotes at this byte that cannot: they were not meant to open or close there.
+    /// The byte at this offset is invalid after a closing quote.
     Misquoted(usize),
-    /// It does not end in these bytes.
+    /// The row is incomplete.
     Open,
 }
 
 impl RowScanner {
-    /// At the beginning of a row.
+    /// Creates a scanner at the start of a row.
     pub fn new(delimiter: u8) -> RowScanner {
         RowScanner { delimiter, place: RowPlace::Begin }
     }
 
-    /// Would a line break here belong to a field?
+    /// Returns whether a line break here would be part of a field.
     pub fn is_in_quotes(&self) -> bool {
         self.place == RowPlace::Quoted
     }
 
-    /// Goes on in the bytes that follow those that it has seen. Behind an end it is at the beginning of the next row.
+    /// Continues scanning with the next bytes. After a row ends, the scanner is at the start of the next one.
     pub fn scan(&mut self, bytes: &[u8]) -> RowScan {
         let mut at = 0;
         while at < bytes.len() {

@@ -1,4 +1,4 @@
-//! Rows and layouts as spreadsheets, devices and people write them.
+//! Tests of CSV row conversion and layout inference.
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn columns_of_numbers_may_have_thousands() {
         layout.columns[0].content = CellContent::Number;
         assert_eq!(row(&layout, &format!("\"{cell}\"")), format!("{{\"v\":{expected}}}"), "{mark:?} {cell}");
         layout.columns[0].content = CellContent::Text;
-        assert_eq!(row(&layout, cell), format!("{{\"v\":\"{cell}\"}}"), "texts stay what they are");
+        assert_eq!(row(&layout, cell), format!("{{\"v\":\"{cell}\"}}"), "strings are unchanged");
     }
 }
 
@@ -120,17 +120,17 @@ fn rows_end_at_line_breaks_outside_of_quotes_whatever_the_pieces() {
             }
             at = behind;
         }
-        // A pair of line breaks that is cut apart makes an empty row of its second half.
+        // A CRLF that is split across reads yields an extra empty row.
         rows.retain(|row| !row.is_empty());
         assert_eq!(rows, expected, "pieces of {size}");
     }
     assert_eq!(RowScanner::new(b',').scan(b"1,\"x\"y\n"), RowScan::Misquoted(5));
 }
 
-/// Delimiter, mark, line of the header, names, and the first row as JSON.
+/// Returns the delimiter, decimal mark, header line, column names and the first row as JSON.
 fn guessed(text: &str) -> (char, DecimalMark, usize, String, String) {
     let CsvGuess { layout, begin, header_line } =
-        guess(text, true, &WantedColumns::default()).expect("it can be read").expect("it is whole");
+        guess(text, true, &WantedColumns::default()).expect("valid CSV").expect("the input is complete");
     let names: Vec<&str> = layout.columns.iter().map(|column| &*column.name).collect();
     let first = text[begin..].lines().find(|line| !line.is_empty()).map_or(String::new(), |line| row(&layout, line));
     (layout.delimiter.into(), layout.decimal_mark, header_line, names.join("|"), first)
@@ -178,7 +178,7 @@ fn a_program_knows_its_header() {
     ] {
         let headers = vec![names.iter().map(|name| Arc::from(*name)).collect()];
         let wanted = WantedColumns { headers, ..WantedColumns::default() };
-        let found = guess(text, true, &wanted).expect("it can be read").expect("it is whole");
+        let found = guess(text, true, &wanted).expect("valid CSV").expect("the input is complete");
         let row = row(&found.layout, text[found.begin..].lines().next().expect("there is a row"));
         let row = row.replace("\"column_1\":null,", "").replace("\"result\":null,", "");
         assert_eq!((found.layout.columns.len(), &*row), (columns, expected), "{text:?}");

@@ -1,5 +1,5 @@
-//! Random `.evt` lines. An event is made as a value and written in one of the ways that the format has; what it is read as must be
-//! that value. Lines with mutated bytes are an event, refused or nothing, and what becomes JSON is valid.
+//! Fuzzes the `.evt` parser. A random event, written in any supported syntax, must parse to the same value. A mutated
+//! line is parsed, rejected or skipped, and any resulting JSON is valid.
 
 use crate::decode::evt::translate;
 use serde_json::{Map, Value, json};
@@ -25,7 +25,7 @@ impl Random {
     }
 }
 
-/// Words that are what they say in JSON, and texts that stand without quotes.
+/// Unquoted values and their JSON equivalents.
 const PLAIN: [(&str, &str); 14] = [
     ("true", "true"),
     ("false", "false"),
@@ -43,7 +43,7 @@ const PLAIN: [(&str, &str); 14] = [
     ("{p: 1, q: [2]}", r#""{p: 1, q: [2]}""#),
 ];
 
-/// A value, and how it is written.
+/// Returns a random value and its source text.
 fn value(random: &mut Random, depth: usize) -> (Value, String) {
     match random.below(if depth < 4 { 4 } else { 3 }) {
         0 => {
@@ -67,7 +67,7 @@ fn value(random: &mut Random, depth: usize) -> (Value, String) {
     }
 }
 
-/// A text of characters that mean something outside of quotes.
+/// Returns a quoted string of characters that are special outside of quotes.
 fn quoted(random: &mut Random) -> (Value, String) {
     let quote = random.pick(&["\"", "'"]);
     let mut text = String::new();
@@ -85,7 +85,7 @@ fn quoted(random: &mut Random) -> (Value, String) {
     (Value::String(text), written + quote)
 }
 
-/// An event as the JSON that it stands for, and its line.
+/// Returns a random event as JSON and as a line.
 fn event(random: &mut Random) -> (Value, String) {
     let name = random.pick(&["A", "SensorReading", "_x1"]);
     let named = random.one_in(2);

@@ -1,4 +1,4 @@
-//! Types, fields and times of the forms of events (docs/language.md).
+//! Tests of event types, fields and timestamps in each input format (docs/language.md).
 
 use super::plans::{Of, lines, messages, plan, reasons, rows};
 use crate::batch::Chunk;
@@ -90,7 +90,7 @@ fn the_time_comes_from_the_first_that_applies() {
     }
 }
 
-/// What became of lines: event times in ms, columns, and details of dead letters and remarks.
+/// Decodes lines. Returns the event times in ms, the columns, and the messages of dead letters and warnings.
 fn times_and_words(of: Of, text: &str) -> (Vec<i64>, Vec<Vec<Value>>, Vec<String>) {
     let decoded = lines(&Decoder::new(&plan(&[of])), text.as_bytes());
     let times = decoded.inputs[0].as_ref().map(|rows| rows.time.iter().map(|time| time / MS).collect());

@@ -1,4 +1,4 @@
-//! The decoder as a whole: tables from the text of the language, and random input against a plain reference.
+//! Decoder tests: cases from the language reference, and random input checked against a reference implementation.
 
 mod evt;
 mod forms;

@@ -1,4 +1,4 @@
-//! Plans to decode for, without the front end.
+//! Builds test plans without the compiler front end.
 
 use crate::batch::{Chunk, Rows};
 use crate::decode::{DecodedMessages, Decoder, IncomingMessage, TimeCarry, TimeCarryChain, TopicReading};
@@ -13,7 +13,7 @@ pub struct Of {
     pub declared: Option<Vec<(&'static str, Type)>>,
     pub time_field: Option<&'static str>,
     pub times: TimeNotation,
-    /// Does a stream that reads it go by event time?
+    /// Whether a stream that reads it depends on event time.
     pub timed: bool,
     pub columns: Vec<&'static str>,
     pub whole: bool,
@@ -43,7 +43,7 @@ impl Of {
 }
 
 pub fn plan(inputs: &[Of]) -> Plan {
-    // Messages without a type are what the last part of their topic says.
+    // Untyped messages take their type from the last topic level.
     let all = Subscription { untyped: UntypedMessage::LastPart, ..Subscription::default() };
     let mut plan = Plan { subscriptions: vec![all], ..Plan::default() };
     for (id, of) in (0..).zip(inputs) {
@@ -81,7 +81,7 @@ pub fn lines(decoder: &Decoder, text: &[u8]) -> DecodedChunk {
     decoder.lines(Chunk::default(), text, &carry())
 }
 
-/// Messages with the topics that they came by, if they have one.
+/// Decodes messages, each with an optional topic.
 pub fn messages(decoder: &Decoder, chunk: Chunk, list: &[(&[u8], Option<&str>)]) -> DecodedMessages {
     let reading = |topic: Option<&str>| match topic {
         Some(topic) => decoder.readings().of_messages(&[0], &topic.into(), false),

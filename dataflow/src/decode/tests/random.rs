@@ -1,5 +1,5 @@
-//! Random lines against the reference: documents of all shapes, producers that keep to one shape, and mutated bytes; in
-//! chunks, where templates apply, and one by one, where they do not.
+//! Differential tests against the reference decoder, with arbitrary documents, fixed-shape producers and mutated bytes.
+//! Lines are decoded in chunks, where templates apply, and individually, where they do not.
 
 use super::plans::{Of, lines, messages, plan};
 use super::reference::{Outcome, alike, maps_alike, outcome, times_alike, types};
@@ -152,7 +152,7 @@ impl Random {
             .collect()
     }
 
-    /// Keys with what stands around them, as one producer writes them.
+    /// Returns the keys of one producer, with their surrounding whitespace.
     fn producer(&mut self) -> Vec<String> {
         let spaces = [["", ""], [" ", " "], ["", " "], ["\t", ""]][self.below(4)];
         let event = self.pick(&["A", "B", "a_type_with_a_long_name", "U", "V", "\\u0041"]);
@@ -163,7 +163,7 @@ impl Random {
         keys
     }
 
-    /// A record of a producer. `kinds`: what its values usually are.
+    /// Generates a record of a producer. `kinds` selects the usual type of each value.
     fn record(&mut self, keys: &[String], kinds: &[usize], nested: bool) -> String {
         let mut entries = Vec::new();
         for (key, kind) in keys.iter().zip(kinds) {
@@ -220,7 +220,7 @@ impl Random {
     }
 }
 
-/// Outcomes of a chunk's lines, from what the decoder made of them.
+/// Returns the outcome of each line of a decoded chunk.
 fn outcomes(decoded: &DecodedChunk, count: usize) -> Vec<Outcome> {
     let mut outcomes = vec![None; count];
     for dead in &decoded.dead {
@@ -246,7 +246,7 @@ fn outcomes(decoded: &DecodedChunk, count: usize) -> Vec<Outcome> {
     outcomes.into_iter().flatten().collect()
 }
 
-/// Is this what the reference says? `arrival`: the time of records that tell none.
+/// Returns whether an outcome matches the reference. `arrival` is the time of records without a timestamp.
 fn same(ours: &Outcome, reference: &Outcome, inputs: &[Of], arrival: i64) -> bool {
     match (ours, reference) {
         (Outcome::Row(a, time, columns, whole), Outcome::Row(b, told, expected, record)) => {
@@ -263,7 +263,7 @@ fn same(ours: &Outcome, reference: &Outcome, inputs: &[Of], arrival: i64) -> boo
     }
 }
 
-/// Checks a chunk as lines; gives how many records were read.
+/// Checks a chunk as lines, and returns the number of decoded records.
 fn check_lines(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) -> u64 {
     let mut text = chunk.join(&b'\n');
     text.push(b'\n');
@@ -294,7 +294,7 @@ fn check_messages(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) {
     let list: Vec<_> = chunk.iter().enumerate().map(|(index, line)| (&line[..], topic(index))).collect();
     let decoded = messages(decoder, Chunk { now: Some(ARRIVAL), ..Chunk::default() }, &list).chunk;
     for (index, (ours, line)) in outcomes(&decoded, chunk.len()).iter().zip(chunk).enumerate() {
-        // Closing NULs of a message are no part of it.
+        // Trailing NULs are not part of a message.
         let text = line.iter().rposition(|byte| *byte != 0).map_or(&line[..0], |last| &line[..=last]);
         let reference = outcome(text, inputs, topic(index));
         assert!(same(ours, &reference, inputs, ARRIVAL), "{}\n{ours:?}\n{reference:?}", String::from_utf8_lossy(line));
@@ -324,7 +324,8 @@ fn lines_and_messages_are_what_the_reference_says() {
     assert!(records > 4_000, "too little of it is valid: {records}");
 }
 
-/// Blank lines are none, arrays may be several records, and a message may have a NUL behind its text; serde_json takes `-0` for a float and refuses numbers beyond all floats.
+/// Excludes known differences: blank lines are skipped, arrays may be several records, and messages may have trailing
+/// NULs. serde_json also parses `-0` as a float and rejects out-of-range numbers.
 fn is_comparable(line: &[u8]) -> bool {
     let blank = line.iter().all(|byte| matches!(byte, b' ' | b'\t' | b'\r'));
     let beyond = serde_json::from_slice::<serde_json::Value>(line)

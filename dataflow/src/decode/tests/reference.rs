@@ -1,6 +1,7 @@
-//! The definition, written for clarity: what a line is, by way of `serde_json::Value`.
+//! A simple reference decoder based on `serde_json::Value`.
 //!
-//! Documented differences to serde_json: numbers beyond every float are null, ints beyond i64 are floats.
+//! Documented differences from serde_json: numbers outside the float range are null, and integers outside i64 are
+//! floats.
 
 use super::plans::Of;
 use crate::decode::JSON_DEPTH;
@@ -11,18 +12,18 @@ use rarog_lang::value::{Map, Type, Value};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
-/// What a line is.
+/// The result of decoding a line.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// A dead letter.
     Dead(&'static str),
-    /// Of a type that no stream reads; its time if it tells one.
+    /// A record that no stream reads, with its timestamp if it has one.
     Unread(Option<i64>),
-    /// A row of an input: its time if it tells one, its columns, the whole record.
+    /// A row: the input, the timestamp if any, the columns and the whole record.
     Row(usize, Option<i64>, Vec<Value>, Map),
 }
 
-/// A value of the language for a value of JSON.
+/// Converts a JSON value to a VPL value.
 pub fn value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
@@ -49,15 +50,15 @@ fn depth(json: &Json) -> u32 {
     }
 }
 
-/// The document; `None`: it is not valid.
+/// Parses a document. Returns `None` if it is invalid.
 pub fn parse(line: &[u8]) -> Option<Json> {
     serde_json::from_slice(line).ok().filter(|json| depth(json) <= JSON_DEPTH)
 }
 
-/// Fields that tell the time if the program names none.
+/// The time fields that apply if the program declares none.
 const USUAL: [&str; 3] = ["@timestamp", "timestamp", "ts"];
 
-/// What a line is for these inputs.
+/// Decodes a line for these inputs.
 pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
     let Some(json) = parse(line) else { return Outcome::Dead("bad_json") };
     let Json::Object(object) = json else { return Outcome::Dead("not_object") };
@@ -74,7 +75,7 @@ pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
         let declared = input.and_then(|index| inputs[index].declared.as_ref());
         declared.is_some_and(|fields| fields.iter().any(|(field, _)| *field == name))
     };
-    // The key that gave the type is a field only if the event declares a `type`.
+    // The key that holds the event type is a field only if the event declares `type`.
     let mut outer = all.clone();
     if let Some(key) = type_key.filter(|key| *key != "type" || !declares(key)) {
         outer.shift_remove(key);
@@ -128,7 +129,7 @@ pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
     Outcome::Row(index, time, columns, record)
 }
 
-/// The time that a value is. Floats have lost digits: see [`alike`].
+/// Parses a value as a timestamp. Floats have lost precision; see [`alike`].
 fn time(value: &Value, times: &TimeReader) -> Option<i64> {
     match value {
         Value::Int(int) => times.number(&int.to_string()).ok(),
@@ -138,7 +139,7 @@ fn time(value: &Value, times: &TimeReader) -> Option<i64> {
     }
 }
 
-/// Does the first field that usually tells the time tell none, and is declared as nothing else?
+/// Returns whether the first default time field is present and not declared with another type.
 fn is_missed(maps: &[&Map; 2], of: &Of) -> bool {
     let fields = maps.iter().flat_map(|map| USUAL.map(|key| (key, map.get(key).unwrap_or(&Value::Null))));
     let first = fields.into_iter().find(|(_, value)| **value != Value::Null);
@@ -146,7 +147,7 @@ fn is_missed(maps: &[&Map; 2], of: &Of) -> bool {
     first.is_some_and(|(key, _)| !is_declared(key))
 }
 
-/// The field of this name, else what it leads to as a path.
+/// Returns the field with this name, or else resolves the name as a path.
 fn field_at<'r>(record: &'r Map, path: &str) -> Option<&'r Value> {
     let inner = || match record.get(path.split_once('.')?.0)? {
         Value::Map(inner) => field_at(inner, path.split_once('.')?.1),
@@ -155,7 +156,7 @@ fn field_at<'r>(record: &'r Map, path: &str) -> Option<&'r Value> {
     record.get(path).or_else(inner)
 }
 
-/// A value as one of a declared type.
+/// Coerces a value to a declared type.
 fn written(ty: &Type, value: Value, times: &TimeReader) -> Option<Value> {
     match (ty, value) {
         (Type::Time, value) if value != Value::Null => time(&value, times).map(Value::Time),
@@ -187,7 +188,7 @@ pub fn alike(a: &Value, b: &Value) -> bool {
         (Value::Time(a), Value::Time(b)) => times_alike(*a, *b),
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| alike(a, b)),
         (Value::Map(a), Value::Map(b)) => maps_alike(a, b),
-        // A number where text is declared keeps its digits, which are gone here.
+        // A number in a string field keeps its exact digits, which the reference has lost.
         (Value::Str(a), Value::Str(b)) => {
             let float = |text: &str| text.parse().map(Value::Float);
             a == b || float(a).is_ok_and(|a| float(b).is_ok_and(|b| alike(&a, &b)))
@@ -196,7 +197,7 @@ pub fn alike(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// Equal but for what a float loses of a time that is written with a fraction.
+/// Compares timestamps, allowing for float rounding in fractional ones.
 pub fn times_alike(a: i64, b: i64) -> bool {
     a == b || a.abs_diff(b) as f64 <= 1e-15 * a.unsigned_abs() as f64
 }

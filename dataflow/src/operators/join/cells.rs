@@ -1,5 +1,5 @@
-//! A column of records that are held: it grows at the end, is trimmed at the front, and gives any of its rows as a column
-//! of a batch. Texts are copied, so that a few held records do not keep the whole input in memory.
+//! A column of stored records, which supports appending, trimming at the front and gathering rows. Strings are copied,
+//! so that a few stored records do not keep whole input chunks in memory.
 
 use super::room::{trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
@@ -9,7 +9,7 @@ use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Values of one machine type.
+/// Values of one primitive type.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TypedCells<T> {
     values: Vec<T>,
@@ -57,16 +57,16 @@ impl<T: Copy + Default> TypedCells<T> {
     }
 }
 
-/// Length of a text that is null.
+/// The length that marks a null string.
 const NULL: u32 = u32::MAX;
 
-/// Texts in one buffer.
+/// Strings in one buffer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TextCells {
     buffer: String,
     /// Bytes that were trimmed from the front of the buffer.
     trimmed: u64,
-    /// Start, trimmed bytes counted, and length.
+    /// The start, including trimmed bytes, and the length of each string.
     spans: Vec<(u64, u32)>,
 }
 
@@ -104,17 +104,11 @@ impl TextCells {
 pub enum Cells {
     /// All rows are null.
     Null(usize),
-    /// bool
     Bool(TypedCells<bool>),
-    /// int
     Int(TypedCells<i64>),
-    /// float
     Float(TypedCells<f64>),
-    /// timestamp
     Time(TypedCells<i64>),
-    /// duration
     Duration(TypedCells<i64>),
-    /// str
     Str(TextCells),
     /// Mixed or nested values.
     Any(Vec<Value>),
@@ -167,7 +161,7 @@ impl Cells {
         }
     }
 
-    /// No rows, of the physical type of a column.
+    /// Creates an empty column of the same physical type.
     fn like(column: &Column) -> Cells {
         match column {
             Column::Null(_) => Cells::Null(0),
@@ -222,7 +216,6 @@ impl Cells {
         }
     }
 
-    /// Is it null there?
     pub fn is_null(&self, row: usize) -> bool {
         match self {
             Cells::Str(texts) => texts.spans[row].1 == NULL,
@@ -245,7 +238,7 @@ impl Cells {
         }
     }
 
-    /// Is the value of a row the same key as that of a row of another column? Both are not null.
+    /// Returns whether two rows are equal as keys. Neither may be null.
     #[inline]
     pub fn same(&self, row: usize, other: &Cells, of: usize) -> bool {
         match (self, other) {
@@ -255,7 +248,7 @@ impl Cells {
         }
     }
 
-    /// Forgets the first rows.
+    /// Removes the first `count` rows.
     pub fn trim(&mut self, count: usize) {
         if count == self.len() {
             *self = Cells::default();
@@ -280,7 +273,7 @@ mod tests {
         (0..cells.len()).map(|row| cells.get(row)).collect()
     }
 
-    /// Parts of all types in all orders give back their values, also after rows were trimmed.
+    /// Values round-trip for every pair of types, also after trimming.
     #[test]
     fn cells_hold_what_was_appended() {
         let text = |text: &str| Value::Str(text.into());

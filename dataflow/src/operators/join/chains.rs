@@ -1,25 +1,24 @@
-//! A hash index over records that come and go in order of time.
+//! A hash index over records that are inserted and expired in time order.
 //!
 //! ```text
-//! bucket ─► newest row ─► older row ─► … ─► rows that have left
+//! bucket ─► newest row ─► older row ─► … ─► expired rows
 //! ```
-//! Every bucket is the head of a chain of rows, the newest first. Rows leave oldest first, so who walks a chain stops at the
-//! first that has left: nothing is ever removed, and nothing is kept per key.
+//! Each bucket heads a chain of rows, newest first. Rows expire oldest first, so a traversal stops at the first expired
+//! one. Nothing is ever unlinked, and there is no per-key state.
 
 use crate::cpu::prefetch;
 
 /// No row.
 const NONE: u32 = u32::MAX;
 
-/// Fewest buckets.
 const MIN_BUCKETS: usize = if cfg!(test) { 2 } else { 64 };
 
 /// Rows by hash.
 #[derive(Clone, Debug, Default)]
 pub struct Chains {
-    /// A power of two of them.
+    /// The newest row of each bucket. The length is a power of two.
     heads: Vec<u32>,
-    /// By row: upper half of its hash, and the row behind it in its chain.
+    /// For each row, the upper half of its hash and the next row in its chain.
     links: Vec<(u32, u32)>,
 }
 
@@ -45,12 +44,12 @@ impl Chains {
         self.heads[bucket] = row;
     }
 
-    /// Are there more rows than buckets?
+    /// Returns whether the load factor has reached one.
     pub fn is_crowded(&self) -> bool {
         self.links.len() >= self.heads.len()
     }
 
-    /// Begins anew with room for so many rows.
+    /// Clears the index and sizes it for `rows` rows.
     pub fn reset(&mut self, rows: usize) {
         let buckets = (rows + rows / 2).next_power_of_two().max(MIN_BUCKETS);
         self.heads.clear();

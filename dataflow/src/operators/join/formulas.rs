@@ -12,7 +12,7 @@ use rarog_lang::plan::{ColumnDef, Expr, Layout};
 use rarog_lang::value::Type;
 use std::sync::Arc;
 
-/// Some expressions.
+/// Compiled expressions over joined records.
 pub struct Formulas {
     /// One per expression.
     pub kernels: Vec<Kernel>,
@@ -23,14 +23,13 @@ pub struct Formulas {
 /// Combinations of records of a join.
 #[derive(Default)]
 pub struct Tuples {
-    /// For each the entry that completes it, as the caller numbers them.
+    /// For each combination, the caller's index of the entry that completes it.
     pub entry: Vec<u32>,
-    /// For each input the row of each combination; an input that is not found (yet) has none.
+    /// For each input, the row of each combination. Empty for inputs that are not joined yet.
     pub rows: Vec<Vec<u32>>,
 }
 
 impl Tuples {
-    /// None, of so many inputs.
     pub fn new(inputs: usize) -> Tuples {
         Tuples { entry: Vec::new(), rows: vec![Vec::new(); inputs] }
     }
@@ -40,7 +39,7 @@ impl Tuples {
         self.entry.len()
     }
 
-    /// Those with these indices, in this order.
+    /// Gathers the combinations with these indices, in this order.
     pub fn take(&self, picked: &[u32]) -> Tuples {
         let take = |all: &Vec<u32>| {
             if all.is_empty() { Vec::new() } else { picked.iter().map(|&index| all[index as usize]).collect() }
@@ -48,7 +47,7 @@ impl Tuples {
         Tuples { entry: take(&self.entry), rows: self.rows.iter().map(take).collect() }
     }
 
-    /// Appends others, of which the same inputs are found.
+    /// Appends combinations that cover the same inputs.
     pub fn append(&mut self, mut others: Tuples) {
         self.entry.append(&mut others.entry);
         for (rows, more) in self.rows.iter_mut().zip(&mut others.rows) {
@@ -75,12 +74,12 @@ impl Formulas {
         let kernel = |expr: &&Expr| context.kernel(&expr.map(&lower), &columns_read);
         let kernels = exprs.iter().map(kernel).collect();
         let cell = |(input, source): &(usize, CellSource)| {
-            (*input, layout.inputs[*input].cell_of(source).expect("what conditions and items read is kept"))
+            (*input, layout.inputs[*input].cell_of(source).expect("columns read by conditions and items are stored"))
         };
         Formulas { kernels, reads: columns.iter().map(cell).collect() }
     }
 
-    /// The columns that are read, for some combinations. Of inputs without rows they are null.
+    /// Gathers the referenced columns for some combinations. They are null for inputs without rows.
     pub fn table(&self, sides: &[JoinSide], rows: &[Vec<u32>], pos: Vec<u64>, time: Vec<i64>) -> Rows {
         let column = |&(input, cell): &(usize, usize)| {
             if rows[input].is_empty() {

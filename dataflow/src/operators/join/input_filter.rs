@@ -1,4 +1,4 @@
-//! How records get into a join: the conditions of its inputs, what is late, the values that are kept.
+//! Prepares join input: applies per-input conditions, detects late records, and computes the values to store.
 
 use super::layout::{CellSource, JoinInput};
 use super::records::NewRecords;
@@ -13,18 +13,18 @@ use rarog_lang::plan::{Expr, Layout};
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// What can be computed of a record before it enters.
+/// The per-record work that precedes the join.
 pub struct InputFilter {
     input: usize,
     /// The input's own condition.
     condition: Option<Kernel>,
-    /// Conditions of the inputs before this one that read the same node. A record that is late is so once.
+    /// The conditions of earlier inputs that read the same node, so that a late record is reported only once.
     twins: Vec<Option<Kernel>>,
     /// One per cell.
     cells: Vec<CellValue>,
-    /// Cells of the classes.
+    /// The cell of each equivalence class.
     classes: Vec<usize>,
-    /// Must it be kept even if it can match nothing?
+    /// Whether this is an outer side, which keeps records that cannot match.
     kept: bool,
     layout: Layout,
 }
@@ -35,13 +35,13 @@ enum CellValue {
     Whole,
 }
 
-/// What passed of a chunk at one input.
+/// The rows of a chunk that passed one input's filter.
 pub struct FilteredRows {
-    /// As they came.
+    /// The original rows.
     pub rows: Rows,
-    /// What is kept of them.
+    /// The values to store.
     pub new_records: NewRecords,
-    /// Those that may enter, in order of arrival.
+    /// The indices of the rows that enter the join, in arrival order.
     pub picked: Vec<u32>,
 }
 
@@ -50,7 +50,7 @@ fn compile(expr: &Expr, input: usize, context: &OperatorContext) -> Kernel {
 }
 
 impl InputFilter {
-    /// Of input `input`; `conditions`: those of all.
+    /// Creates the filter for `input`. `conditions` has one entry per input.
     pub fn new(
         input: usize,
         conditions: &[Option<Expr>],
@@ -77,7 +77,7 @@ impl InputFilter {
         }
     }
 
-    /// Rows that the condition lets through.
+    /// Returns the rows that satisfy the condition.
     fn select(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Option<Rows> {
         let Some(condition) = &mut self.condition else { return Some(rows) };
         let selected = condition.select(&rows);
@@ -85,7 +85,7 @@ impl InputFilter {
         rows.select(&selected)
     }
 
-    /// Splits off what came behind the watermark.
+    /// Splits rows into on-time and late ones.
     pub fn split(&self, rows: Rows, progress: &Progress) -> (Option<Rows>, Option<Rows>) {
         let is_late = |row: usize| rows.time[row] < progress.before((rows.pos[row] >> phase::BITS) as usize);
         if !(0..rows.len()).any(is_late) {
@@ -96,7 +96,8 @@ impl InputFilter {
         (rows.select(&timely), Some(late))
     }
 
-    /// Of the rows that came behind the watermark those that are late here: the condition lets them in.
+    /// Returns the late rows to report for this input: those that satisfy its condition, but not that of an earlier
+    /// twin.
     pub fn late(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Option<Rows> {
         let mut late = self.select(chunk, rows, context)?;
         for twin in &mut self.twins {
@@ -107,7 +108,7 @@ impl InputFilter {
         Some(late)
     }
 
-    /// Takes the rows of one chunk that are in time.
+    /// Filters the on-time rows of a chunk.
     pub fn pass(&mut self, chunk: &Arc<Chunk>, rows: Rows, context: &OperatorContext) -> Option<FilteredRows> {
         let rows = self.select(chunk, rows, context)?;
         let new_records = self.new_records(chunk, &rows, context);

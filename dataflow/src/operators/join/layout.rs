@@ -1,11 +1,11 @@
-//! How a join is run, found once from the plan: what is kept of each input, by what its records are found, and in which
-//! order the other inputs are looked up when a record enters.
+//! The physical plan of a join: the stored columns and indexes of each input, and the order in which the other inputs
+//! are probed for a new record.
 //!
 //! ```text
 //! on(A.k == B.k and B.j == C.j):   a enters: B by k, then C by j;   b enters: A by k, then C by j;   c enters: B by j, …
 //! ```
-//! An input that shares an equality with those that are found already is looked up by it; only if none does, all records of
-//! an input are taken. What else `.on` asks is asked as soon as the inputs that it reads are found.
+//! An input that shares an equality with those already joined is probed by index. An input is scanned only if none
+//! does. The residual conditions of `.on` are evaluated as soon as their inputs are joined.
 
 use super::records::StoredRecords;
 use crate::key_hash::null_hash;
@@ -17,7 +17,7 @@ use std::cell::RefCell;
 pub enum CellSource {
     /// A column of the input's layout.
     Column(u32),
-    /// A value that is a key.
+    /// A computed key.
     Value(Expr),
     /// The record as a map.
     Whole,
@@ -25,15 +25,15 @@ pub enum CellSource {
     Time,
 }
 
-/// What is kept of an input.
+/// The stored columns and indexes of an input.
 #[derive(Clone, Debug, Default)]
 pub struct JoinInput {
     pub sources: Vec<CellSource>,
-    /// The classes in which it has a value: number of the class, and the cell of the value.
+    /// The input's equivalence classes, as (class index, cell).
     pub classes: Vec<(usize, usize)>,
     /// Hash indexes, each by some of [`JoinInput::classes`].
     pub indexes: Vec<Vec<usize>>,
-    /// Those of [`JoinInput::classes`] that all inputs have: the key by which records come to this peer.
+    /// The subset of [`JoinInput::classes`] that all inputs share, which is the partition key.
     pub key: Vec<usize>,
 }
 
@@ -42,7 +42,7 @@ pub struct JoinInput {
 pub struct LookupKey {
     /// Cell of the input that is looked up.
     pub cell: usize,
-    /// The input that is found already, the place of the class among its classes, and its cell.
+    /// The other side of the equality: an already joined input, the class index within it, and its cell.
     pub of: (usize, usize, usize),
 }
 
@@ -50,24 +50,24 @@ pub struct LookupKey {
 #[derive(Clone, Debug)]
 pub struct LookupStep {
     pub input: usize,
-    /// Which of its indexes; `None`: all of its records are taken.
+    /// The index to probe, or `None` for a full scan.
     pub index: Option<usize>,
     /// In the order of the index's classes.
     pub keys: Vec<LookupKey>,
-    /// What the records that are found by now must fulfil.
+    /// The condition on the records joined so far.
     pub condition: Option<Expr>,
 }
 
-/// A join, laid out.
+/// The physical plan of a join.
 #[derive(Debug)]
 pub struct JoinLayout {
     /// Per input.
     pub inputs: Vec<JoinInput>,
-    /// Per input: the lookups when a record of it enters; a single input stands for itself.
+    /// For each input, the lookups for a new record. A single input has one step that refers to itself.
     pub routes: Vec<Vec<LookupStep>>,
 }
 
-/// The hash of several values by those of each.
+/// Combines the hashes of several values.
 pub fn combined(hashes: impl Iterator<Item = u64>) -> u64 {
     hashes.fold(0, |all: u64, hash| all.rotate_left(5) ^ hash)
 }
@@ -89,7 +89,7 @@ impl JoinInput {
         self.sources.iter().position(|other| other == source)
     }
 
-    /// Has a record a value in all classes? One that has null somewhere matches nothing.
+    /// Returns whether a record has a value in every class. A null key matches nothing.
     #[inline(always)]
     pub fn is_keyed(&self, records: &StoredRecords, row: usize) -> bool {
         let null = null_hash();
@@ -104,14 +104,13 @@ impl JoinInput {
         self.is_keyed(records, row).then(hash)
     }
 
-    /// Hash of a record's key among peers.
+    /// Returns the hash of a record's partition key.
     pub fn key_hash(&self, records: &StoredRecords, row: usize) -> u64 {
         combined(self.key.iter().map(|place| records.hashes[*place][row]))
     }
 }
 
 impl JoinLayout {
-    /// Lays a join out.
     pub fn new(join: &Join) -> JoinLayout {
         let (classes, within) = equivalence_classes(join);
         let mut inputs = vec![JoinInput::default(); join.names.len()];
@@ -145,7 +144,7 @@ fn source(value: &Expr) -> CellSource {
     }
 }
 
-/// What an expression reads of the record of an input, if it is no operator.
+/// Returns the input and cell that a leaf expression reads.
 pub fn read(expr: &Expr) -> Option<(usize, CellSource)> {
     match expr {
         Expr::Of(input, column) => Some((*input as usize, CellSource::Column(*column))),
@@ -155,7 +154,7 @@ pub fn read(expr: &Expr) -> Option<(usize, CellSource)> {
     }
 }
 
-/// What an expression reads of the records of inputs.
+/// Returns all inputs and cells that an expression reads.
 pub fn reads(expr: &Expr) -> Vec<(usize, CellSource)> {
     let all = RefCell::new(Vec::new());
     expr.map(&|expr| {
@@ -165,7 +164,7 @@ pub fn reads(expr: &Expr) -> Vec<(usize, CellSource)> {
     all.into_inner()
 }
 
-/// What `.on` asks besides the classes, in parts that must all be true. Parts of a join of two inputs stay together.
+/// Returns the conjuncts of `.on` that the classes do not cover. They are not split for a two-way join.
 fn conditions(join: &Join, within: &[(u32, Expr, Expr)]) -> Vec<Expr> {
     let of = |input: u32, value: &Expr| {
         value.map(&|expr| if let Expr::Column(column) = expr { Some(Expr::Of(input, *column)) } else { None })
@@ -217,7 +216,7 @@ fn route(from: usize, classes: &[EquivalenceClass], inputs: &mut [JoinInput], co
     steps
 }
 
-/// The lookup of an input by classes, each with an input that is found already.
+/// Plans the lookup of an input by the classes that it shares with already joined inputs.
 fn step(input: usize, shared: &[(usize, usize)], inputs: &mut [JoinInput]) -> LookupStep {
     let mut places = Vec::new();
     let mut keys = Vec::new();

@@ -1,7 +1,7 @@
-//! Looking up what an entering record matches: input by input, for many records at once.
+//! Probes the other inputs for new records, one input at a time and in batches.
 //!
-//! What a step finds is tested by its condition as a batch, and only what passes is extended. Batches are bounded, so that
-//! what is found but does not pass never takes much memory; the steps of a route work depth first.
+//! Each step filters its candidates as a batch, and only the survivors are extended. Batches are bounded and steps run
+//! depth first, so rejected candidates never use much memory.
 
 use super::formulas::{Formulas, Tuples, report_limits};
 use super::layout::{JoinLayout, LookupStep, combined};
@@ -9,23 +9,23 @@ use super::side::JoinSide;
 use crate::batch::Chunk;
 use crate::operators::OperatorContext;
 
-/// Combinations that are tested together, as far as one record's finds do not exceed them.
+/// The number of combinations per batch. The matches of a single record can exceed it.
 const BATCH_ROWS: usize = if cfg!(test) { 16 } else { 4096 };
 
 /// The entries that are prefetched together.
 pub const PREFETCHED: usize = 32;
 
-/// A record that enters.
+/// A record that enters the join.
 #[derive(Clone, Copy, Debug)]
 pub struct EnteringRecord {
     /// Its event time.
     pub time: i64,
-    /// Position of what it causes.
+    /// The position of its results.
     pub pos: u64,
     pub input: u32,
     /// Its row at that input.
     pub row: u32,
-    /// Its number among all that entered.
+    /// Its sequence number across all inputs.
     pub number: u64,
 }
 
@@ -38,17 +38,16 @@ struct InputLookup {
 pub struct Lookups {
     /// Per input.
     routes: Vec<Vec<InputLookup>>,
-    /// What the first steps found, by route. The routes of two inputs end alike, so they share one.
+    /// The candidates from the first step of each route. The routes of a two-way join share one batch.
     first: Vec<Tuples>,
     window: i64,
 }
 
-/// What does not change while a chunk enters.
+/// The context for joining one chunk.
 pub struct EnteringChunk<'p> {
     pub chunk: &'p Chunk,
-    /// All that enter, in order.
+    /// The entering records, in order.
     pub entries: &'p [EnteringRecord],
-    /// The node.
     pub context: &'p OperatorContext,
 }
 
@@ -87,7 +86,7 @@ impl Lookups {
         }
     }
 
-    /// Finds what an entry matches among those that entered before it.
+    /// Finds the matches of an entry among earlier records.
     pub fn look_up(&mut self, index: usize, sides: &[JoinSide], entering: &EnteringChunk, found: &mut Tuples) {
         let entry = &entering.entries[index];
         let from = entry.input as usize;
@@ -110,7 +109,7 @@ impl Lookups {
         }
     }
 
-    /// Follows the routes to their ends.
+    /// Flushes the pending candidates of all routes.
     pub fn finish(&mut self, sides: &[JoinSide], entering: &EnteringChunk, found: &mut Tuples) {
         for route in 0..self.first.len() {
             self.flush(route, sides, entering, found);
@@ -123,7 +122,7 @@ impl Lookups {
         self.follow(route, 0, tuples, sides, entering, found);
     }
 
-    /// Tests what a step found, and extends it by the next.
+    /// Filters the candidates of a step, and passes them to the next.
     fn follow(
         &mut self,
         route: usize,
@@ -182,7 +181,7 @@ fn probe_hash(sides: &[JoinSide], step: &LookupStep, of: impl Fn(usize) -> usize
     combined(step.keys.iter().map(|key| sides[key.of.0].records.hashes[key.of.1][of(key.of.0)]))
 }
 
-/// Rows of an input that go with what is found already (`of` gives the row of another input), oldest first.
+/// Appends the rows that match the inputs joined so far, oldest first. `of` returns the row of a joined input.
 fn probe(
     sides: &[JoinSide],
     step: &LookupStep,

@@ -1,14 +1,14 @@
-//! Joins (docs/language.md): every combination of records, one of each input, that lie within a window of event time and
-//! fulfil a condition.
+//! Windowed joins (docs/language.md): every combination of one record per input that falls within an event-time window
+//! and satisfies a condition.
 //!
 //! ```text
 //! input 0 ─► filter ─┐             ┌► side 0: records by time, hash indexes ◄┐
 //! input 1 ─► filter ─┴► (waiting) ─┴► side 1                               ◄─┴─ lookups ─► conditions ─► rows
 //! ```
-//! A record enters when the watermark has reached its time, in order of (time, arrival), and is combined with those that
-//! entered before it; so each combination comes about once, when its last record enters. It leaves when the watermark has
-//! passed its time by more than the window, and if it is of a kept side and nothing matched it, that is a row, too. All that
-//! is decided by the clock at single records, never by where the input was cut; only the work is done chunk by chunk.
+//! Records enter in (time, arrival) order when the watermark reaches them, and are joined with earlier records. Each
+//! combination is therefore produced once, when its last record enters. A record expires when the watermark passes its
+//! time by more than the window, and on an outer side it is then emitted if unmatched. Work is done per chunk, but
+//! results depend only on per-record clocks, never on chunk boundaries.
 
 mod cells;
 mod chains;
@@ -40,11 +40,10 @@ use results::JoinResults;
 use side::JoinSide;
 use std::sync::Arc;
 
-/// The operator.
 pub struct Join {
     layout: JoinLayout,
     window: i64,
-    /// Per input: do unmatched records give rows?
+    /// For each input, whether it is an outer side that emits unmatched records.
     kept: Vec<bool>,
     arrival_order: Arc<ArrivalOrder>,
     filters: Vec<InputFilter>,
@@ -58,7 +57,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Lays a join out and compiles what it computes.
+    /// Plans a join and compiles its expressions.
     pub fn new(join: &plan::Join, context: &OperatorContext) -> Join {
         let inputs = join.names.len();
         let layout = JoinLayout::new(join);
@@ -86,7 +85,7 @@ impl Join {
         }
     }
 
-    /// Takes what came; gives what the watermark has reached, in the order in which it enters.
+    /// Buffers new records. Returns those that the watermark has reached, in join order.
     fn arrive(&mut self, chunk: &Chunk, passed: &[Option<FilteredRows>], progress: &Progress) -> Vec<EnteringRecord> {
         let w = progress.last();
         let rows: Vec<Option<&Rows>> = passed.iter().map(|passed| Some(&passed.as_ref()?.rows)).collect();
@@ -99,7 +98,7 @@ impl Join {
             for (input, passed) in all() {
                 self.take(input, &order[input], passed, chunk.order(), &mut places);
             }
-            // The places of each input are in order already.
+            // The records of each input are already sorted.
             places.sort();
         } else {
             for (input, passed) in all() {
@@ -124,7 +123,7 @@ impl Join {
         entries.collect()
     }
 
-    /// Takes records all of which enter at once.
+    /// Appends records that all enter immediately, bypassing the reorder buffer.
     fn take(
         &mut self,
         input: usize,
@@ -154,7 +153,7 @@ impl Join {
             }
             let input = entry.input as usize;
             let join_input = &self.layout.inputs[input];
-            // A single input that is kept gives its records when they leave.
+            // A single outer input emits its records when they expire.
             if join_input.is_keyed(&self.sides[input].records, entry.row as usize) && self.kept != [true] {
                 self.lookups.look_up(index, &self.sides, entering, &mut found);
             }
@@ -170,7 +169,7 @@ impl Join {
         self.results.matched(found, &self.sides, &self.layout, entering)
     }
 
-    /// Lets go what the watermark has passed. Gives the unmatched records of kept sides.
+    /// Expires the records that the watermark has passed. Returns the unmatched ones of outer sides.
     fn leave(&mut self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Vec<Rows> {
         let w = progress.last();
         let mut parts = Vec::new();
@@ -194,19 +193,19 @@ impl Join {
     }
 }
 
-/// Has w passed the end of the window behind a record?
+/// Returns whether the watermark has passed the end of a record's window.
 fn has_left(end: i64, w: i64) -> bool {
     end < w || w == FOREVER
 }
 
-/// Where a row of an input stands, given the places of its rows in the chunk.
+/// Returns the sort key of a row, given the arrival order of its input's rows in the chunk.
 fn place(input: usize, order: &[u32], passed: &FilteredRows, chunk: u64, row: u32) -> WaitingRecord {
     let time = passed.rows.time[row as usize];
     let pos = passed.rows.pos[row as usize];
     WaitingRecord { time, chunk, pos, order: order[row as usize], row, input: input as u32 }
 }
 
-/// A record enters behind the record whose clock has reached its time, and not before it came.
+/// A record enters after the record whose clock reaches its time, but not before its own arrival.
 fn entry(place: &WaitingRecord, number: u64, chunk: &Chunk, progress: &Progress) -> EnteringRecord {
     let own = (place.chunk == chunk.order()).then_some((place.pos >> phase::BITS) as usize);
     let index = match own {

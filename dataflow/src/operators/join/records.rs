@@ -1,4 +1,4 @@
-//! Records of one input as a join keeps them: the columns that it reads, and what it needs of each record as a whole.
+//! The stored records of one join input: the referenced columns and per-record metadata.
 
 use super::cells::Cells;
 use super::room::trim;
@@ -13,7 +13,7 @@ pub struct NewRecords {
     pub columns: Vec<Column>,
     /// Event times.
     pub time: Vec<i64>,
-    /// Where each stands among all records of the run.
+    /// The arrival position of each record in the run.
     pub began: Vec<Arrival>,
     /// For each class that the input has a value in, the hash of it.
     pub hashes: Vec<Vec<u64>>,
@@ -33,7 +33,6 @@ pub struct StoredRecords {
 }
 
 impl StoredRecords {
-    /// No records, of so many cells and classes.
     pub fn new(cells: usize, classes: usize) -> StoredRecords {
         StoredRecords {
             cells: vec![Cells::default(); cells],
@@ -69,14 +68,14 @@ impl StoredRecords {
         }
     }
 
-    /// The records with these numbers, on their own.
+    /// Copies the records with these indices into a new store.
     pub fn pick(&self, rows: &[u32]) -> StoredRecords {
         let mut picked = StoredRecords::new(self.cells.len(), self.hashes.len());
         picked.append(&self.gather(rows), &(0..rows.len() as u32).collect::<Vec<_>>());
         picked
     }
 
-    /// Forgets the first records.
+    /// Removes the first `count` records.
     pub fn trim(&mut self, count: usize) {
         for cells in &mut self.cells {
             cells.trim(count);

@@ -1,4 +1,4 @@
-//! Records that came before the watermark reached their time. They leave in order of (time, arrival).
+//! Buffers records until the watermark reaches them, and releases them in (time, arrival) order.
 
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// Rows of records that have left are dropped when there are so many, and more than are left.
+/// The buffer is compacted once released rows outnumber buffered ones by this many.
 const TRIM_ROWS: usize = if cfg!(test) { 8 } else { 1024 };
 
-/// A record that waits; the order is that in which they leave.
+/// A buffered record. It sorts in release order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WaitingRecord {
     /// Event time.
@@ -21,7 +21,7 @@ pub struct WaitingRecord {
     pub chunk: u64,
     /// Position in the chunk.
     pub pos: u64,
-    /// Its place among what one record causes in the chunk.
+    /// Its order among the rows derived from the same source record.
     pub order: u32,
     /// Row among the records of its input.
     pub row: u32,
@@ -33,12 +33,11 @@ pub struct WaitingRecord {
 pub struct ReorderBuffer {
     records: Vec<StoredRecords>,
     places: BinaryHeap<Reverse<WaitingRecord>>,
-    /// By input and chunk that records came with, the snapshot that wrote them last.
+    /// The snapshot that last wrote each batch, keyed by input and chunk.
     written: BTreeMap<(u32, u64), u64>,
 }
 
 impl ReorderBuffer {
-    /// Of these inputs.
     pub fn new(inputs: &[JoinInput]) -> ReorderBuffer {
         let records = inputs
             .iter()
@@ -52,19 +51,19 @@ impl ReorderBuffer {
         self.places.len()
     }
 
-    /// The time of the one that leaves first.
+    /// Returns the earliest buffered event time.
     pub fn first(&self) -> Option<i64> {
         self.places.peek().map(|Reverse(place)| place.time)
     }
 
-    /// Takes rows of a batch of one input, whose places are these but for the numbers of the rows.
+    /// Buffers rows of one input. `places` has their sort keys, whose row numbers are reassigned.
     pub fn push(&mut self, input: usize, new_records: &NewRecords, rows: &[u32], places: &[WaitingRecord]) {
         let first = self.records[input].len() as u32;
         self.records[input].append(new_records, rows);
         self.places.extend(places.iter().zip(first..).map(|(place, row)| Reverse(WaitingRecord { row, ..*place })));
     }
 
-    /// Lets out what the watermark has reached: the records of each input, and the places of all, in order.
+    /// Releases the records that the watermark has reached. Returns them per input, and all their sort keys in order.
     pub fn release(&mut self, w: i64) -> (Vec<NewRecords>, Vec<WaitingRecord>) {
         let mut places = Vec::new();
         while self.places.peek().is_some_and(|Reverse(place)| place.time <= w) {
@@ -82,7 +81,7 @@ impl ReorderBuffer {
         (new_records, places)
     }
 
-    /// Where those of an input stand, in order.
+    /// Returns the buffered records of an input, in release order.
     pub fn in_order(&self, input: usize) -> Vec<WaitingRecord> {
         let of_input = self.places.iter().filter(|Reverse(place)| place.input == input as u32);
         let mut places: Vec<WaitingRecord> = of_input.map(|Reverse(place)| *place).collect();
@@ -95,8 +94,7 @@ impl ReorderBuffer {
         &self.records[input]
     }
 
-    /// Places of the records that a snapshot has to write that was asked for changes: in each part all that came with one chunk to
-    /// one input and wait.
+    /// Returns the records that an incremental snapshot must write, in complete batches per input and chunk.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<Vec<WaitingRecord>> {
         let mut batches: BTreeMap<(u32, u64), (usize, Option<u64>)> = BTreeMap::new();
         for Reverse(place) in &self.places {
@@ -117,7 +115,7 @@ impl ReorderBuffer {
         taken.into_values().collect()
     }
 
-    /// Takes records over that stood in these places; `written`: a snapshot of changes that wrote them, or one before.
+    /// Restores records with their sort keys. `written` is a lower bound on the incremental snapshot that wrote them.
     pub fn restore(&mut self, input: usize, records: &StoredRecords, places: Vec<WaitingRecord>, written: Option<u64>) {
         let rows: Vec<u32> = (0..records.len() as u32).collect();
         let place = |place: WaitingRecord| WaitingRecord { input: input as u32, ..place };
@@ -134,7 +132,7 @@ impl ReorderBuffer {
         self.records.iter().zip(&rows).map(|(records, rows)| records.gather(rows)).collect()
     }
 
-    /// Keeps the rows of what still waits.
+    /// Drops the rows of released records.
     fn compact(&mut self) {
         let mut places: Vec<WaitingRecord> = self.places.drain().map(|Reverse(place)| place).collect();
         places.sort_unstable();

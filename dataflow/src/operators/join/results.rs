@@ -1,4 +1,4 @@
-//! The rows that a join gives: combinations in the order in which they came about, and unmatched records.
+//! Builds the output of a join: matches in the order in which they were completed, and unmatched records.
 
 use super::formulas::{Formulas, Tuples, report_limits};
 use super::layout::{CellSource, JoinInput, JoinLayout};
@@ -17,10 +17,10 @@ use rarog_lang::value::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// At one time unmatched records come after combinations: as if by a later input of a merge.
+/// At equal times, unmatched records sort after matches, as if they came from a later input of a merge.
 const UNMATCHED: u64 = 1 << 56;
 
-/// Makes rows.
+/// Builds output rows.
 pub struct JoinResults {
     items: Formulas,
     /// Name of each input.
@@ -51,7 +51,7 @@ impl JoinResults {
         }
     }
 
-    /// Combinations, those of one position and time in an order that does not depend on the number of peers.
+    /// Builds the rows for matches. Ties in position and time are ordered independently of the number of peers.
     pub fn matched(
         &mut self,
         found: Tuples,
@@ -84,7 +84,7 @@ impl JoinResults {
         self.rows(&found.rows, hidden, sides, layout, entering.chunk, entering.context)
     }
 
-    /// Records of one input that nothing matched, with position and time of their rows.
+    /// Builds the rows for the unmatched records of one input, given as (position, time, row).
     pub fn unmatched(
         &mut self,
         input: usize,
@@ -145,7 +145,7 @@ impl JoinResults {
         Some(Rows { columns, event, whole, rank: Some(Arc::new(rank)), ..table })
     }
 
-    /// All fields of the records of each row, as `input_field`, if somebody needs them.
+    /// Builds whole records with all fields named `input_field`, if the plan needs them.
     fn whole(&mut self, rows: &[Vec<u32>], sides: &[JoinSide], count: usize) -> Option<Whole> {
         self.wholes.iter().any(Option::is_some).then(|| {
             let maps = (0..count).map(|index| Value::Map(Arc::new(self.fields(rows, sides, index))));

@@ -1,20 +1,20 @@
-//! Room in vectors that grow at the end and are emptied from the front: what a flood has taken is given back when it has gone.
+//! Capacity management for vectors used as queues: memory is released after a burst.
 
-/// Places that are always kept: a batch comes and goes without a new allocation.
+/// The capacity that is always retained, so that a typical batch needs no allocation.
 pub const KEPT: usize = if cfg!(test) { 4 } else { 8192 };
 
-/// How much to keep, if there is far too much room for so many entries: more than steady growth and trimming ever leave.
+/// Returns the capacity to shrink to, if there is more than steady appending and trimming would ever leave.
 fn excess(len: usize, capacity: usize) -> Option<usize> {
     (capacity > 4 * len + KEPT).then_some(2 * len + KEPT / 2)
 }
 
-/// Takes the first entries out.
+/// Removes the first `count` entries.
 pub fn trim<T>(entries: &mut Vec<T>, count: usize) {
     entries.drain(..count);
     give_back(entries);
 }
 
-/// Takes the first bytes out.
+/// Removes the first `bytes` bytes.
 pub fn trim_text(text: &mut String, bytes: usize) {
     text.drain(..bytes);
     if let Some(room) = excess(text.len(), text.capacity()) {
@@ -22,7 +22,7 @@ pub fn trim_text(text: &mut String, bytes: usize) {
     }
 }
 
-/// Gives room back that is not needed any more.
+/// Releases excess capacity.
 pub fn give_back<T>(entries: &mut Vec<T>) {
     if let Some(room) = excess(entries.len(), entries.capacity()) {
         entries.shrink_to(room);

@@ -1,10 +1,11 @@
-//! The state of a join as bytes: for each bin of keys and each input its records, held or waiting, column by column.
+//! Serializes join state: the stored and buffered records of each bin and input, in columnar form.
 //!
 //! ```text
-//! snapshot 7   k: records 1 2 3     changes are parts of their own, and nobody says what has left: the watermark does
+//! snapshot 7   k: records 1 2 3     each increment is a new part; the watermark expires records, without tombstones
 //! snapshot 8   k: records 4 5, and 2 again, which has matched
 //! ```
-//! Invariant: a record that is in several parts has the same number in all of them, and no other one of its bin has it.
+//! Invariant: a record has the same sequence number in every part that contains it, and the number is unique within its
+//! bin.
 
 use super::cells::Cells;
 use super::layout::{CellSource, JoinInput};
@@ -16,15 +17,15 @@ use crate::snapshot::{self, BINS, EntryId, SnapshotError, SnapshotReader, Snapsh
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The version of states that are put together from changes: behind the records of each part there are their numbers.
+/// The format version of incremental snapshots, in which each part's records are followed by their sequence numbers.
 pub const CHANGES_VERSION: u32 = 2;
 
-/// What a cell was: another part of the program may read more or fewer fields than it did then.
+/// Identifies a saved cell, because an edited program may read more or fewer fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum SavedSource {
-    /// A column of the input, by name; is it hidden?
+    /// An input column: its name, and whether it is hidden.
     Column(Arc<str>, bool),
-    /// A value that is a key, by its number among these.
+    /// A computed key, by its index among the computed keys.
     Key(u32),
     /// The record as a map.
     Whole,
@@ -37,9 +38,9 @@ enum SavedSource {
 struct SavedRecords {
     input: u32,
     records: StoredRecords,
-    /// Of a kept side: has it matched?
+    /// For an outer side, whether each record has matched.
     matched: Vec<bool>,
-    /// Of records that wait: where they stand.
+    /// For buffered records, their sort keys.
     places: Option<Vec<WaitingRecord>>,
 }
 
@@ -66,15 +67,15 @@ fn by_bin(rows: impl Iterator<Item = u32>, join_input: &JoinInput, records: &Sto
     bins
 }
 
-/// Records that are held, as they are read.
+/// Stored records as read from a snapshot.
 struct HeldRecords {
     records: StoredRecords,
     matched: Vec<bool>,
-    /// Empty: they have none.
+    /// The sequence numbers, or empty if the snapshot has none.
     numbers: Vec<u64>,
 }
 
-/// Writes a part of the state of a bin. `within`: what else names it among the changes of the bin.
+/// Writes a part of a bin's state. `within` distinguishes it from the bin's other increments.
 fn write(into: &mut SnapshotWriter, bin: usize, within: u64, part: SavedRecords, numbers: &[u64]) {
     if part.records.len() == 0 {
         return;
@@ -115,7 +116,7 @@ impl Join {
         }
     }
 
-    /// Writes records of one input that wait.
+    /// Writes the buffered records of one input.
     fn save_waiting(&self, waiting: Vec<WaitingRecord>, into: &mut SnapshotWriter) {
         let Some(WaitingRecord { input, chunk, .. }) = waiting.first().copied() else { return };
         let join_input = &self.layout.inputs[input as usize];
@@ -168,7 +169,8 @@ impl Join {
         Ok(())
     }
 
-    /// Held records of all bins, in order of time. Those of one key have one bin, and stay in their order.
+    /// Restores the stored records of all bins in time order. Records with the same key share a bin and keep their
+    /// order.
     fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>) -> Result<(), SnapshotError> {
         let join_input = &self.layout.inputs[input];
         let is_kept = self.kept[input];
@@ -185,12 +187,12 @@ impl Join {
         if is_numbered && numbers.len() != all.len() {
             return Err(SnapshotError::Damaged);
         }
-        // Where no flags were kept, nothing is known to have matched.
+        // Without saved flags, no record is known to have matched.
         matched.resize(all.len(), false);
         let w = self.watermark.now();
         let is_held = |row: &u32| !has_left(all.time[*row as usize].saturating_add(self.window), w);
         let mut order: Vec<u32> = (0..all.len() as u32).filter(is_held).collect();
-        // What is the same in all of this is one record.
+        // This tuple identifies a record.
         let place = |row: u32| {
             let row = row as usize;
             let identity = is_numbered.then(|| (numbers[row], join_input.key_hash(&all, row)));
@@ -211,7 +213,7 @@ impl Join {
         if is_kept {
             side.matched = order.iter().map(|row| matched[*row as usize]).collect();
         }
-        // They entered before all that will.
+        // Restored records precede all future ones.
         for row in order {
             let number = numbers.get(row as usize).copied().unwrap_or(self.entered);
             side.enter(join_input, number);
@@ -221,7 +223,7 @@ impl Join {
     }
 }
 
-/// Puts the cells of records into today's order. Fields that were not read then are null.
+/// Reorders saved cells to match the current plan. Fields that were not saved are null.
 fn realign(
     records: &mut StoredRecords,
     saved: &[SavedSource],

@@ -1,5 +1,4 @@
-//! What a join holds of one input: its records in the order in which they entered, which is one of time, and hash indexes
-//! over those that can match.
+//! One side of a join: its records in time order, and hash indexes over those that can match.
 
 use super::chains::Chains;
 use super::layout::JoinInput;
@@ -9,30 +8,29 @@ use crate::cpu::prefetch;
 use crate::operators::changed_queue::ChangedQueue;
 use crate::snapshot::SnapshotWriter;
 
-/// Records that have left are forgotten when there are so many, and more than are left.
+/// Expired records are dropped once they reach this count and outnumber the live ones.
 const TRIM_ROWS: usize = if cfg!(test) { 8 } else { 1024 };
 
-/// Records of one input. Numbers of rows are valid until [`JoinSide::forget`].
+/// The records of one input. Row numbers are valid until [`JoinSide::trim_expired`].
 #[derive(Default)]
 pub struct JoinSide {
-    /// The records; those behind [`JoinSide::entered`] have not entered yet.
+    /// Records past the length of [`JoinSide::entered`] have not entered yet.
     pub records: StoredRecords,
-    /// For each that has entered its number among all that entered the join.
+    /// The join-wide sequence number of each record that has entered.
     pub entered: Vec<u64>,
-    /// For each of a kept input: has it matched?
+    /// For an outer side, whether each record has matched.
     pub matched: Vec<bool>,
-    /// Rows before this one have left.
+    /// Rows before this one have expired.
     pub front: usize,
     indexes: Vec<Chains>,
     changed: ChangedQueue,
     /// Rows that have matched since a snapshot has written them.
     matched_since: Vec<u32>,
-    /// Are the last records older than some before them? See [`JoinSide::put_in_order`].
+    /// Whether the records are out of time order. See [`JoinSide::put_in_order`].
     is_mixed: bool,
 }
 
 impl JoinSide {
-    /// Of an input.
     pub fn new(join_input: &JoinInput) -> JoinSide {
         JoinSide {
             records: StoredRecords::new(join_input.sources.len(), join_input.classes.len()),
@@ -41,7 +39,7 @@ impl JoinSide {
         }
     }
 
-    /// Takes records that will enter, in this order.
+    /// Appends records in the order in which they will enter.
     pub fn append(&mut self, new_records: &NewRecords, rows: &[u32], kept: bool) {
         let first = rows.first().map(|row| new_records.time[*row as usize]);
         self.is_mixed |=
@@ -52,14 +50,14 @@ impl JoinSide {
         }
     }
 
-    /// A record of a kept input has matched.
+    /// Marks a record of an outer side as matched.
     pub fn match_row(&mut self, row: u32) {
         if !std::mem::replace(&mut self.matched[row as usize], true) && self.changed.has_written(row as usize) {
             self.matched_since.push(row);
         }
     }
 
-    /// Rows that a snapshot has to write of those that have not left, in order.
+    /// Returns the live rows that a snapshot must write, in order.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<u32> {
         let held = self.front..self.records.len();
         let mut rows = match into.changes() {
@@ -73,12 +71,13 @@ impl JoinSide {
         rows
     }
 
-    /// What is there was restored, and written by this snapshot or later; `None`: the next ones write everything.
+    /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
+    /// rewrite everything.
     pub fn go_on_since(&mut self, snapshot: Option<u64>) {
         self.changed.go_on_since(snapshot, self.records.len());
     }
 
-    /// The next record enters.
+    /// Adds the next record to the indexes.
     #[inline]
     pub fn enter(&mut self, join_input: &JoinInput, number: u64) {
         let row = self.entered.len();
@@ -92,8 +91,8 @@ impl JoinSide {
         }
     }
 
-    /// All records have entered. Where replicas were put together, those that one of them had let wait are older than what others had let
-    /// enter: puts all in order of time again.
+    /// Restores time order once all records have entered. After replicas are merged, records that one had buffered can
+    /// be older than those that others had already joined.
     pub fn put_in_order(&mut self, join_input: &JoinInput) {
         if !self.is_mixed {
             return;
@@ -135,7 +134,7 @@ impl JoinSide {
         }
     }
 
-    /// Prefetches the row that [`JoinSide::walk`] looks at first.
+    /// Prefetches the first row that [`JoinSide::walk`] visits.
     #[inline]
     pub fn prefetch_newest(&self, index: usize, hash: u64) {
         if let Some(row) = self.indexes[index].prefetch_newest(hash).filter(|row| *row >= self.front) {
@@ -147,12 +146,12 @@ impl JoinSide {
         }
     }
 
-    /// The first row at or behind a time.
+    /// Returns the first row at or after `time`.
     pub fn since(&self, time: i64) -> usize {
         self.front + self.records.time[self.front..].partition_point(|other| *other < time)
     }
 
-    /// Forgets records that have left, if that is worth while.
+    /// Drops expired records once enough have accumulated.
     pub fn forget(&mut self, join_input: &JoinInput) {
         if self.front < TRIM_ROWS.max(self.records.len() - self.front) {
             return;

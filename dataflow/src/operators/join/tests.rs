@@ -1,5 +1,4 @@
-//! Joins of random records, held to their definition by a model that tries all combinations, for every size of chunks and
-//! number of peers.
+//! Checks joins of random records against a nested-loop model, for various chunk sizes and peer counts.
 
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
@@ -49,7 +48,7 @@ impl Random {
         }
     }
 
-    /// Times mostly rise, repeat, run behind, and at times leap.
+    /// Generates events whose times mostly increase, with ties, disorder and occasional jumps.
     fn events(&mut self, count: usize) -> Vec<Event> {
         let mut time = 0;
         let event = |_| {
@@ -86,7 +85,7 @@ fn layout(names: &[String]) -> Layout {
     Layout { columns: names.iter().map(column).collect(), open: false }
 }
 
-/// `stream J = join(…) .emit(…)`, or behind it `stream M = merge(J, A) .limit(…) .emit(…)` if that is asked.
+/// Builds `stream J = join(…) .emit(…)`, followed by `stream M = merge(J, A) .limit(…) .emit(…)` if `merged`.
 fn plan(case: &Case, merged: bool) -> Plan {
     let names = |count: usize| (0..count).map(|index| format!("f{index}")).collect::<Vec<_>>();
     let input = |ty: usize| Input { event: format!("T{ty}").into(), ..Input::default() };
@@ -202,7 +201,7 @@ fn holds(join: &Join, records: &[&Event]) -> bool {
     near && equal && residual.is_none_or(|residual| value(residual, &all) == Value::Bool(true))
 }
 
-/// What the definition says: rows in order, those of one time and kind sorted by their text, and late records.
+/// Returns the model's rows and late count. Rows with the same time and kind are sorted as text.
 fn expected(case: &Case, events: &[Event]) -> (Vec<String>, u64) {
     let join = &case.join;
     let mut w = i64::MIN;
@@ -292,7 +291,7 @@ fn case(random: &mut Random) -> Case {
     };
     let mut condition = || (random.below(4) == 0).then(|| less(Expr::Const(Value::Int(1)), Expr::Column(2)));
     let conditions = (0..inputs).map(|_| condition()).collect();
-    // The first items tell unmatched rows from others.
+    // The first items distinguish unmatched rows.
     let items = (0..2).map(|input| Expr::IsNull(Box::new(of(input, 2)))).chain([Expr::EventTime]);
     let items = items.chain((0..inputs as u32).flat_map(|input| [of(input, 2), of(input, 0)]));
     Case {
@@ -311,7 +310,7 @@ fn case(random: &mut Random) -> Case {
     }
 }
 
-/// The rows of one time and kind may be exchanged.
+/// Sorts rows with the same time and kind, whose order is unspecified.
 fn in_canonical_order(mut lines: Vec<String>, model: &[String]) -> Vec<String> {
     let kind = |line: &String| {
         let (time, values) = line.split_once(' ').unwrap();

@@ -1,20 +1,20 @@
-//! The clocks of keys, and the time that passes for those that are silent.
+//! Per-key clocks, and how they advance for silent keys.
 //!
-//! A key's clock is the highest event time that its records have told. How much time passes at a source is read from the latest
-//! of its records: what is behind them, such as what a device has kept while it was offline, lets none pass for others. Of a
-//! clock that is ahead when it is first heard, or that is set, only its further way counts.
+//! A key's clock is the highest event time of its records. Each source also has a *present*, which only its newest
+//! records advance. Older records, such as the backlog of a device that was offline, do not advance time for other
+//! keys. If a clock is ahead when first seen, or jumps, only its later progress counts.
 //!
 //! ```text
 //!            a 10:00   b 9:50   b 9:55   c 11:30   a 10:01   c 11:32
 //! present      10:00    10:00    10:00     10:00     10:01     10:02      c is 90 minutes ahead
 //! ```
-//! A key has been silent since the present was where its last record stood, if that was at most an hour ahead.
+//! A key's silence starts when the present reaches its last record, provided that the record was at most an hour ahead.
 //!
 //! ```text
-//! silence < idle    the clock stands
-//! silence >= idle   the clock runs on from where it stood, with the time that has passed since
+//! silence < idle    the clock is paused
+//! silence >= idle   the clock is its last value plus the length of the silence
 //! ```
-//! A key may be heard at several sources. Its time is that of the slowest, as for the watermark of a stream.
+//! A key can appear at several sources. Its time is that of the slowest, as for the watermark of a stream.
 
 use crate::batch::{Chunk, IdleClock, KeyTime};
 use crate::clock::NEVER;
@@ -25,36 +25,36 @@ use indexmap::IndexMap;
 use indexmap::map::Entry;
 use serde::{Deserialize, Serialize};
 
-/// Before this is the present of a source of which no key has been heard.
+/// A present below this value means that the source has not seen any key yet.
 const UNHEARD: i64 = NEVER / 2;
-/// A clock that gets so far ahead of all others at once has been set, ns: it says nothing of the time that has passed.
+/// A clock that jumps more than this many ns ahead of all others was adjusted, so the jump is not elapsed time.
 const SET: i64 = 3_600_000_000_000;
 
 /// The clock of a key at one source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyClock {
-    /// Highest event time; of a key that has been heard elsewhere only, the first one there.
+    /// The highest event time. For a key seen only at other sources, its first event time there.
     time: i64,
-    /// Where the present was when it last spoke.
+    /// The present at the key's last record.
     pub spoke: i64,
-    /// By how much it is ahead of the present.
+    /// The clock's lead over the present.
     ahead: i64,
-    /// Has it been heard here?
+    /// Whether this source has seen the key.
     heard: bool,
 }
 
 impl KeyClock {
-    /// Has the key been heard here?
+    /// Returns whether this source has seen the key.
     pub fn is_heard(&self) -> bool {
         self.heard
     }
 
-    /// Where the present was when it last spoke, if its own clock says it.
+    /// Returns the present at the key's last record, excluding the clock's lead.
     fn heard_at(&self) -> i64 {
         if self.ahead > SET { self.spoke } else { self.spoke.saturating_sub(self.ahead) }
     }
 
-    /// Where it stands when so much time has passed.
+    /// Returns the clock's value when the present is at `passed`.
     fn at(&self, passed: i64, idle: i64) -> i64 {
         let silence = passed.saturating_sub(self.spoke);
         match (silence >= idle, self.heard) {
@@ -64,7 +64,7 @@ impl KeyClock {
         }
     }
 
-    /// How much time has passed when it reaches this one.
+    /// Returns the present at which the clock reaches `time`.
     pub fn reaches(&self, time: i64, idle: i64) -> i64 {
         if self.heard && self.time >= time {
             i64::MIN
@@ -74,29 +74,30 @@ impl KeyClock {
     }
 }
 
-/// What is known of a source.
+/// The present and the key clocks of one source.
 #[derive(Debug, Default)]
 struct SourceTime {
-    /// The present, ns: where the clocks are that are not ahead. States from before it was one begin at 0 and have all clocks ahead.
+    /// The present in ns, which follows the clocks that are not ahead. In older checkpoints it starts at 0, with all
+    /// clocks ahead.
     passed: i64,
-    /// Time that has passed since, as the wall clock says: nothing comes from it.
+    /// The wall-clock time that has elapsed since, while the source was idle.
     ran_on: i64,
     /// Highest event time of all its records.
     highest: i64,
     keys: IndexMap<u64, KeyClock, FixedState>,
-    /// By place in `keys`.
+    /// Indexed like `keys`.
     changed: ChangedKeys,
 }
 
-/// Names the clock of a key at a source.
+/// Returns the snapshot entry id of a key's clock at a source.
 fn id(source: usize, key: u64) -> EntryId {
     EntryId { hash: key, check: key }.within(source as i128 + 1)
 }
 
-/// The same, written down: the time that has passed, what of it the wall clock says, the highest event time, the keys.
+/// A serialized [`SourceTime`]: the present, the idle time, the highest event time and the keys.
 pub type SavedSourceTime = (i64, i64, i64, Vec<(u64, KeyClock)>);
 
-/// A clock to be written down by itself, with what names it: the source, the key, where it stands.
+/// A snapshot entry for one clock: its id, and the source, key and clock.
 pub type ChangedClock = (EntryId, (u32, u64, KeyClock));
 
 impl SourceTime {
@@ -119,7 +120,7 @@ impl SourceTime {
         }
     }
 
-    /// A key has told a time, live at this time of the wall clock.
+    /// Updates a key's clock with an event time. `now` is the wall clock in a live run.
     fn hear(&mut self, key: u64, time: i64, now: Option<i64>) -> KeyClock {
         if now == Some(time) {
             self.follow(time);
@@ -152,9 +153,9 @@ impl SourceTime {
         *clock
     }
 
-    /// A key is heard at another source, where the present is at `present`.
+    /// Registers a key that was seen at another source, whose present is `present`.
     fn introduce(&mut self, key: u64, time: i64, present: i64) {
-        // The time for which this source has been quiet is no silence of the key.
+        // The time for which this source was quiet does not count as silence of the key.
         let spoke = if present.saturating_sub(self.now()) <= SET { present.max(self.now()) } else { self.now() };
         if let Entry::Vacant(entry) = self.keys.entry(key) {
             self.changed.touch(entry.index());
@@ -165,39 +166,39 @@ impl SourceTime {
     fn forget(&mut self, source: usize, key: u64) {
         if let Some((place, ..)) = self.keys.swap_remove_full(&key) {
             self.changed.remove(|| id(source, key));
-            // The last one has come to its place.
+            // `swap_remove` moved the last entry here.
             self.changed.touch(place);
         }
     }
 }
 
-/// A record that tells something of its key's clock.
+/// An update of a key's clock by one record.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyMoment {
-    /// Its index in the chunk.
+    /// The record's index in the chunk.
     pub record: u32,
     /// Hash of the key.
     pub key: u64,
-    /// The clock before it, if the key had been heard.
+    /// The clock before the record, if the key had been seen.
     pub was: Option<KeyClock>,
-    /// The clock behind it; `None`: the key is forgotten, because there are too many.
+    /// The clock after the record, or `None` if the key was evicted at the key limit.
     pub clock: Option<KeyClock>,
 }
 
-/// How time passed at the source of a chunk.
+/// How a source's present advances during a chunk.
 #[derive(Debug)]
 pub struct Passage {
     began: i64,
-    /// Records with which some has passed, and how much then.
+    /// The records that advanced the present, each with the new value.
     steps: Vec<(u32, i64)>,
-    /// Behind the chunk.
+    /// The present after the chunk.
     pub last: i64,
     /// Number of records.
     pub records: u32,
 }
 
 impl Passage {
-    /// How much had passed before a record.
+    /// Returns the present before a record.
     pub fn before(&self, record: u32) -> i64 {
         match self.steps.partition_point(|(moved, _)| *moved < record) {
             0 => self.began,
@@ -205,7 +206,7 @@ impl Passage {
         }
     }
 
-    /// The record with which so much had passed, or the number of records if only the chunk's end says it.
+    /// Returns the record at which the present reached `passed`, or the record count if only the end of the chunk did.
     pub fn reached(&self, passed: i64) -> u32 {
         if passed <= self.began {
             return 0;
@@ -215,13 +216,13 @@ impl Passage {
     }
 }
 
-/// A key as the source of a chunk has it at one moment.
+/// The state of a key at the chunk's source, at one point in the chunk.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyAt {
     pub source: usize,
-    /// Its clock there.
+    /// The key's clock at that source.
     pub clock: Option<KeyClock>,
-    /// How much time has passed there.
+    /// The present at that source.
     pub passed: i64,
 }
 
@@ -231,29 +232,29 @@ pub struct KeyClocks {
     idle: i64,
     /// The silence that the clock of an idle source leaves out, up to `idle`.
     source_idle: i64,
-    /// Most keys that are known at a source.
+    /// The maximum number of keys per source.
     most: usize,
     sources: Vec<SourceTime>,
     /// Which sources have records of these keys.
     read: Vec<bool>,
-    /// Which of them count at present.
+    /// Which sources currently contribute to key times.
     counts: Vec<bool>,
 }
 
 impl KeyClocks {
-    /// No keys. `read`: which sources have records of them.
+    /// `read` flags the sources that have records of these keys.
     pub fn new(read: Vec<bool>, idle: i64, source_idle: i64, most: usize) -> KeyClocks {
         let source = |_: &bool| SourceTime { passed: NEVER, ran_on: 0, highest: NEVER, ..SourceTime::default() };
         let sources = read.iter().map(source).collect();
         KeyClocks { idle, source_idle, most, sources, counts: read.clone(), read }
     }
 
-    /// Silence after which a clock runs on, ns.
+    /// Returns the silence, in ns, after which a clock advances on its own.
     pub fn idle(&self) -> i64 {
         self.idle
     }
 
-    /// Takes what the records of a chunk tell, one after the other. Gives each to `told`.
+    /// Applies the event times of a chunk in order, calling `on_update` for each update.
     pub fn take(&mut self, chunk: &Chunk, times: &[KeyTime], mut told: impl FnMut(KeyMoment)) -> Passage {
         let source = chunk.source as usize;
         let records = chunk.clocks.len() as u32;
@@ -284,7 +285,7 @@ impl KeyClocks {
         passage
     }
 
-    /// Other sources may have records of the key, too: for a while they are waited for.
+    /// Registers the key at the other sources that may have it, so that they are awaited until the idle timeout.
     fn introduce(&mut self, at: usize, key: u64, time: i64, present: i64) {
         for (index, source) in self.sources.iter_mut().enumerate().filter(|(index, _)| *index != at) {
             if self.read[index] {
@@ -293,7 +294,7 @@ impl KeyClocks {
         }
     }
 
-    /// Forgets a tenth of the keys of a source: those that have been silent longest.
+    /// Evicts the least recently seen tenth of a source's keys.
     fn forget(&mut self, source: usize) -> Vec<(u64, KeyClock)> {
         let keys = &self.sources[source].keys;
         let mut spoke: Vec<(i64, u64)> = keys.iter().map(|(key, clock)| (clock.heard_at(), *key)).collect();
@@ -309,7 +310,7 @@ impl KeyClocks {
         silent.iter().filter_map(&mut gone).collect()
     }
 
-    /// Notes which sources are silent. With all of them silent, the wall clock says how much time passes.
+    /// Updates which sources are idle. If all are, the wall clock advances the present.
     fn mark(&mut self, chunk: &Chunk) {
         let mark = |source: usize| match chunk.idle.as_deref().and_then(|idle| idle.get(source)) {
             Some(mark) if source != chunk.source as usize || chunk.clocks.is_empty() => *mark,
@@ -344,12 +345,12 @@ impl KeyClocks {
         self.read[source as usize]
     }
 
-    /// Which sources count at present.
+    /// Returns which sources currently contribute to key times.
     pub fn counting(&self) -> &[bool] {
         &self.counts
     }
 
-    /// How much time has passed at a source.
+    /// Returns the present at a source.
     pub fn passed(&self, source: usize) -> i64 {
         self.sources[source].now()
     }
@@ -377,7 +378,7 @@ impl KeyClocks {
         times.min().unwrap_or(NEVER)
     }
 
-    /// What a key waits for until it reaches a time: how much has to pass at which source. `None`: it has reached it.
+    /// Returns the source and present that a key needs in order to reach `time`, or `None` if it has reached it.
     pub fn awaits(&self, key: u64, time: i64, here: &KeyAt) -> Option<(usize, i64)> {
         let needed = |(source, clock, passed): (usize, Option<KeyClock>, i64)| {
             let needed = clock.map_or(i64::MAX, |clock| clock.reaches(time, self.idle));
@@ -390,12 +391,12 @@ impl KeyClocks {
         counting.find_map(needed)
     }
 
-    /// All that is known, to be written down.
+    /// Returns the full state for serialization.
     pub fn saved(&self) -> Vec<SavedSourceTime> {
         self.sources.iter().map(SourceTime::saved).collect()
     }
 
-    /// The same without the keys, and those of them that a snapshot has to write that was asked for changes.
+    /// Returns the source times without keys, and the key clocks that an incremental snapshot must write.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> (Vec<SavedSourceTime>, Vec<ChangedClock>) {
         let mut changed = Vec::new();
         for (number, source) in self.sources.iter_mut().enumerate() {
@@ -407,8 +408,8 @@ impl KeyClocks {
         (self.sources.iter().map(source).collect(), changed)
     }
 
-    /// Goes on from there. `were`: for each source the one that it is in what was written down; `None`: the same. `written`: see
-    /// [`ChangedKeys::go_on_since`].
+    /// Restores the clocks. `saved_sources` maps each source to its saved index, and `None` is the identity. For
+    /// `written`, see [`ChangedKeys::go_on_since`].
     pub fn restore(&mut self, saved: &[SavedSourceTime], were: Option<&[Option<u32>]>, written: Option<u64>) {
         for (index, source) in self.sources.iter_mut().enumerate() {
             let was = were.map_or(Some(index), |were| were.get(index).copied().flatten().map(|was| was as usize));
@@ -430,7 +431,7 @@ mod tests {
     fn of_too_many_keys_those_are_forgotten_that_were_silent_longest() {
         const SPEAKER: u64 = 100;
         let mut clocks = KeyClocks::new(vec![true], 10, 10, 10);
-        // One key speaks again and again, so that time passes; each time another one is heard once.
+        // One key keeps sending, which advances time. Each round also adds a key that is seen once.
         let round = |number: u32| {
             let speaker = KeyTime { record: 2 * number, key: SPEAKER, time: number.into() };
             [speaker, KeyTime { record: 2 * number + 1, key: number.into(), time: 500 }]

@@ -1,16 +1,16 @@
-//! Operators of which each value of a key has one of its own, with its own clock: `.watermark(per:)`.
+//! `.watermark(per:)`: runs one operator instance per key, each with its own clock.
 //!
 //! ```text
 //! rows ────────► by key ──► KeyOperator (device 1) ──┐
 //! key_times ──► KeyClocks ─► KeyOperator (device 2) ──┼──► in order
-//!                 └ alarms: who is silent and has something to fire
+//!                 └ alarms: silent keys with pending results
 //! ```
-//! An operator sees the records of its key alone and, in place of the watermark of its stream, where the clock of its key is. While
-//! a key is silent its operator is told no more than the times at which something fires; so what it is told later is late
-//! only for that.
+//! An instance sees only its key's records, and gets the key's clock in place of the stream's watermark. While a key is
+//! silent, its watermark advances only to the times at which something fires, so later records are late only for what
+//! has fired.
 //!
-//! Invariant: what a key's operator does depends on the records and their order, never on where the input was cut or on the
-//! number of peers: each peer knows the clocks of all keys and has the operators of its own.
+//! Invariant: results depend on the records and their order, never on chunk boundaries or the number of peers. Each
+//! peer tracks the clocks of all keys, but runs only the operators of its own.
 
 mod clocks;
 mod saved;
@@ -31,9 +31,9 @@ use std::collections::{BinaryHeap, HashMap};
 use std::sync::Arc;
 use steps::{KeyStep, KeySteps};
 
-/// Most operators that are kept for the next keys.
+/// The maximum number of empty operators kept for reuse.
 const MOST_SPARE: usize = 1024;
-/// What the records of a chunk tell of the clocks of keys, for each clock of the plan, if it has some.
+/// Extracts the key and event time of each record, for each per-key clock of the plan. Returns `None` if it has none.
 pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<KeyTime>>>> {
     let of_input = |(input, column): &(InputId, u32)| {
         let rows = inputs.get(*input as usize)?.as_ref()?;
@@ -53,31 +53,30 @@ pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<Key
     (!plan.key_clocks.is_empty()).then(|| Arc::new(times()))
 }
 
-/// What is kept for a key.
+/// The state of one key.
 struct KeyOperator {
-    /// `None`: it holds nothing.
+    /// `None` while the key has no operator state.
     operator: Option<Box<dyn Operator + Send>>,
-    /// The watermark that it was told last.
+    /// The last watermark passed to the operator.
     watermark: i64,
-    /// The source and the time passed there at which the key is looked at again.
+    /// The source and present at which the key is checked again.
     alarm: Option<(usize, i64)>,
 }
 
 impl KeyOperator {
-    /// Of a key of which nothing is known.
     fn new() -> KeyOperator {
         KeyOperator { operator: None, watermark: NEVER, alarm: None }
     }
 }
 
-/// The rows of a key in a chunk, by port, and what its records tell of its clock.
+/// A key's rows in a chunk, by port, and its clock updates.
 #[derive(Default)]
 struct KeyTurn {
     rows: Vec<Vec<u32>>,
     moments: Vec<KeyMoment>,
 }
 
-/// Keys of a chunk in the order in which they are met.
+/// The keys of a chunk, in order of appearance.
 #[derive(Default)]
 struct KeyTurns {
     places: HashMap<u64, usize, FixedState>,
@@ -94,7 +93,6 @@ impl KeyTurns {
     }
 }
 
-/// The operator.
 pub struct PerKey {
     /// Index of its clock in [`Chunk::key_times`].
     number: usize,
@@ -103,24 +101,24 @@ pub struct PerKey {
     keys: Vec<KeyEvaluator>,
     clocks: KeyClocks,
     held: IndexMap<u64, KeyOperator, FixedState>,
-    /// By place in `held`.
+    /// Indexed like `held`.
     changed: ChangedKeys,
-    /// By source: when a silent key is looked at again.
+    /// For each source, when silent keys are checked again.
     alarms: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
-    /// Operators that hold nothing, for the next keys that need one.
+    /// Empty operators, for reuse by other keys.
     spare: Vec<Box<dyn Operator + Send>>,
     /// Version of the state of a key's operator.
     version: Option<u32>,
-    /// Must all keys be looked at?
+    /// Whether all keys must be checked with the next chunk.
     stale: bool,
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
-    /// Whether the watermarks of all keys stand still because of a backlog.
+    /// Whether a backlog holds back the watermarks of all keys.
     is_held: bool,
 }
 
 impl PerKey {
-    /// The operators of a node that goes by this clock.
+    /// Creates the operator for a node that uses the per-key clock `number`.
     pub fn new(number: usize, of: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
         let plan = context.plan();
         let sources = context.clock_mode.sources.max(1);
@@ -149,7 +147,7 @@ impl PerKey {
         })
     }
 
-    /// Who has a turn: keys with rows, keys that hold something and have told a time, and silent ones whose alarm has come.
+    /// Returns the keys to process: those with rows, those with state and a clock update, and those whose alarm is due.
     fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) -> (KeyTurns, Passage) {
         let mut turns = KeyTurns::default();
         for (port, rows) in ports.iter().enumerate() {
@@ -194,12 +192,12 @@ impl PerKey {
     fn forget(&mut self, key: u64) {
         if let Some((place, ..)) = self.held.swap_remove_full(&key) {
             self.changed.remove(|| saved::id(key));
-            // The last one has come to its place.
+            // `swap_remove` moved the last entry here.
             self.changed.touch(place);
         }
     }
 
-    /// Notes when a key has to be looked at that may fall silent.
+    /// Schedules a check in case the key falls silent.
     fn set_alarm(&mut self, key: u64, of_key: &mut KeyOperator, here: &KeyAt) {
         let due = of_key.operator.as_mut().and_then(|operator| operator.due());
         let Some(due) = due.and_then(|due| i64::try_from(due).ok()) else { return };

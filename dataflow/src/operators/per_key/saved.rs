@@ -1,7 +1,7 @@
-//! The operators and clocks of keys as they are written down.
+//! Serializes per-key operators and clocks.
 //!
-//! Every peer knows all clocks. A whole state has them in its common part; as changes they lie in the bins of their keys, each written
-//! by the peer that has the bin, and are read by all.
+//! Every peer tracks all clocks. A full snapshot stores them in its common part. An incremental one stores them in the
+//! bins of their keys, which the owning peer writes and all peers read.
 
 use super::clocks::{KeyClock, SavedSourceTime};
 use super::{KeyOperator, PerKey};
@@ -9,15 +9,15 @@ use crate::operators::{OperatorContext, build_operator};
 use crate::snapshot::{EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use serde::{Deserialize, Serialize};
 
-/// Added to the version of the operators that lie in a whole state.
+/// Added to the inner operators' version in a full snapshot.
 pub const WHOLE: u32 = 1 << 16;
-/// The same for a state that is put together from changes.
+/// Added to the inner operators' version in an incremental snapshot.
 pub const OF_CHANGES: u32 = 2 << 16;
 
-/// The operator of a key: its hash, the watermark that it was told last, and the parts of its state if it holds something.
+/// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
 type SavedKeyOperator = (u64, i64, Option<StateParts>);
 
-/// An entry among changes.
+/// An entry of an incremental snapshot.
 #[derive(Serialize, Deserialize)]
 enum ChangedEntry {
     Operator(SavedKeyOperator),
@@ -25,18 +25,18 @@ enum ChangedEntry {
     Clock(u32, u64, KeyClock),
 }
 
-/// The version of the operators in a state of this one.
+/// Extracts the inner operators' version from a state version.
 pub fn version_of_operators(version: u32) -> Option<u32> {
     matches!(version & !0xffff, WHOLE | OF_CHANGES).then_some(version & 0xffff)
 }
 
-/// Names what is written of a key's operator.
+/// Returns the snapshot entry id of a key's operator.
 pub fn id(key: u64) -> EntryId {
     EntryId { hash: key, check: key }
 }
 
 impl KeyOperator {
-    /// `state`: one writer for all of them.
+    /// `state` is a writer that is reused for all keys.
     fn saved(&mut self, key: u64, state: &mut SnapshotWriter, context: &OperatorContext) -> SavedKeyOperator {
         let parts = self.operator.as_mut().map(|operator| {
             operator.snapshot(state, context);
@@ -93,7 +93,7 @@ impl PerKey {
         }?;
         let were = context.shared.start.sources.as_ref().map(|were| were.as_slice());
         let is_same = |(source, was): (u32, &Option<u32>)| *was == Some(source);
-        // The numbers of sources are in what names the clocks.
+        // Clock entry ids include the source index, so increments can resume only if it is unchanged.
         let goes_on = were.is_none_or(|were| (0..).zip(were).all(is_same));
         let since = from.goes_on_since().filter(|_| goes_on);
         self.clocks.restore(&sources, were, since);

@@ -1,4 +1,4 @@
-//! One key in one chunk: its rows and the moments of its clock, put before its operator in the order in which they happened.
+//! Feeds one key's rows and clock updates from a chunk to its operator, in order.
 
 use super::clocks::{KeyAt, KeyClock, KeyClocks, Passage};
 use super::{KeyOperator, KeyTurn, MOST_SPARE};
@@ -7,7 +7,7 @@ use crate::clock::NEVER;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use std::sync::Arc;
 
-/// What all steps of a key need of the chunk.
+/// The chunk context that all steps of a key share.
 pub struct KeyStep<'c> {
     /// Hash of the key.
     pub key: u64,
@@ -15,40 +15,40 @@ pub struct KeyStep<'c> {
     pub ports: &'c [Option<Rows>],
     pub passage: &'c Passage,
     pub clocks: &'c KeyClocks,
-    /// Whether the key's watermark stands still.
+    /// Whether the key's watermark is held back.
     pub is_held: bool,
     pub context: &'c OperatorContext,
 }
 
-/// Something that happens with a record of the chunk.
+/// The effect of one record on a key.
 enum KeyEvent {
-    /// The clock is there; `None`: the key is forgotten.
+    /// A clock update, or `None` if the key was evicted.
     Told(Option<KeyClock>),
-    /// The key has rows that tell nothing of its clock: results of other operators.
+    /// Rows without a clock update, which are results of other operators.
     Rows,
 }
 
-/// A key on its way through a chunk.
+/// Processes one key for one chunk.
 pub struct KeySteps<'c> {
     of: KeyStep<'c>,
     out_of_order: i64,
     of_key: &'c mut KeyOperator,
     spare: &'c mut Vec<Box<dyn Operator + Send>>,
-    /// Where its clock is.
+    /// The current state of the key's clock.
     pub here: KeyAt,
-    /// What its operator has given.
+    /// The operator's output.
     pub results: Vec<Rows>,
-    /// Has the operator or its watermark changed?
+    /// Whether the operator or its watermark has changed.
     pub has_changed: bool,
-    /// The watermark before what has not been applied yet.
+    /// The watermark before the pending updates.
     began: i64,
-    /// Not applied yet: watermarks, and the records behind which they stand.
+    /// Pending watermarks. Each takes effect after the corresponding entry of `records`.
     watermarks: Vec<i64>,
     records: Vec<u32>,
 }
 
 impl<'c> KeySteps<'c> {
-    /// A key whose clock is there before the chunk.
+    /// `here` is the key's clock before the chunk.
     pub fn new(
         of: KeyStep<'c>,
         out_of_order: i64,
@@ -77,7 +77,7 @@ impl<'c> KeySteps<'c> {
 
     /// The watermark of the key by its own clock.
     fn watermark(&self) -> i64 {
-        // While it was silent nothing became late but by what has fired.
+        // Silence makes records late only for results that have already fired.
         let passed = self.here.clock.map_or(self.here.passed, |clock| clock.spoke);
         match self.of.clocks.time(self.of.key, &KeyAt { passed, ..self.here }) {
             time if time == NEVER || self.of.is_held => self.of_key.watermark,
@@ -85,7 +85,7 @@ impl<'c> KeySteps<'c> {
         }
     }
 
-    /// Takes all that happens in the chunk. False: the key is forgotten.
+    /// Processes the key's rows and clock updates. Returns false if the key was evicted.
     pub fn take(&mut self, turn: KeyTurn) -> bool {
         let mut rows = KeyRows { given: vec![0; turn.rows.len()], rows: turn.rows.clone() };
         let mut is_known = true;
@@ -119,7 +119,7 @@ impl<'c> KeySteps<'c> {
         is_known
     }
 
-    /// Puts rows before the operator, with what the clock has told meanwhile.
+    /// Passes rows and the pending watermarks to the operator.
     fn apply(&mut self, rows: Vec<Option<Rows>>) {
         let watermarks = std::mem::take(&mut self.watermarks);
         let records = std::mem::take(&mut self.records);
@@ -157,7 +157,7 @@ impl<'c> KeySteps<'c> {
         self.results.extend(operator.apply(&Arc::new(chunk), rows, self.of.context));
     }
 
-    /// Fires what a silent key reaches while so much time passes.
+    /// Fires the results that become due for a silent key as the present advances to `passed`.
     fn follow(&mut self, passed: i64) {
         self.here.passed = passed;
         while let Some(due) = self.due() {
@@ -171,7 +171,7 @@ impl<'c> KeySteps<'c> {
         }
     }
 
-    /// Fires all that goes by time, behind a record.
+    /// Fires all time-based results after a record, and resets the key.
     fn run_out(&mut self, record: u32) {
         while let Some(due) = self.due() {
             self.tell(vec![due], vec![record], Vec::new());
@@ -180,21 +180,21 @@ impl<'c> KeySteps<'c> {
         self.has_changed = true;
     }
 
-    /// The next time at which the operator does something, if it lies ahead.
+    /// Returns the operator's next due time, if it is after the watermark.
     fn due(&mut self) -> Option<i64> {
         let due = self.of_key.operator.as_mut()?.due().and_then(|due| i64::try_from(due).ok())?;
         (due > self.of_key.watermark).then_some(due)
     }
 }
 
-/// Rows of a key, by port, and how many of them its operator has got.
+/// A key's rows by port, and how many have been passed to its operator.
 struct KeyRows {
     rows: Vec<Vec<u32>>,
     given: Vec<usize>,
 }
 
 impl KeyRows {
-    /// Those that came before a record.
+    /// Takes the rows that precede a record.
     fn until(&mut self, record: u32, ports: &[Option<Rows>]) -> Vec<Option<Rows>> {
         let mut until = |port: usize| {
             let rows = ports[port].as_ref()?;
@@ -211,7 +211,7 @@ fn record_of(rows: &Rows, row: u32) -> u32 {
     (rows.pos[row as usize] >> phase::BITS) as u32
 }
 
-/// What happens to a key, in the order of the records.
+/// Returns a key's events in record order.
 fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
     let KeyTurn { rows, moments } = turn;
     let has_told = |record: u32| moments.binary_search_by_key(&record, |moment| moment.record).is_ok();
@@ -231,7 +231,7 @@ fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
     events
 }
 
-/// Nothing follows: all that is open fires.
+/// Fires all open results at the end of the input.
 pub fn end(
     of_key: &mut KeyOperator,
     chunk: &Chunk,

@@ -1,4 +1,5 @@
-//! One record and the runs of its key: guards, candidates last to first, captures, and the alternatives that it opens.
+//! Applies one record to the runs of its key: tests guards, tries candidates last to first, captures, and opens new
+//! runs.
 
 use super::automaton::{AutomatonState, Candidate, Taker};
 use super::buffer::NONE;
@@ -42,7 +43,7 @@ impl SequenceEngine {
         }
     }
 
-    /// Does a taker take the record beside what a run has captured?
+    /// Returns whether a matcher accepts the record, given a run's captures.
     #[inline]
     pub(super) fn takes(&mut self, taker: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
         let taker = &incoming.automaton.takers[taker];
@@ -76,7 +77,7 @@ impl SequenceEngine {
         if let Some(tests) = &state.prefix_tests {
             self.test_guards(run, tests, incoming);
         }
-        // Of an OR one member takes the record, in copies, too.
+        // Only one member of an OR captures the record, even across forks.
         let mut taken = None;
         let mut chosen = None;
         for candidate in &state.candidates {
@@ -165,7 +166,7 @@ impl SequenceEngine {
         !state.is_final
     }
 
-    /// A run captures the record.
+    /// Captures the record in a run and moves the run to its next state.
     fn go_on(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
         let automaton = incoming.automaton;
         let taker = &automaton.takers[candidate.taker];
@@ -217,7 +218,7 @@ impl SequenceEngine {
         }
     }
 
-    /// A run and those that follow it end with a match, the oldest first.
+    /// Completes a run and its followers, oldest first.
     fn end_all(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
         let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
         let partition = self.store.runs.get(run).partition;
@@ -237,7 +238,7 @@ impl SequenceEngine {
         self.end_used_up(partition, context);
     }
 
-    /// Step 3: each step that can come first and takes the record opens a run. Gives the partition, if there is one now.
+    /// Step 3: opens a run for each initial step that accepts the record. Returns the partition, if it now exists.
     pub(super) fn begin(
         &mut self,
         mut partition: Option<u32>,

@@ -1,6 +1,6 @@
 //! Aggregates over the records that a Kleene element captured.
 //!
-//! Counts and sums of a column come with the chain; the others go over it.
+//! Counts and column sums are maintained incrementally in the chain. Other aggregates traverse it.
 
 use super::run_view::{OneOf, RunView};
 use crate::column::from_values;
@@ -9,7 +9,7 @@ use rarog_lang::plan::{AggregateCall, AggregateFn, Capture, Element, Expr, Note,
 use rarog_lang::value::Value;
 use std::cell::RefCell;
 
-/// The column of its own slot that an argument is.
+/// Returns the column if the argument is a plain column of this slot.
 fn own_column(argument: &Option<Expr>, slot: usize) -> Option<u32> {
     match argument {
         Some(Expr::Of(of, column)) if *of as usize == slot => Some(*column),
@@ -47,7 +47,7 @@ pub fn aggregate(call: &AggregateCall, slot: usize, run: &RunView) -> Value {
     states.result(call.function, 0)
 }
 
-/// Columns of each slot whose sums are asked for.
+/// Returns the columns of each slot that need running sums.
 pub fn summed(sequence: &Sequence) -> Vec<Vec<u32>> {
     let found = RefCell::new(vec![Vec::new(); sequence.slots.len()]);
     let look = |expr: &Expr| look_for_sums(expr, &found);

@@ -1,7 +1,7 @@
-//! A sequence compiled once: what can take a record, and for each state of its [`StepGraph`] which of these are tried.
+//! A compiled sequence: its step matchers, and which of them are tried in each state of its [`StepGraph`].
 //!
-//! Invariant: a state says all that the position of a run decides; a run itself keeps only which members of an unfinished
-//! AND are filled.
+//! Invariant: the state fully describes a run's position, except for the filled members of an unfinished AND, which the
+//! run stores.
 
 use super::followers::RunTraits;
 use super::predicate::{Predicate, slots_of};
@@ -10,38 +10,38 @@ use rarog_lang::limits::AND_MEMBERS;
 use rarog_lang::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
 use rarog_lang::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
 
-/// Takers of one input that have a bit of their own in the mask of a record; those beyond share the last one.
+/// The number of bits in a record's mask, one per matcher of its input. Excess matchers share the last bit.
 const BITS: u32 = 64;
 
-/// Something that takes, or guards against, a record.
+/// Tests whether a record matches a step or guard.
 pub struct Taker {
     /// Input port.
     pub port: usize,
     /// Its bit in the mask of that port's records.
     pub bit: u64,
-    /// The filter, if the bit is shared and does not tell.
+    /// The filter, if it must be rechecked because the bit is shared.
     pub unsure: Option<Expr>,
-    /// Where the record goes.
+    /// The slot that captures the record.
     pub into: TakerSlot,
-    /// Where it goes, too.
+    /// A second slot, for a member of a group.
     pub member: Option<TakerSlot>,
     /// Longest time since the last captured record, ns.
     pub within: Option<i64>,
     /// Rises (true) or falls: column of the input, column of the slot.
     pub monotone: Vec<(bool, Option<u32>, u32)>,
-    /// What the condition says beside the filter.
+    /// The part of the condition that the filter does not cover.
     pub predicate: Predicate,
     /// The predicate and `monotone` as expressions.
     pub conditions: Vec<Expr>,
     /// The slots that the predicate reads.
     pub reads: Vec<usize>,
-    /// What is said of a captured record.
+    /// The `print` and `log` actions for a captured record.
     pub notes: Vec<Note>,
-    /// By which values runs are found; none: all runs of the key are looked at.
+    /// How to find runs by index. With `None`, all runs of the key are scanned.
     pub lookup: Option<RunLookup>,
 }
 
-/// Where a record goes that is captured.
+/// The destination of a captured record.
 pub struct TakerSlot {
     pub slot: usize,
     /// For each column of the slot the column of the input.
@@ -57,7 +57,7 @@ impl TakerSlot {
     }
 }
 
-/// How a record finds runs without looking at all of its key.
+/// An index lookup that finds runs without scanning all runs of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunLookup {
     /// Index into [`Automaton::signatures`].
@@ -66,9 +66,9 @@ pub struct RunLookup {
     pub probe: usize,
 }
 
-/// Values of what a run captured, by which it is found.
+/// The captured values by which a run is indexed.
 pub struct RunSignature {
-    /// Over captured records; empty: one list for the taker.
+    /// Expressions over captured records. If empty, the matcher has a single list.
     pub captured: Vec<Expr>,
     /// Slots that they read.
     pub slots: Vec<usize>,
@@ -88,20 +88,20 @@ pub struct AndMember {
 pub struct Candidate {
     /// Index into [`Automaton::takers`].
     pub taker: usize,
-    /// It is a member of an AND.
+    /// Set for a member of an AND.
     pub member: Option<AndMember>,
-    /// Can that AND start a run?
+    /// Whether that AND can start a run.
     pub leads: bool,
     pub step: StepCandidate,
 }
 
-/// What a run waits for. See [`StepState`].
+/// A state of the automaton. See [`StepState`].
 #[derive(Default)]
 pub struct AutomatonState {
     pub alternative: usize,
-    /// Takers that end it: every `.not` and the active guards.
+    /// The matchers that cancel a run: every `.not` and the active guards.
     pub guards: Vec<usize>,
-    /// Takers that lead to another state.
+    /// The matchers that switch to another state without a capture.
     pub switches: Vec<(usize, u32)>,
     pub candidates: Vec<Candidate>,
     pub on_skip: Option<u32>,
@@ -120,56 +120,55 @@ pub struct AutomatonState {
 pub struct Alternative {
     /// The state of a run before its first capture.
     pub first: u32,
-    /// Can several of its steps start a run?
+    /// Whether several of its steps can start a run.
     pub has_optional_start: bool,
-    /// The takers of its leading `not` steps.
+    /// The matchers of its leading `not` steps.
     pub absences: Vec<usize>,
     /// The Kleene step whose prefixes `.each()` reports when a run completes.
     pub prefixes: Option<PrefixStep>,
 }
 
-/// The whole.
 pub struct Automaton {
-    /// Everything that is tried on records.
+    /// The matchers of all steps and guards.
     pub takers: Vec<Taker>,
     /// States of all alternatives.
     pub states: Vec<AutomatonState>,
     /// Alternatives in order.
     pub alternatives: Vec<Alternative>,
-    /// How runs are found.
+    /// The index keys of runs.
     pub signatures: Vec<RunSignature>,
-    /// What tells runs apart; `None`: each is tried for itself.
+    /// The properties that distinguish runs, or `None` if runs never share work.
     pub traits: Option<RunTraits>,
     /// By port: filter of each bit (none: everything passes).
     pub filters: Vec<Vec<Option<Expr>>>,
     /// By port: values of a record by which runs are looked up.
     pub probes: Vec<Vec<Vec<Expr>>>,
-    /// By port: bits of takers that look at all runs of a partition.
+    /// By port: the bits of matchers that scan all runs of a partition.
     pub by_partition: Vec<u64>,
-    /// By port: bits of takers that look runs up, and how.
+    /// By port: the bits and lookups of matchers that use the index.
     pub by_lookup: Vec<Vec<(u64, RunLookup)>>,
-    /// By port: bits of takers with which an alternative opens.
+    /// By port: the bits of matchers that can open a run.
     pub opening: Vec<u64>,
-    /// The takers of [`Sequence::untils`].
+    /// The matchers of [`Sequence::untils`].
     pub untils: Vec<usize>,
     /// The number of the plan's slots. One follows for each group, with the first record of its latest iteration, and
     /// then [`Automaton::absence_slot`].
     pub slots: usize,
     /// The slot for the records that were captured too soon after the event of a leading `not`, if there is one.
     pub absence_slot: Option<usize>,
-    /// Does it matter to some runs that they skip a record?
+    /// Whether skipping a record can affect a run.
     pub is_strict: bool,
-    /// Are runs ever copied?
+    /// Whether runs can fork.
     pub forks: bool,
-    /// Is a match that another one contains left out?
+    /// Whether matches contained in another match are suppressed.
     pub contains: bool,
-    /// Can a run match without capturing a record, as at its deadline?
+    /// Whether a run can match without capturing a record, such as at its deadline.
     pub ends_at_deadline: bool,
-    /// ns
+    /// The time limit, in ns.
     pub within: Option<i64>,
-    /// Of a key.
+    /// The limit on open runs per key.
     pub max_runs: usize,
-    /// What a match uses up.
+    /// The after-match skip strategy.
     pub skip: Option<MatchSkip>,
 }
 
@@ -202,8 +201,8 @@ impl Automaton {
             max_runs: usize::try_from(sequence.max_runs).unwrap_or(usize::MAX),
             skip: sequence.skip,
         };
-        // In strict mode every record of a key looks at all of its runs; so does one that a `.not` without equality takes.
-        // With groups, the values that a step compares depend on whether it drops an iteration.
+        // In strict mode, every record scans all runs of its key, as does one that matches a `.not` without an
+        // equality. With groups, the values that a step compares depend on whether it drops an iteration.
         let has_index = !automaton.is_strict && sequence.groups.is_empty();
         let looked_up = |keyed: bool| has_index.then_some(keyed);
         let keyed = !sequence.key.is_empty();
@@ -235,7 +234,7 @@ impl Automaton {
     ) -> Result<Vec<Vec<usize>>, String> {
         let mut takers = Vec::with_capacity(elements.len());
         for (index, element) in elements.iter().enumerate() {
-            // What can only open a run looks none up.
+            // A step that can only open a run needs no lookup.
             let single = matches!(element, Element::Event(SequenceEvent { many: false, .. }) | Element::Or(_));
             let scans = matches!(element, Element::Absence(guard) if probes_prefixes(sequence, guard));
             let lookup = lookup.filter(|_| (index > 0 || !single) && !scans);
@@ -248,7 +247,7 @@ impl Automaton {
         Ok(takers)
     }
 
-    /// `lookup`: are runs looked up at all, and is there a key that narrows them down already?
+    /// `lookup` is `None` to disable the index, and otherwise whether a partition key already narrows down the runs.
     fn taker(&mut self, sequence: &Sequence, event: &SequenceEvent, same: &[usize], lookup: Option<bool>) -> usize {
         let port = same[event.input as usize];
         let filters = &mut self.filters[port];
@@ -285,7 +284,7 @@ impl Automaton {
         self.takers.len() - 1
     }
 
-    /// How a record that this may take finds runs.
+    /// Plans the index lookup for a step.
     fn lookup(&mut self, event: &SequenceEvent, port: usize, keyed: bool) -> Option<RunLookup> {
         if keyed && event.equalities.is_empty() {
             return None;
@@ -362,7 +361,7 @@ impl Automaton {
         sequence.groups.len() + usize::from(sequence.starts_with_absence())
     }
 
-    /// What follows from the guards and candidates of a state.
+    /// Derives a state's masks and signatures from its guards and candidates.
     fn finish(&mut self, state: &mut AutomatonState) {
         state.wants = vec![0; self.filters.len()];
         let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(taker, _)| *taker));
@@ -394,7 +393,7 @@ fn candidates(step: &StepCandidate, first: &StepState, takers: &[usize]) -> Vec<
     takers.iter().enumerate().map(candidate).collect()
 }
 
-/// The key that is a column of an input.
+/// Returns the index of the key that equals this input column.
 fn key_of(sequence: &Sequence, input: u32, column: Option<u32>) -> Option<usize> {
     let column = Expr::Column(column?);
     sequence.key.iter().position(|key| key.values[input as usize] == column)

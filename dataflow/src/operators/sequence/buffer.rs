@@ -1,14 +1,14 @@
-//! Captured records. They are written once and never changed; runs that continue in copies share what they captured before.
+//! Storage for captured records. They are immutable, so forked runs share their earlier captures.
 //!
 //! ```text
-//! slot b:   b1 ◄── b2 ◄── b3      run 1 ends in b3, its copy in b4: both go on over b2
+//! slot b:   b1 ◄── b2 ◄── b3      run 1 ends in b3, its fork in b4: both share b1 and b2
 //!                   ▲
 //!                   └──── b4
 //! ```
-//! A node counts who refers to it: runs that end in it, and nodes behind it. One that nobody refers to is free.
+//! Nodes are reference-counted by the runs that end in them and by their successors, and freed at zero.
 //!
-//! Runs that follow another one (see `followers`) share its chain from their own first record on. Of a record that several
-//! chains have, one copy is kept where there are Kleene steps.
+//! A follower (see `followers`) shares its leader's chain from its own first record on. With Kleene steps, a record
+//! that is in several chains is stored once.
 
 use super::record_pool::{CapturedRecord, RecordPool};
 use crate::cpu::prefetch_all;
@@ -20,12 +20,12 @@ pub const NONE: u32 = u32::MAX;
 
 static NULL: Value = Value::Null;
 
-/// What a run has captured in one slot, from the first record to the last.
+/// A run's captures in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CaptureChain {
-    /// [`NONE`]: nothing.
+    /// [`NONE`] if the chain is empty.
     pub first: u32,
-    /// [`NONE`]: nothing, or the run follows another one, whose last record it is.
+    /// [`NONE`] if the chain is empty, or if the run is a follower and shares its leader's last record.
     pub last: u32,
 }
 
@@ -37,12 +37,12 @@ impl CaptureChain {
 #[derive(Clone, Copy, Debug)]
 struct CaptureNode {
     previous: u32,
-    /// The record behind this one; of several, which copies of a run have captured, any.
+    /// The next record. If forks have captured several, any one of them.
     next: u32,
-    /// Number of the record in its chain, from 1, those counted that are gone.
+    /// The 1-based position in the chain, including trimmed records.
     count: u32,
     references: u32,
-    /// Its place in the pool.
+    /// The index in the record pool.
     record: u32,
     /// Whether the prefix that ends here has failed a later step (see `prefixes`).
     is_excluded: bool,
@@ -66,20 +66,19 @@ pub struct CaptureBuffer {
     pools: Vec<SlotPool>,
 }
 
-/// What is kept of one slot.
+/// The storage layout of one slot.
 pub struct SlotShape {
     /// Number of columns.
     pub columns: usize,
-    /// Is the record kept as a map?
+    /// Whether the whole record is also stored as a map.
     pub whole: bool,
-    /// Do runs often capture the same records?
+    /// Whether runs often capture the same records.
     pub shared: bool,
-    /// Columns whose sums are asked for.
+    /// The columns that need running sums.
     pub summed: Vec<u32>,
 }
 
 impl CaptureBuffer {
-    /// Empty slots.
     pub fn new(slots: &[SlotShape]) -> CaptureBuffer {
         let pool = |shape: &SlotShape| SlotPool {
             records: RecordPool::new(shape.columns, shape.whole, shape.shared),
@@ -99,7 +98,7 @@ impl CaptureBuffer {
         self.pools[slot].records.columns
     }
 
-    /// Is the record kept as a map?
+    /// Returns whether the whole record is also stored as a map.
     pub fn keeps_whole(&self, slot: usize) -> bool {
         self.pools[slot].records.whole
     }
@@ -136,7 +135,7 @@ impl CaptureBuffer {
         CaptureChain { first, last: id }
     }
 
-    /// Records come in any order while the state of a key is read.
+    /// Switches restore mode, in which a key's records can arrive in any order.
     pub fn read_state(&mut self, is_read: bool) {
         for pool in &mut self.pools {
             pool.records.read_state(is_read);
@@ -151,14 +150,14 @@ impl CaptureBuffer {
         }
     }
 
-    /// Another run ends in this node.
+    /// Adds a reference to a node.
     pub fn share(&mut self, slot: usize, node: u32) {
         if node != NONE {
             self.pools[slot].nodes[node as usize].references += 1;
         }
     }
 
-    /// A run no longer ends in this node. Gives the number of records that are gone.
+    /// Drops a reference to a node. Returns the number of freed records.
     pub fn release(&mut self, slot: usize, mut node: u32) -> usize {
         let pool = &mut self.pools[slot];
         let mut gone = 0;
@@ -175,7 +174,7 @@ impl CaptureBuffer {
         gone
     }
 
-    /// Lets the records of a chain go that stand before `first`, from `node` on; only one run has them. Gives their number.
+    /// Frees the records from `node` up to but excluding `first`, which no other run may share. Returns their count.
     pub fn trim(&mut self, slot: usize, mut node: u32, first: u32) -> usize {
         let pool = &mut self.pools[slot];
         let mut gone = 0;
@@ -200,7 +199,7 @@ impl CaptureBuffer {
         let SlotPool { nodes, records, .. } = &self.pools[slot];
         match node {
             NONE => &NULL,
-            // The node itself, which may be in no cache of the processor, need not be read.
+            // Avoid reading the node, which could be a cache miss.
             node if !records.is_shared() => records.value(node, column),
             node => records.value(nodes[node as usize].record, column),
         }
@@ -211,7 +210,6 @@ impl CaptureBuffer {
         self.node(slot, node).map_or(Value::Null, |node| self.pools[slot].records.whole(node.record))
     }
 
-    /// The record before.
     pub fn previous(&self, slot: usize, node: u32) -> u32 {
         self.node(slot, node).map_or(NONE, |node| node.previous)
     }
@@ -238,7 +236,7 @@ impl CaptureBuffer {
         self.node(slot, node).map(|node| node.captured.time)
     }
 
-    /// Number of a record.
+    /// Returns the sequence number of a record.
     pub fn event(&self, slot: usize, node: u32) -> Option<u64> {
         self.node(slot, node).map(|node| node.captured.event)
     }
@@ -256,7 +254,7 @@ impl CaptureBuffer {
         records
     }
 
-    /// The sum of a column over a chain, if it is kept: it is that of all records since the chain began.
+    /// Returns the running sum of a column, if it is maintained and the chain has not been trimmed.
     pub fn sum(&self, slot: usize, chain: CaptureChain, column: u32) -> Option<Sum> {
         let pool = &self.pools[slot];
         let index = pool.summed.iter().position(|summed| *summed == column)?;

@@ -1,4 +1,4 @@
-//! The state of a sequence and what one record does to it: who ends, who goes on, who begins, and how many may stay.
+//! The state of a sequence. For each record it expires, advances and opens runs, and enforces their limits.
 
 use super::absences::LatestAbsences;
 use super::aggregate;
@@ -25,16 +25,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Records that runs of one key may have captured, if they cannot share them.
+/// The limit on captured records per key, if its runs cannot share them.
 const MAX_CAPTURED: u32 = 1_000_000;
 
-/// A record that is taken, and where what it completes stands.
+/// The record being matched, with the context that positions its matches.
 pub struct IncomingRecord<'a> {
-    /// What is tried.
     pub automaton: &'a Automaton,
     pub batch: &'a EventBatch,
     pub row: usize,
-    /// How far w is.
+    /// The watermark over the current chunk.
     pub progress: &'a Progress<'a>,
     /// Index of the record in this chunk, if it came in it.
     pub own: usize,
@@ -50,12 +49,12 @@ impl IncomingRecord<'_> {
         reached(self.progress, self.time(), self.own)
     }
 
-    /// Bits of the takers whose filter it passes.
+    /// Returns the bits of the matchers whose filter the record passes.
     pub fn mask(&self) -> u64 {
         self.batch.masks[self.row]
     }
 
-    /// Returns whether it has the taker's type and passes its filter.
+    /// Returns whether the record has the matcher's type and passes its filter.
     #[inline]
     pub fn passes(&self, taker: &Taker) -> bool {
         taker.port == self.batch.port && taker.bit & self.mask() != 0
@@ -67,11 +66,11 @@ pub struct MatchEnd {
     pub time: i64,
     /// Its position.
     pub pos: u64,
-    /// Where what caused it stood.
+    /// The arrival position of the record that caused it.
     pub began: Arrival,
 }
 
-/// A run that ends at a time.
+/// The expiry time of a run.
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     time: i64,
@@ -80,7 +79,6 @@ struct Deadline {
     partition: u32,
 }
 
-/// The state.
 pub struct SequenceEngine {
     pub(super) automaton: Arc<Automaton>,
     pub(super) store: RunStore,
@@ -90,34 +88,33 @@ pub struct SequenceEngine {
     deadlines: VecDeque<Deadline>,
     /// Numbers runs as they are created, and matches as they are reported.
     pub(super) moment: u64,
-    /// Number of the record that is being taken.
+    /// The sequence number of the current record.
     pub(super) event: u64,
-    /// Number of the last record that matches of its key have used up; 0: none.
+    /// The number of the last record consumed by a match of the current key, or 0.
     pub(super) used_up: u64,
-    /// Place of the last match: where what caused it began, and which match of that it was.
+    /// The cause of the last match, and its index among the matches with that cause.
     ordinal: (Arrival, u64),
     /// Runs that the record may advance.
     pub(super) touched: Vec<u32>,
-    /// Has a leading AND captured the record?
+    /// Whether a leading AND has captured the record.
     pub(super) captured_by_lead: bool,
-    /// Numbers of the records of the last match that was looked for in others, ascending.
+    /// The record numbers of the last match checked for containment, ascending.
     compared: Vec<u64>,
     pub(super) waited: WaitedRecords,
     /// For a sequence with leading `not` steps.
     pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
     /// With a skip strategy, the runs that the record has yet to be tried on, with their generations; the oldest last.
     pub(super) pending: Vec<(u32, u32)>,
-    /// The value of `moment` before the record that is being taken.
+    /// The value of `moment` before the current record.
     moment_before: u64,
     pub(super) trace: Option<Box<RunTrace>>,
-    /// Takes the records in place of the runs.
+    /// If set, it processes the records instead of the runs.
     pub(super) trends: Option<Box<TrendEngine>>,
-    /// Takes the matches in place of the items.
+    /// If set, it receives the matches instead of the items.
     pub(super) forecaster: Option<Box<Forecaster>>,
 }
 
 impl SequenceEngine {
-    /// No runs.
     pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceEngine {
         let summed = aggregate::summed(sequence);
         let has_kleene = sequence.slots.iter().any(|slot| slot.many);
@@ -160,7 +157,7 @@ impl SequenceEngine {
         self.store.runs.open() as u64 + self.trends.as_ref().map_or(0, |trends| trends.open_windows())
     }
 
-    /// Frees the keys that have expired at the watermark, after a chunk of so many records.
+    /// Frees the keys that have expired at the watermark. `records` is the size of the last chunk.
     pub fn expire_keys(&mut self, w: i64, records: usize) {
         if let Some(absences) = &mut self.absences {
             absences.expire(w, records);
@@ -183,7 +180,7 @@ impl SequenceEngine {
         self.items.rows(chunk, Some(tracer.parts_column(at, std::mem::take(&mut trace.matches))), context)
     }
 
-    /// Takes the next record.
+    /// Processes the next record.
     pub fn take(&mut self, incoming: &IncomingRecord, chunk: &Chunk, context: &OperatorContext) {
         if self.trends.is_some() || self.deadlines.front().is_some_and(|first| first.time <= incoming.time()) {
             self.expire(incoming.time(), incoming.progress, context);
@@ -241,7 +238,7 @@ impl SequenceEngine {
         }
     }
 
-    /// Lets the record advance runs, as long as no match of an older one has used up what they began with.
+    /// Advances runs, skipping those whose first record an older run's match has consumed.
     fn advance_unused(&mut self, touched: &[u32], incoming: &IncomingRecord, context: &OperatorContext) {
         self.pending.extend(touched.iter().rev().map(|&run| (run, self.store.runs.get(run).generation)));
         while let Some((run, generation)) = self.pending.pop() {
@@ -251,7 +248,7 @@ impl SequenceEngine {
         }
     }
 
-    /// Drops what is too much, and what nobody needs any more.
+    /// Drops runs that exceed the limits, and frees state that is no longer needed.
     fn tidy(&mut self, partition: u32, context: &OperatorContext) {
         while self.has_too_much(partition) {
             let Some(oldest) = self.store.runs.oldest(partition) else { break };
@@ -267,8 +264,8 @@ impl SequenceEngine {
         }
     }
 
-    /// Has a key too many runs, or have they captured too much? What only one run has, or one that others follow, may be any
-    /// number of records.
+    /// Returns whether a key has too many runs or captures. A single run, with its followers, may capture any number of
+    /// records.
     fn has_too_much(&self, partition: u32) -> bool {
         let RunPartition { runs, captured, .. } = self.store.runs.partition(partition);
         *runs as usize > self.automaton.max_runs
@@ -287,7 +284,7 @@ impl SequenceEngine {
         Some(next)
     }
 
-    /// Forgets reported matches that happened before every open run.
+    /// Drops reported matches that precede every open run.
     fn tidy_reported(&mut self, partition: u32) {
         if self.store.runs.partition(partition).reported.is_empty() {
             return;
@@ -297,22 +294,22 @@ impl SequenceEngine {
         self.store.runs.partition_mut(partition).reported.retain(|reported| reported.moment > since);
     }
 
-    /// Puts deadlines of runs that were taken over into order.
+    /// Sorts the deadlines of restored runs.
     pub(super) fn sort_deadlines(&mut self) {
         let runs = &self.store.runs;
         let order = |deadline: &Deadline| (deadline.time, runs.get(deadline.run).began, deadline.run);
         self.deadlines.make_contiguous().sort_by_key(order);
     }
 
-    /// A run that was taken over ends at its deadline. Behind all of them [`SequenceEngine::sort_deadlines`] is to be called.
+    /// Adds the deadline of a restored run. Call [`SequenceEngine::sort_deadlines`] after the last one.
     pub(super) fn add_deadline(&mut self, run: u32) {
         self.deadlines.extend(self.deadline(run));
     }
 
-    /// A run that was created ends at its deadline.
+    /// Adds the deadline of a new run.
     pub(super) fn set_deadline(&mut self, run: u32) {
         let Some(deadline) = self.deadline(run) else { return };
-        // It is the last one, but for runs that other replicas had created when they were farther in time than this one is.
+        // It is the latest, except for runs from merged replicas that were further ahead in time.
         let later = self.deadlines.iter().rev().take_while(|other| other.time > deadline.time).count();
         match later {
             0 => self.deadlines.push_back(deadline),
@@ -326,7 +323,7 @@ impl SequenceEngine {
         Some(Deadline { time, run, generation: at.generation, partition: at.partition })
     }
 
-    /// The places of the runs whose deadline lies before a time, each with its generation and partition.
+    /// Returns the id, generation and partition of each run whose deadline is before `time`.
     pub(super) fn expiring(&self, time: i64) -> impl Iterator<Item = (u32, u32, u32)> {
         let due = self.deadlines.iter().take_while(move |deadline| deadline.time < time);
         due.map(|deadline| (deadline.run, deadline.generation, deadline.partition))
@@ -348,7 +345,7 @@ impl SequenceEngine {
         None
     }
 
-    /// Ends all runs whose deadline lies before a time; at the end of input, all.
+    /// Ends all runs whose deadline is before `time`, or all runs at the end of the input.
     pub fn expire(&mut self, time: i64, progress: &Progress, context: &OperatorContext) {
         if let Some(trends) = &mut self.trends {
             return trends.fire(time, progress, &mut self.items, &mut self.interpreter, self.trace.as_deref_mut());
@@ -366,14 +363,14 @@ impl SequenceEngine {
         }
     }
 
-    /// Runs of a partition whose deadline is there.
+    /// Returns the runs of a partition whose deadline is at or before `time`.
     fn copies_over(&self, partition: u32, time: i64) -> impl Iterator<Item = u32> + '_ {
         let within = self.automaton.within.unwrap_or(i64::MAX);
         let is_over = move |run: &u32| self.store.runs.get(*run).start.saturating_add(within) <= time;
         self.store.runs.of_partition(partition).filter(is_over)
     }
 
-    /// Copies began when their first run did, and have no deadlines of their own.
+    /// Forks share the start time of their original run, and have no deadline entries of their own.
     fn expire_copies(&mut self, partition: u32, time: i64, progress: &Progress, context: &OperatorContext) {
         let over = self.copies_over(partition, time).map(|run| (run, self.store.runs.get(run).generation));
         for (run, generation) in over.collect::<Vec<_>>() {
@@ -453,7 +450,8 @@ impl SequenceEngine {
         self.use_up(run);
     }
 
-    /// Does a match that happened while the run was open have all of its records? If not it is reported itself.
+    /// Returns whether a match reported while the run was open contains all its records. If not, records the run as
+    /// reported.
     fn is_contained(&mut self, run: u32) -> bool {
         let mut events = std::mem::take(&mut self.compared);
         events.clear();
@@ -480,8 +478,8 @@ impl SequenceEngine {
         is_contained
     }
 
-    /// Has the last match that was compared all records of a run that followed its run? It has those that the run captured in
-    /// slots that were ahead of it then.
+    /// Returns whether the last compared match contains all records of one of its followers. The `ahead` slots are
+    /// shared, so only the others are checked.
     pub(super) fn is_part_of_last(&self, run: u32, ahead: &[usize]) -> bool {
         let mut behind = (0..self.store.buffer.slots()).filter(|slot| !ahead.contains(slot));
         let is_known = |event: u64| self.compared.binary_search(&event).is_ok();
@@ -489,7 +487,7 @@ impl SequenceEngine {
     }
 }
 
-/// Does a slot get the first records of runs and nothing else? No two runs have the same there, but for other alternatives.
+/// Returns whether a slot only holds the first records of runs. Those are distinct within an alternative.
 fn has_beginnings_alone(sequence: &Sequence, slot: u32) -> bool {
     let is_into =
         |event: &SequenceEvent| event.slot == slot || event.member.as_ref().is_some_and(|member| member.slot == slot);
@@ -505,7 +503,7 @@ fn has_beginnings_alone(sequence: &Sequence, slot: u32) -> bool {
         })
 }
 
-/// Where a record stands among all of the run.
+/// Returns the arrival position of a record.
 pub fn began(incoming: &IncomingRecord) -> Arrival {
     Arrival::of(incoming.batch.seq, &incoming.batch.rows, incoming.row)
 }

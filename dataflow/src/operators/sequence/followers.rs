@@ -1,16 +1,16 @@
-//! Runs that no condition can tell apart: from here on they take the same records. One of them is tried and captures for all;
-//! the others follow it.
+//! Shares work between runs that no condition can distinguish, and that will therefore capture the same records. Only
+//! the *leader* is tested and captures. The others are its *followers*.
 //!
 //! ```text
 //! R+ as a -> S as b          run 1:  r1 ─► r2 ─► r3 ─► r4        it alone is in the list of its partition
 //!                            run 2:         └─ from here          first: r2
 //!                            run 3:                └─ from here   first: r3
 //! ```
-//! Invariant: a run and its followers were created one directly after the other, as far as runs of their partition are open. So
-//! the order of creation is that of the list, with the followers of each run behind it.
+//! Invariant: a leader and its followers are consecutive in creation order among the open runs of their partition.
+//! Creation order is therefore list order, with each leader's followers directly after it.
 //!
-//! A follower keeps its own captures in the slots that its state had behind it when it began to follow. In the others it has
-//! at most the first record, which is one of the leader's: [`CaptureChain::last`] is [`NONE`] there.
+//! A follower keeps its own captures in the slots that it had completed when it began to follow. In the other slots it
+//! has at most a first record, which is one of the leader's, and [`CaptureChain::last`] is [`NONE`].
 
 use super::automaton::{Automaton, AutomatonState};
 use super::buffer::{CaptureChain, NONE};
@@ -19,19 +19,19 @@ use rarog_lang::plan::{Capture, Element, Expr, SelectionStrategy, Sequence, Sequ
 use rarog_lang::value::Value;
 use std::cell::{Cell, RefCell};
 
-/// What conditions read of runs.
+/// The properties of a run that conditions read.
 #[derive(Debug, Default)]
 pub struct RunTraits {
     /// Columns of the last record of a slot.
     columns: Vec<(usize, usize)>,
     /// Slots of which the last record itself is read, or its time.
     records: Vec<usize>,
-    /// Is the time of the last capture asked for?
+    /// Whether the time of the last capture is read.
     last_time: bool,
 }
 
 impl RunTraits {
-    /// What the conditions of a sequence read; `None`: every run goes its own way.
+    /// Analyzes the conditions of a sequence. Returns `None` if its runs should not share work.
     pub fn of(sequence: &Sequence) -> Option<RunTraits> {
         let has_hidden_slots = Automaton::hidden_slots(sequence) > 0;
         let forks = sequence.uses(SelectionStrategy::Any);
@@ -44,7 +44,7 @@ impl RunTraits {
         let is_own = Cell::new(false);
         let elements = sequence.alternatives.iter().flatten().flat_map(Element::events);
         for event in elements.chain(&sequence.nots).chain(&sequence.untils) {
-            // What is printed of a captured record is printed for each run.
+            // `print` and `log` must execute once per run.
             is_own.set(is_own.get() || !event.notes.is_empty());
             traits.borrow_mut().read(event);
             let equal = event.equalities.iter().flat_map(|(value, captured)| [value, captured]);
@@ -69,7 +69,7 @@ impl RunTraits {
         self.columns.extend(beyond);
     }
 
-    /// Takes up what an expression reads of a run; false: more than last records.
+    /// Records the properties that an expression reads. Returns false if it reads more than last records.
     fn read_expr(&mut self, expr: &Expr) -> bool {
         match expr {
             Expr::Of(slot, column) | Expr::Captured(slot, Capture::Last(column) | Capture::Previous(column)) => {
@@ -83,7 +83,7 @@ impl RunTraits {
     }
 }
 
-/// Is it the same value in the same form?
+/// Returns whether two scalars are equal and have the same representation.
 fn is_same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => a.to_bits() == b.to_bits(),
@@ -93,12 +93,13 @@ fn is_same(a: &Value, b: &Value) -> bool {
 }
 
 impl RunStore {
-    /// A run that has captured a record in a slot follows the one before it, if the two take the same records from here on.
+    /// After a capture, makes a run follow its predecessor if both will capture the same records. Returns whether it
+    /// did.
     pub fn follow(&mut self, run: u32, slot: usize, automaton: &Automaton) -> bool {
         let Some(traits) = &automaton.traits else { return false };
         let leader = self.runs.get(run).previous;
         let captured = self.runs.chains(run)[slot];
-        // Most captures are further ones of a run that has found none to follow.
+        // Most captures extend a run that has already failed to find a leader.
         if captured.first != captured.last {
             return false;
         }
@@ -133,16 +134,16 @@ impl RunStore {
         let same_value = |&(slot, column): &(usize, usize)| {
             is_same(value(of_a, (slot, column)), value(of_b, (slot, column))) || same_record(slot)
         };
-        // What the two have captured alike must be one chain from the later one's first record on.
+        // Their common captures must form one chain from the later run's first record on.
         let joins = |&slot: &usize| same_record(slot) && of_b[slot].first == of_b[slot].last;
-        // Where they differ, it is mostly in a value.
+        // Values are the most likely to differ, so compare them first.
         traits.columns.iter().all(same_value)
             && (!traits.last_time || a.last == b.last)
             && ahead.iter().all(joins)
             && traits.records.iter().all(|slot| same_record(*slot))
     }
 
-    /// A run that is in no list follows another one in the same state.
+    /// Makes an unlinked run follow a leader in the same state.
     pub fn add_follower(&mut self, run: u32, leader: u32, ahead: &[usize]) {
         for &slot in ahead {
             let chain = std::mem::replace(self.runs.chain_mut(run, slot), CaptureChain::EMPTY);
@@ -155,7 +156,7 @@ impl RunStore {
         self.link_follower(run, leader);
     }
 
-    /// Puts a run behind the followers of another one.
+    /// Appends a run to a leader's followers.
     pub fn link_follower(&mut self, run: u32, leader: u32) {
         let (first, last) = self.runs.get(leader).followers;
         match last {
@@ -169,7 +170,7 @@ impl RunStore {
         (at.previous, at.next, at.followers) = (NONE, NONE, (NONE, NONE));
     }
 
-    /// A follower gets all that the run that it follows has captured for it.
+    /// Updates a follower with its leader's captures and state.
     fn settle(&mut self, run: u32, leader: u32, automaton: &Automaton) {
         let AutomatonState { ahead, .. } = &automaton.states[self.runs.get(run).state as usize];
         for &slot in ahead {
@@ -187,8 +188,8 @@ impl RunStore {
         (at.state, at.last, at.filled) = (state, last, filled);
     }
 
-    /// Ends a run that has followers: the first of them goes on in its place. Gives that, and the state in which it began to
-    /// follow; `None`: it has no followers, and has not ended.
+    /// Ends a leader and promotes its first follower. Returns that run and the state in which it began to follow.
+    /// Without followers, returns `None` and leaves the leader open.
     pub fn hand_over(&mut self, leader: u32, automaton: &Automaton) -> Option<(u32, u32)> {
         let (run, last) = self.runs.get(leader).followers;
         if run == NONE {
@@ -203,7 +204,7 @@ impl RunStore {
         self.runs.get_mut(leader).followers = (NONE, NONE);
         let partition = self.runs.get(run).partition;
         for &slot in &automaton.states[since as usize].ahead {
-            // Nobody else has what the leader captured before.
+            // No other run shares the leader's earlier captures.
             let from = self.runs.chains(leader)[slot].first;
             let to = self.runs.chains(run)[slot].first;
             let gone = self.buffer.trim(slot, from, to);
@@ -213,7 +214,7 @@ impl RunStore {
         Some((run, since))
     }
 
-    /// Lets all followers of a run go.
+    /// Frees all followers of a run.
     pub fn end_followers(&mut self, run: u32) {
         let mut next = self.runs.get(run).followers.0;
         while next != NONE {

@@ -14,7 +14,7 @@ use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Forecasts beyond this many undecided ones teach nothing.
+/// The limit on undecided forecasts. Further ones are not used for training.
 const MAX_UNDECIDED: usize = 200_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,15 +28,15 @@ struct UndecidedForecast {
     wait: Option<i64>,
 }
 
-/// What a checkpoint holds apart from the contexts.
+/// The checkpointed state, apart from the contexts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ForecastModel {
     events: u64,
     pub tree: OutcomeTree,
     undecided: VecDeque<UndecidedForecast>,
-    /// The number of the first of them.
+    /// The number of the first undecided forecast.
     first: u64,
-    /// By the creation of an open run, the number of its latest forecast.
+    /// The number of each open run's latest forecast, keyed by the run's creation number.
     latest: IndexMap<u64, u64, foldhash::fast::RandomState>,
 }
 
@@ -80,12 +80,12 @@ impl Forecaster {
         }
     }
 
-    /// Returns the nearest of the times of the tree.
+    /// Returns the index of the tree's nearest time bucket.
     fn time_index(&self, duration: i64) -> usize {
         ((duration as f64 / self.plan.horizon as f64 * (TIMES - 1) as f64 + 0.5) as usize).min(TIMES - 1)
     }
 
-    /// `run` is the creation of the run.
+    /// `run` is the run's creation number.
     pub fn succeed(&mut self, run: u64, time: i64) {
         let model = &mut self.model.undecided;
         let mut next = self.model.latest.swap_remove(&run);

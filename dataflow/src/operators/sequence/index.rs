@@ -1,8 +1,8 @@
-//! Finds the runs of a partition by what they captured: for each *signature* (a list of captured values that conditions
-//! compare for equality) a run is listed under the hash of its values, as long as its state has a use for it.
+//! Indexes the runs of a partition by their captures. For each *signature* (a list of captured values that conditions
+//! compare for equality), a run is listed under the hash of its values while its state needs that signature.
 //!
-//! Runs whose values merely hash alike are listed together: who finds a run tests its condition all the same. Lists are in
-//! the order of entry; who wants that of creation sorts.
+//! Runs with colliding hashes share a list, so callers must still test the condition. Lists are in insertion order, so
+//! callers must sort to get creation order.
 
 use super::buffer::NONE;
 use hashbrown::HashTable;
@@ -42,7 +42,6 @@ pub fn place(values: u64, signature: usize, partition: u32) -> u64 {
 }
 
 impl RunIndex {
-    /// Nothing is listed.
     pub fn new(signatures: usize) -> RunIndex {
         RunIndex { signatures, entries: Vec::new(), buckets: Vec::new(), free: Vec::new(), table: HashTable::new() }
     }
@@ -51,7 +50,7 @@ impl RunIndex {
         run * self.signatures as u32 + signature as u32
     }
 
-    /// Is a run listed under a signature?
+    /// Returns whether a run is listed under a signature.
     pub fn lists(&self, run: u32, signature: usize) -> bool {
         let entry = self.entry(run, signature);
         self.entries.get(entry as usize).is_some_and(|entry| entry.bucket != NONE)
@@ -92,7 +91,7 @@ impl RunIndex {
         self.buckets[bucket as usize].last = entry;
     }
 
-    /// Takes a run out of a signature's list, if it is there.
+    /// Removes a run from a signature's list, if present.
     pub fn remove(&mut self, run: u32, signature: usize) {
         let number = self.entry(run, signature);
         let Some(entry) = self.entries.get_mut(number as usize).filter(|entry| entry.bucket != NONE) else { return };
@@ -114,7 +113,7 @@ impl RunIndex {
         }
     }
 
-    /// Takes a run out of all lists.
+    /// Removes a run from all lists.
     pub fn remove_all(&mut self, run: u32) {
         for signature in 0..self.signatures {
             self.remove(run, signature);

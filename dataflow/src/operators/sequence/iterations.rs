@@ -1,4 +1,4 @@
-//! Iterations of groups. A run that leaves a group in the middle of an iteration gives up the records of that iteration.
+//! Group iterations. A run that leaves a group mid-iteration discards the records of that iteration.
 //!
 //! Each group has a slot of its own with the first record of its latest iteration. Everything from that record on belongs
 //! to the iteration.
@@ -7,7 +7,7 @@ use super::buffer::{CaptureChain, NONE};
 use super::engine::{IncomingRecord, SequenceEngine};
 
 impl SequenceEngine {
-    /// Records that the record begins an iteration of a group.
+    /// Marks the record as the start of a group iteration.
     pub(super) fn begin_iteration(&mut self, run: u32, group: usize, incoming: &IncomingRecord) {
         let slot = self.automaton.slots + group;
         self.store.cut(run, slot, CaptureChain::EMPTY);
@@ -41,7 +41,7 @@ impl SequenceEngine {
         (at.last, at.filled) = (latest, 0);
     }
 
-    /// Returns whether a taker would take the record if the run dropped the group's latest iteration.
+    /// Returns whether a matcher would accept the record if the run dropped the group's latest iteration.
     #[cold]
     pub(super) fn takes_without(&mut self, taker: usize, group: usize, run: u32, incoming: &IncomingRecord) -> bool {
         if !incoming.passes(&incoming.automaton.takers[taker]) {

@@ -1,14 +1,14 @@
 //! Prefetches the state that the next records will need.
 //!
-//! With many keys, nearly every record meets a partition, runs and captures that are not cached, and each leads to the next. A block
-//! of records is prefetched one level at a time, so that its cache misses overlap.
+//! With many keys, nearly every record causes dependent cache misses on its partition, runs and captures. A block of
+//! records is prefetched one level at a time, so that the misses overlap.
 
 use super::engine::SequenceEngine;
 use super::record_queue::{EventBatch, QueuedRecord};
 use crate::cpu::prefetch_shared;
 use crate::operators::key::prefetch_texts;
 
-/// Number of records.
+/// The number of records that are prefetched together.
 const BLOCK: usize = 32;
 /// Fewer partitions than this are in the caches anyway.
 const MANY_PARTITIONS: usize = 1024;
@@ -23,7 +23,7 @@ pub struct LookAhead {
 }
 
 impl LookAhead {
-    /// Prefetches for the first of these records, and returns their number.
+    /// Prefetches for the first block of `entries`, and returns its length.
     pub fn prefetch(&mut self, engine: &SequenceEngine, batches: &[EventBatch], entries: &[QueuedRecord]) -> usize {
         let block = &entries[..entries.len().min(BLOCK)];
         let runs = &engine.store.runs;

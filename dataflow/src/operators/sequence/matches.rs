@@ -1,5 +1,5 @@
-//! Matches on their way to records. What their items read of runs is put into columns of a synthetic layout, over which the
-//! items are computed by kernels, for all matches of a chunk at once.
+//! Converts matches to output records. The values that items read from runs are collected in the columns of a synthetic
+//! layout, so that kernels can compute the items for all matches of a chunk together.
 
 use super::predicate::SequenceInterpreter;
 use super::run_view::{RunView, whole_match};
@@ -16,17 +16,17 @@ use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// A match that was reported, while runs are open that it may contain matches of.
+/// A reported match, kept while it could contain the match of an open run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReportedMatch {
-    /// When: in the order of the creation of runs.
+    /// When it was reported, on the same counter as run creation.
     pub moment: u64,
     /// Numbers of its records, ascending.
     pub events: Vec<u64>,
 }
 
 impl ReportedMatch {
-    /// Are all of these records, ascending, among its own?
+    /// Returns whether the match contains all of `events`, which must be ascending.
     pub fn contains(&self, events: &[u64]) -> bool {
         let within = match (events.first(), events.last(), self.events.first(), self.events.last()) {
             (Some(first), Some(last), Some(own_first), Some(own_last)) => own_first <= first && last <= own_last,
@@ -37,7 +37,7 @@ impl ReportedMatch {
     }
 }
 
-/// Something that items read of a match.
+/// A value that items read from a match.
 enum Leaf {
     /// A column of the last record of a slot.
     Last(usize, usize),
@@ -45,11 +45,10 @@ enum Leaf {
     Other(Expr),
 }
 
-/// Names in a match as a whole record.
+/// The field names for a match as a whole record.
 pub struct MatchNames {
-    /// Of each slot, and whether it holds several records.
+    /// The name of each slot, and whether it holds several records.
     pub slots: Vec<(Arc<str>, bool)>,
-    /// Of the keys.
     pub keys: Vec<Arc<str>>,
 }
 
@@ -57,7 +56,7 @@ pub struct MatchNames {
 pub struct MatchItems {
     leaves: Vec<Leaf>,
     items: Vec<Kernel>,
-    /// What matches as whole records show, if they are asked for.
+    /// The field names, if matches are needed as whole records.
     whole: Option<MatchNames>,
     pos: Vec<u64>,
     time: Vec<i64>,
@@ -68,9 +67,8 @@ pub struct MatchItems {
     hits: Vec<u64>,
 }
 
-/// Where a match stands among results.
+/// The sort key of a match among results.
 pub struct MatchPosition {
-    /// Position.
     pub pos: u64,
     /// Time of the match.
     pub time: i64,
@@ -216,7 +214,7 @@ fn leaf(expr: Expr) -> Leaf {
     }
 }
 
-/// Results of records that stood at one place come in the order of their keys, as they do when several peers give them.
+/// Sorts results so that ties are in key order, as they are when several peers produce them.
 fn in_order(rows: Rows) -> Rows {
     let Some(rank) = &rows.rank else { return rows };
     let key = |row: u32| (rows.pos[row as usize], rows.time[row as usize], rank[row as usize]);

@@ -5,8 +5,8 @@
 //!            filters, keys and lookups of whole batches             │ runs, captures, deadlines
 //!                                                                   └ Automaton: what a state waits for
 //! ```
-//! Invariant: records are taken in order of (t, arrival) and never before w has reached their time, so that the clock and
-//! the position of a record alone decide what it does, whatever the batches and the number of peers.
+//! Invariant: records are processed in (time, arrival) order, and only after the watermark `w` has reached them.
+//! Results therefore depend only on clocks and record positions, not on batching or the number of peers.
 
 mod absences;
 mod advance;
@@ -48,15 +48,14 @@ use rarog_lang::plan::{Op, Sequence as Plan};
 use record_queue::{EventBatch, RecordQueue};
 use std::sync::Arc;
 
-/// The operator.
 pub struct Sequence {
     queue: RecordQueue,
     engine: SequenceEngine,
     look_ahead: LookAhead,
     watermark: Watermark,
-    /// For each port the one that stands for it: the same node may be read twice, and its records come once.
+    /// The canonical port for each port. A node can be read twice, but its records are processed once.
     same: Vec<usize>,
-    /// Nothing follows: what is open can never match.
+    /// Whether the input has ended, so that open runs can never match.
     ended: bool,
     sparse: Sparse,
 }
@@ -79,8 +78,8 @@ impl Sequence {
         })
     }
 
-    /// Gives back what a flood of runs has left, behind a chunk of so many records: the runs that are open are written down and
-    /// taken over again, as at a checkpoint. What waits stays where it is.
+    /// Reclaims memory after a burst of runs, by saving and restoring the open runs as for a checkpoint. Buffered
+    /// records are untouched. `records` is the size of the last chunk.
     fn give_back(&mut self, records: usize, context: &OperatorContext) -> Result<(), SnapshotError> {
         let runs = &self.engine.store.runs;
         // A trace refers to runs and records by their numbers.
@@ -104,7 +103,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// Takes all records that w reaches in this chunk, in order.
+    /// Processes, in order, all records that the watermark reaches in this chunk.
     fn take(&mut self, batches: &[EventBatch], chunk: &Chunk, progress: &Progress, context: &OperatorContext) {
         let entries = self.queue.entries(batches);
         let automaton = &*self.engine.automaton.clone();
@@ -138,9 +137,9 @@ impl Sequence {
     }
 }
 
-/// Position of what is fired when w has reached a time and the record `own` has come.
+/// Returns the position of a result that fires once the watermark has reached `time` and record `own` has arrived.
 fn reached(progress: &Progress, time: i64, own: usize) -> u64 {
-    // Most records move w as far as their own time.
+    // Most records advance the watermark to their own time.
     let is_behind = progress.before(own + 1) >= time;
     let index = if is_behind { own } else { progress.reaches(time).max(own) };
     (index as u64) << phase::BITS | phase::FIRED
@@ -152,7 +151,7 @@ impl Operator for Sequence {
     }
 
     fn reads_version(&self, version: u32) -> bool {
-        // Version 1 has no followers, and whole states have no batches of records that wait.
+        // Version 1 has no followers, and only incremental snapshots have batches of buffered records.
         matches!(version, 1..=3)
     }
 

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 /// The times at which outcomes are counted, evenly spaced from 0 to the horizon.
 pub const TIMES: usize = 61;
 const MAX_NODES: usize = 10_000;
-/// At this many outcomes, those of a node are halved, so that it follows changes.
+/// A node's counts are halved at this many outcomes, so that it adapts to changes.
 const MEMORY: f32 = 20_000.0;
-/// The number of outcomes that the parent's probability, and its wait, count for.
+/// The prior weights of the parent's probability and wait, in outcomes.
 const PRIOR: f64 = 30.0;
 const WAIT_PRIOR: f64 = 4.0;
-/// For 90 %, widened because the outcomes of overlapping runs are correlated.
+/// The z-score for 90 %, widened because the outcomes of overlapping runs are correlated.
 const Z: f64 = 2.3;
 const ROOT: u32 = u32::MAX;
 
@@ -28,7 +28,7 @@ pub struct Estimate {
     pub probability: f64,
     /// Half the width of the interval.
     pub margin: f64,
-    /// Given success, as a share of the horizon.
+    /// The expected wait given success, as a fraction of the horizon.
     pub wait: Option<f64>,
     pub depth: usize,
     /// The node that is to learn the outcome.
@@ -63,7 +63,7 @@ impl OutcomeTree {
         Estimate { margin: Z * (variance / evidence).sqrt() + 1.0 / evidence, ..estimate }
     }
 
-    /// Counts an outcome at these times. `success` is the first time at which it is one, and its wait.
+    /// Counts an outcome in these time buckets. `success` is the first successful bucket, and the wait.
     pub fn learn(&mut self, mut node: u32, times: std::ops::RangeInclusive<usize>, success: Option<(usize, f32)>) {
         while let Some(((parent, _), counts)) = self.nodes.get_index_mut(node as usize) {
             let [forecasts, successes, waits] = counts;

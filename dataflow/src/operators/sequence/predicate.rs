@@ -1,5 +1,5 @@
-//! Conditions over a record that is tried and what a run has captured. Comparisons of columns, captured columns and
-//! constants are made in place; everything else is left to the interpreter, which is the definition of both.
+//! Conditions on a candidate record and a run's captures. Comparisons of columns, captured columns and constants have a
+//! fast path. Everything else uses the interpreter, which defines the semantics of both.
 
 use super::run_view::RunView;
 use crate::column::Column;
@@ -25,11 +25,10 @@ enum Conjunct {
 /// A side of a comparison.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PredicateOperand {
-    /// The same for all.
     Const(Value),
-    /// Of the record that is tried.
+    /// A column of the candidate record.
     Column(u32),
-    /// Of the last record of a slot.
+    /// A column of the last record in a slot.
     Last(u32, u32),
 }
 
@@ -46,7 +45,7 @@ impl PredicateOperand {
     }
 }
 
-/// A value where it lies.
+/// A borrowed value.
 #[derive(Clone, Copy)]
 enum CellRef<'c> {
     Int(i64),
@@ -79,7 +78,7 @@ impl CellRef<'_> {
         cell.unwrap_or(CellRef::Value(&Value::Null))
     }
 
-    /// As a value; a text, which numbers, times and nested values differ from whatever it says, stays away.
+    /// Converts to an owned value.
     fn value(&self) -> Value {
         match self {
             CellRef::Int(int) => Value::Int(*int),
@@ -104,7 +103,7 @@ fn holds(op: BinOp, order: Ordering) -> bool {
     }
 }
 
-/// Is the comparison true? As [`ops::binary`] has it.
+/// Evaluates a comparison, with the semantics of [`ops::binary`].
 #[inline(always)]
 fn compare(op: BinOp, a: CellRef, b: CellRef) -> bool {
     match (a, b) {
@@ -123,7 +122,7 @@ fn compare_values(op: BinOp, a: CellRef, b: CellRef) -> bool {
 }
 
 impl Predicate {
-    /// What the equalities and the rest of a condition ask.
+    /// Compiles the equalities and the residual condition.
     pub fn of(equalities: &[(Expr, Expr)], condition: Option<&Expr>) -> Predicate {
         let equal = |(a, b): &(Expr, Expr)| Expr::Binary(BinOp::Eq, Box::new(a.clone()), Box::new(b.clone()));
         let mut parts = Vec::new();
@@ -140,7 +139,7 @@ impl Predicate {
         let comparison =
             |op: &BinOp| matches!(op, BinOp::Eq | BinOp::Ne | BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge);
         match expr {
-            // `a and b` passes if both do, and a false `a` spares `b` in the interpreter, too.
+            // `a and b` passes if both do, and the interpreter also short-circuits on a false `a`.
             Expr::And(a, b) => {
                 Predicate::collect(a, parts);
                 Predicate::collect(b, parts);
@@ -153,7 +152,7 @@ impl Predicate {
         }
     }
 
-    /// Does it pass?
+    /// Returns whether the condition is true.
     #[inline]
     pub fn holds(&self, tried: &RunView, interpreter: &mut SequenceInterpreter) -> bool {
         self.0.iter().all(|conjunct| match conjunct {
@@ -192,7 +191,7 @@ fn cell<'t>(operand: &'t PredicateOperand, tried: &'t RunView) -> CellRef<'t> {
     }
 }
 
-/// Is the record's value strictly beyond the last captured one?
+/// Returns whether the record's value is strictly above (`rises`) or below the last captured one.
 #[inline]
 pub fn is_beyond(rises: bool, column: Option<u32>, last: &Value, tried: &RunView) -> bool {
     let (Some(column), Some(event)) = (column, tried.event) else { return false };
@@ -200,7 +199,7 @@ pub fn is_beyond(rises: bool, column: Option<u32>, last: &Value, tried: &RunView
     compare(if rises { BinOp::Gt } else { BinOp::Lt }, value, CellRef::of(last))
 }
 
-/// Has the record a value there?
+/// Returns whether the record's column is non-null.
 pub fn has_value(column: Option<u32>, tried: &RunView) -> bool {
     let cell =
         column.zip(tried.event).map(|(column, event)| CellRef::at(&event.rows.columns[column as usize], event.row));

@@ -1,46 +1,46 @@
-//! What is kept of the records that runs have captured in one slot.
+//! Stores the values of the records captured in one slot.
 
 use crate::cpu::prefetch;
 use hashbrown::HashMap;
 use rarog_lang::value::Value;
 
-/// Which record it is.
+/// The identity of a captured record.
 #[derive(Clone, Copy, Debug)]
 pub struct CapturedRecord {
-    /// Its number among all that the operator took.
+    /// Its sequence number within the operator.
     pub event: u64,
     pub time: i64,
 }
 
-/// The records, by place.
+/// Record values, by index.
 #[derive(Debug, Default)]
 pub struct RecordPool {
     /// Number of columns.
     pub columns: usize,
     /// `columns` per record.
     cells: Vec<Value>,
-    /// Are records kept as maps?
+    /// Whether whole records are also stored as maps.
     pub whole: bool,
-    /// Each record as a map, if so.
+    /// Each record as a map, if `whole` is set.
     wholes: Vec<Value>,
-    /// Where several runs may capture the same records for long; else each node has its own, in the same place.
+    /// Set if runs often capture the same records. Otherwise each node owns the record with its own index.
     sharing: Option<RecordSharing>,
 }
 
-/// Which records nodes refer to.
+/// Reference counts for shared records.
 #[derive(Debug, Default)]
 struct RecordSharing {
-    /// How many nodes refer to each.
+    /// The reference count of each record.
     references: Vec<u32>,
     free: Vec<u32>,
-    /// Number and place of the last one: the next run captures the same, or another one comes.
+    /// The number and index of the latest record, which is the only one that other runs can still capture.
     latest: (u64, u32),
-    /// While the state of a key is read, and nothing is let go, where each record is.
+    /// During a restore, when nothing is freed: the index of each record by its number.
     by_event: Option<HashMap<u64, u32, foldhash::fast::RandomState>>,
 }
 
 impl RecordSharing {
-    /// Refers to a record, if it is there.
+    /// Adds a reference to a record, if it is already stored.
     fn find(&mut self, event: u64) -> Option<u32> {
         let known = match &self.by_event {
             None => Some(self.latest.1).filter(|_| self.latest.0 == event),
@@ -51,7 +51,7 @@ impl RecordSharing {
         Some(known)
     }
 
-    /// A place for a record that is not there yet.
+    /// Allocates an index for a new record.
     fn add(&mut self, event: u64) -> u32 {
         let place = self.free.pop().unwrap_or(self.references.len() as u32);
         match self.references.get_mut(place as usize) {
@@ -65,7 +65,7 @@ impl RecordSharing {
         place
     }
 
-    /// One less refers to a record. Is it gone?
+    /// Drops a reference. Returns whether the record was freed.
     fn release(&mut self, place: u32) -> bool {
         let references = &mut self.references[place as usize];
         *references -= 1;
@@ -77,18 +77,18 @@ impl RecordSharing {
 }
 
 impl RecordPool {
-    /// No records; `whole`: they are kept as maps, too; `shared`: once for all that refer to them.
+    /// With `whole`, records are also stored as maps. With `shared`, they are deduplicated.
     pub fn new(columns: usize, whole: bool, shared: bool) -> RecordPool {
         RecordPool { columns, whole, sharing: shared.then(RecordSharing::default), ..RecordPool::default() }
     }
 
-    /// May several nodes refer to a record? Else it lies in the place of its node.
+    /// Returns whether nodes can share a record. Otherwise a record has the index of its node.
     #[inline]
     pub fn is_shared(&self) -> bool {
         self.sharing.is_some()
     }
 
-    /// A node refers to a record, which is read if it is not there yet.
+    /// Adds a reference from a node to a record, reading the record if it is not stored yet.
     #[inline]
     pub fn take(
         &mut self,
@@ -120,7 +120,7 @@ impl RecordPool {
         place
     }
 
-    /// One less refers to a record.
+    /// Drops a reference to a record.
     #[inline]
     pub fn release(&mut self, place: u32) {
         if self.sharing.as_mut().is_some_and(|sharing| !sharing.release(place)) {
@@ -140,7 +140,7 @@ impl RecordPool {
         &self.cells[place as usize * self.columns + column]
     }
 
-    /// Prefetches the record of a node, if that has its own.
+    /// Prefetches a node's record, unless records are shared.
     #[inline]
     pub fn prefetch(&self, node: u32) {
         let cells = self.cells.chunks(self.columns.max(1)).nth(node as usize).filter(|_| !self.is_shared());
@@ -152,7 +152,7 @@ impl RecordPool {
         self.wholes.get(place as usize).cloned().unwrap_or_default()
     }
 
-    /// Records come in any order while the state of a key is read.
+    /// Switches restore mode, in which a key's records can arrive in any order.
     pub fn read_state(&mut self, is_read: bool) {
         if let Some(sharing) = &mut self.sharing {
             sharing.by_event = is_read.then(HashMap::default);
@@ -168,7 +168,7 @@ mod tests {
     fn what_several_capture_is_kept_once_until_the_last_has_let_it_go() {
         let mut pool = RecordPool::new(1, false, true);
         let first = pool.take(0, 7, |_, cell| *cell = Value::Int(5), || Value::Null);
-        let again = pool.take(1, 7, |_, _| panic!("it is there"), || Value::Null);
+        let again = pool.take(1, 7, |_, _| panic!("already stored"), || Value::Null);
         assert_eq!((first, pool.value(first, 0)), (again, &Value::Int(5)));
         let other = pool.take(2, 8, |_, cell| *cell = Value::Int(6), || Value::Null);
         assert_ne!(first, other);

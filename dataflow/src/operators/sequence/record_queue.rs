@@ -1,12 +1,12 @@
-//! From the rows of the ports to records in the order in which a sequence takes them: by event time, then arrival, each not
-//! before w has reached its time.
+//! Orders the input rows of a sequence by event time and then arrival, and buffers each until the watermark `w` reaches
+//! it.
 //!
 //! ```text
 //! ports ──► batch (filters, keys, lookups evaluated for all rows) ──► entries in order ──► taken, as far as w reaches
 //!                                                                          └──► kept with a copy of their rows
 //! ```
-//! What comes in order and waits for nothing is never copied. Rows that nothing can take are dropped here, except in strict
-//! mode, where they end runs, and for forecasts, where they are context.
+//! In-order records that need not wait are never copied. Rows that no matcher accepts are dropped here, except in
+//! strict mode, where they end runs, and for forecasts, where they are context.
 
 use super::automaton::Automaton;
 use crate::arrival_order::ArrivalOrder;
@@ -23,34 +23,34 @@ use rarog_lang::plan::Sequence;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Rows of one port with all that is evaluated of each.
+/// The rows of one port, with their precomputed masks and keys.
 pub struct EventBatch {
     pub port: usize,
     /// The [order](Chunk::order) of the chunk.
     pub seq: u64,
     pub rows: Rows,
-    /// Per row the bits of the takers whose filter it passes.
+    /// For each row, the bits of the matchers whose filter it passes.
     pub masks: Vec<u64>,
-    /// Keys; of rows that nothing takes there is no hash.
+    /// The keys. Rows that no matcher accepts have no hash.
     pub keys: KeyColumns,
     /// For each probe of the port the hash of the values, per row.
     pub probes: Vec<KeyColumns>,
-    /// Per row its place among what one record causes in the chunk.
+    /// For each row, its order among the rows derived from the same source record.
     pub places: Vec<u32>,
 }
 
-/// A record in order. Fields stand in the order by which records are taken.
+/// A queue entry. The field order defines the processing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueuedRecord {
     time: i64,
     pos: u64,
     place: u32,
-    /// Index of its batch: of this chunk, or of those that are kept.
+    /// The index of its batch, either in this chunk or among the buffered ones.
     batch: u32,
     row: u32,
 }
 
-/// A record that waits.
+/// A record that waits for the watermark.
 #[derive(Clone, Copy, Debug)]
 struct DeferredRecord {
     entry: QueuedRecord,
@@ -64,35 +64,35 @@ impl DeferredRecord {
 }
 
 struct SequencePort {
-    /// Kernel of each bit; none: everything passes.
+    /// The filter for each bit, or `None` to accept every row.
     filters: Vec<Option<Kernel>>,
     keys: KeyEvaluator,
     probes: Vec<KeyEvaluator>,
 }
 
-/// The ports and what waits.
+/// The input ports and the buffered records.
 pub struct RecordQueue {
     ports: Vec<SequencePort>,
     arrival_order: Arc<ArrivalOrder>,
-    /// Do rows matter that nothing takes?
+    /// Whether rows that no matcher accepts must be kept.
     strict: bool,
     waiting: VecDeque<DeferredRecord>,
     kept: Vec<Option<KeptBatch>>,
-    /// The unused places in `kept`.
+    /// The free indices in `kept`.
     free: Vec<usize>,
 }
 
-/// A batch of which rows wait.
+/// A batch with buffered rows.
 struct KeptBatch {
     batch: EventBatch,
-    /// How many do.
+    /// The number of rows still buffered.
     rows: usize,
     /// The snapshot that wrote them last.
     written: Option<u64>,
 }
 
 impl RecordQueue {
-    /// Compiles what is evaluated per row.
+    /// Compiles the filters, keys and probes.
     pub fn new(sequence: &Sequence, automaton: &Automaton, context: &OperatorContext) -> RecordQueue {
         let mut ports: Vec<SequencePort> = Vec::new();
         for (port, filters) in automaton.filters.iter().enumerate() {
@@ -113,7 +113,7 @@ impl RecordQueue {
         RecordQueue { ports, arrival_order, strict, waiting, kept, free }
     }
 
-    /// Evaluates the rows of a port; late ones are given away.
+    /// Evaluates the rows of a port, after removing and reporting late ones.
     pub fn batch(
         &mut self,
         port: usize,
@@ -165,19 +165,19 @@ impl RecordQueue {
         EventBatch { port, seq, rows, masks, keys, probes, places: Vec::new() }
     }
 
-    /// The time of the record that is taken next of those that wait.
+    /// Returns the time of the earliest buffered record.
     pub fn first(&self) -> Option<i64> {
         self.waiting.front().map(|waiting| waiting.entry.time)
     }
 
-    /// Batches and rows of all records that wait, in order.
+    /// Returns the batch and row of each buffered record, in order.
     pub fn waiting(&self) -> impl Iterator<Item = (&EventBatch, usize)> {
         let record =
             |waiting: &DeferredRecord| Some((self.kept(waiting.entry.batch as usize)?, waiting.entry.row as usize));
         self.waiting.iter().filter_map(record)
     }
 
-    /// Batches with the records that a snapshot has to write of those that wait.
+    /// Returns the buffered batches that a snapshot must write.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> impl Iterator<Item = &EventBatch> {
         let mut batches = Vec::new();
         for KeptBatch { rows, written, .. } in self.kept.iter_mut().flatten() {
@@ -188,10 +188,10 @@ impl RecordQueue {
         taken.into_iter().map(move |place| kept[place])
     }
 
-    /// Lets records wait that did so when a state was written down; `written`: the snapshot of changes that did, or one before.
+    /// Restores buffered records. `written` is a lower bound on the incremental snapshot that wrote them.
     pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) {
         let batch = EventBatch { places, ..self.evaluate(port, seq, rows) };
-        // What ran into a limit was reported then.
+        // Limit hits were already reported when the records arrived.
         for kernel in self.ports[port].filters.iter_mut().flatten() {
             kernel.limit_hits();
         }
@@ -200,7 +200,7 @@ impl RecordQueue {
         self.keep(&batches, &entries, written);
     }
 
-    /// Gives the rows of the batches of one chunk their places.
+    /// Assigns the arrival order to the rows of one chunk's batches.
     pub fn place(&self, batches: &mut [EventBatch]) {
         let mut ports = vec![None; self.ports.len()];
         for batch in batches.iter() {
@@ -235,7 +235,7 @@ impl RecordQueue {
         entries
     }
 
-    /// The first record that waits, if w has reached its time and it precedes `other`, a record of `chunk`.
+    /// Pops the first buffered record, if `w` has reached it and it precedes `other`, a record of `chunk`.
     pub fn next(&mut self, w: i64, other: Option<&QueuedRecord>, chunk: &Chunk) -> Option<ReleasedRecord> {
         let DeferredRecord { entry: first, seq } = *self.waiting.front()?;
         let due = first.time <= w && other.is_none_or(|other| (first.time, seq) <= (other.time, chunk.order()));
@@ -254,7 +254,7 @@ impl RecordQueue {
         self.kept[batch].as_ref().map(|kept| &kept.batch)
     }
 
-    /// A record of a kept batch was taken.
+    /// Marks one record of a buffered batch as processed.
     pub fn release(&mut self, batch: usize) {
         if let Some(KeptBatch { rows, .. }) = &mut self.kept[batch] {
             *rows -= 1;
@@ -265,7 +265,7 @@ impl RecordQueue {
         }
     }
 
-    /// Keeps the records of a chunk that w has not reached.
+    /// Buffers the records of a chunk that the watermark has not reached.
     pub fn keep(&mut self, batches: &[EventBatch], entries: &[QueuedRecord], written: Option<u64>) {
         let mut waiting: Vec<DeferredRecord> = Vec::with_capacity(entries.len());
         for (index, batch) in batches.iter().enumerate() {
@@ -302,7 +302,7 @@ impl RecordQueue {
     }
 }
 
-/// A record of a kept batch whose time has come.
+/// A buffered record that the watermark has reached.
 pub struct ReleasedRecord {
     pub batch: usize,
     pub row: usize,
@@ -324,7 +324,7 @@ impl QueuedRecord {
 }
 
 impl EventBatch {
-    /// Copies of some rows, which hold nothing of the chunk.
+    /// Copies some rows, without retaining the chunk's buffers.
     pub fn take(&self, rows: &[u32]) -> EventBatch {
         let mut taken = self.rows.take(rows);
         for column in &mut taken.columns {
@@ -345,7 +345,7 @@ impl EventBatch {
     }
 }
 
-/// Texts in a buffer of their own, instead of in that of the chunk.
+/// Copies a column's strings out of the chunk's buffer.
 fn own(column: &mut Column) {
     if let Column::Str(texts) = column {
         *column = StrColumn::from_texts((0..texts.spans.len()).map(|row| texts.get(row)));

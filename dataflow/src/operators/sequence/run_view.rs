@@ -1,4 +1,4 @@
-//! What an expression of a sequence reads: the record that is tried, and what a run has captured.
+//! The evaluation context of sequence expressions: the candidate record and a run's captures.
 
 use super::aggregate;
 use super::buffer::{CaptureBuffer, CaptureChain};
@@ -16,7 +16,6 @@ use std::sync::Arc;
 /// A record of an input.
 #[derive(Clone, Copy)]
 pub struct EventRow<'e> {
-    /// Its batch.
     pub rows: &'e Rows,
     pub row: usize,
     /// The input's layout.
@@ -33,14 +32,13 @@ impl EventRow<'_> {
     }
 }
 
-/// A record beside a run; without a record, a match.
+/// A run with a candidate record, or a match if there is no record.
 #[derive(Clone, Copy)]
 pub struct RunView<'t> {
-    /// The record.
     pub event: Option<EventRow<'t>>,
-    /// What it has captured, by slot.
+    /// The run's captures, by slot.
     pub slots: &'t [CaptureChain],
-    /// Where captured records lie.
+    /// The storage for captured records.
     pub buffer: &'t CaptureBuffer,
     /// Key of the run.
     pub key: &'t [Value],
@@ -50,7 +48,7 @@ pub struct RunView<'t> {
     pub end: i64,
     /// Evaluates arguments of aggregates.
     pub inner: &'t RefCell<SequenceInterpreter>,
-    /// Those of a forecast.
+    /// The result fields of a forecast.
     pub results: &'t [Value],
 }
 

@@ -1,10 +1,10 @@
 //! Open runs, listed by partition in the order of their creation.
 //!
 //! ```text
-//! partition "u7":  oldest ─► run 4 ◄─► run 9 ◄─► run 2 ◄─ newest        (numbers are places, not ages)
+//! partition "u7":  oldest ─► run 4 ◄─► run 9 ◄─► run 2 ◄─ newest        (numbers are indices, not ages)
 //! ```
-//! Invariant: a partition lives as long as it has runs (the one of a sequence without keys for ever), and a run is in the
-//! list of exactly one, or among the followers (see `followers`) of one that is.
+//! Invariant: a partition exists as long as it has runs, or forever in a sequence without keys. Each run is either in
+//! exactly one partition's list, or follows a run that is (see `followers`).
 
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::matches::ReportedMatch;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub struct Run {
     /// Order of creation; reported matches are numbered with it.
     pub creation: u64,
-    /// Where its first record stood.
+    /// The arrival position of its first record.
     pub began: Arrival,
     /// Time of its first record.
     pub start: i64,
@@ -34,15 +34,15 @@ pub struct Run {
     /// Index into the automaton's states.
     pub state: u32,
     pub partition: u32,
-    /// Counts how often this place was used: who remembers a run by its place sees whether it is still that run.
+    /// Incremented whenever this index is reused, so that stale references can be detected.
     pub generation: u32,
     /// The run before it in the partition's list.
     pub previous: u32,
-    /// The run behind it there, or behind it among the followers of another one.
+    /// The next run in that list, or the next follower of the same leader.
     pub next: u32,
     /// The runs that follow it: the first and the last.
     pub followers: (u32, u32),
-    /// Its key, if that looks different from the partition's.
+    /// The run's key, if its representation differs from the partition's.
     pub key: Option<Box<Arc<[Value]>>>,
 }
 
@@ -51,7 +51,7 @@ pub struct Run {
 pub struct RunPartition {
     hash: u64,
     short: ShortKey,
-    /// As the first record of its first run has it.
+    /// The representation in the first record of the first run.
     pub key: Arc<[Value]>,
     /// Number of runs.
     pub runs: u32,
@@ -68,26 +68,26 @@ pub struct RunPartition {
 pub struct Runs {
     runs: Vec<Run>,
     free: Vec<u32>,
-    /// What each run has captured in each slot.
+    /// The captures of each run, by slot.
     chains: Vec<CaptureChain>,
     slots: usize,
     partitions: Vec<RunPartition>,
     free_partitions: Vec<u32>,
     by_key: HashTable<u32>,
-    /// Partitions of which a snapshot has to write more than before.
+    /// The partitions that changed since the last snapshot.
     changed: ChangedKeys,
     open: usize,
 }
 
 impl RunPartition {
-    /// Names what is written of it.
+    /// Returns the id of the partition's snapshot entry.
     fn id(&self) -> EntryId {
         EntryId { hash: self.hash, check: check_values(&self.key) }
     }
 }
 
 impl Runs {
-    /// No runs, which capture into so many slots.
+    /// `slots` is the number of capture slots per run.
     pub fn new(slots: usize) -> Runs {
         Runs {
             runs: Vec::new(),
@@ -107,7 +107,7 @@ impl Runs {
         self.open
     }
 
-    /// Number of places of runs, free ones included.
+    /// Returns the number of allocated runs, including free ones.
     pub fn places(&self) -> usize {
         self.runs.len()
     }
@@ -127,18 +127,18 @@ impl Runs {
         &mut self.runs[run as usize]
     }
 
-    /// The run at this place, if it is still this one.
+    /// Returns whether this index still holds the same run.
     pub fn is(&self, run: u32, generation: u32) -> bool {
         self.runs[run as usize].generation == generation
     }
 
-    /// What it has captured, by slot.
+    /// Returns a run's captures, by slot.
     #[inline]
     pub fn chains(&self, run: u32) -> &[CaptureChain] {
         &self.chains[run as usize * self.slots..][..self.slots]
     }
 
-    /// What it has captured in a slot.
+    /// Returns a run's captures in one slot.
     pub fn chain_mut(&mut self, run: u32, slot: usize) -> &mut CaptureChain {
         &mut self.chains[run as usize * self.slots + slot]
     }
@@ -183,7 +183,7 @@ impl Runs {
         prefetch_all(self.partition(partition));
     }
 
-    /// A partition of a key that has none.
+    /// Adds a partition for a new key.
     pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
         let short = ShortKey::of(&key);
         let reported = Vec::new();
@@ -203,7 +203,7 @@ impl Runs {
         id
     }
 
-    /// Forgets a partition that has no runs. Its key stays until the place is used again.
+    /// Removes a partition that has no runs. Its key is dropped only when the index is reused.
     pub fn remove_partition(&mut self, partition: u32) {
         let hash = self.partitions[partition as usize].hash;
         if let Ok(entry) = self.by_key.find_entry(hash, |&other| other == partition) {
@@ -230,7 +230,7 @@ impl Runs {
             }
         };
         let previous = self.partitions[partition as usize].newest;
-        // In its place: runs come and go all the time.
+        // Update in place, because runs are created very often.
         let run = &mut self.runs[id as usize];
         (run.creation, run.began, run.start, run.last) = (creation, began, time, time);
         (run.filled, run.state, run.partition, run.key) = (0, state, partition, key);
@@ -246,26 +246,26 @@ impl Runs {
         id
     }
 
-    /// Takes a run out that has no followers, and lets its captures go.
+    /// Removes a run that has no followers, and releases its captures.
     pub fn remove(&mut self, run: u32, buffer: &mut CaptureBuffer) {
         self.unlink(run);
         self.free(run, buffer);
     }
 
-    /// Takes a run out of the list of its partition.
+    /// Removes a run from its partition's list.
     pub fn unlink(&mut self, run: u32) {
         let Run { previous, next, .. } = self.runs[run as usize];
         self.join_neighbours(run, next, previous);
     }
 
-    /// Puts a run, which is in no list, into the place that another one has in the list of its partition.
+    /// Replaces `run` in its partition's list with the unlinked run `by`.
     pub fn replace(&mut self, run: u32, by: u32) {
         let Run { previous, next, .. } = self.runs[run as usize];
         self.join_neighbours(run, by, by);
         (self.runs[by as usize].previous, self.runs[by as usize].next) = (previous, next);
     }
 
-    /// What stands before a run is followed by `behind`, and what stands behind it comes after `before`.
+    /// Links a run's predecessor to `after`, and its successor to `before`.
     fn join_neighbours(&mut self, run: u32, behind: u32, before: u32) {
         let Run { previous, next, partition, .. } = self.runs[run as usize];
         match previous {
@@ -278,7 +278,7 @@ impl Runs {
         }
     }
 
-    /// Lets a run that is in no list go, with its captures.
+    /// Frees an unlinked run and its captures.
     pub fn free(&mut self, run: u32, buffer: &mut CaptureBuffer) {
         let chains = &self.chains[run as usize * self.slots..][..self.slots];
         let gone: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, chain.last)).sum();
@@ -292,7 +292,7 @@ impl Runs {
         self.free.push(run);
     }
 
-    /// A copy of a run, the newest of its partition, that shares what it has captured.
+    /// Forks a run. The copy shares its captures and becomes the newest run of the partition.
     pub fn copy(&mut self, run: u32, creation: u64, buffer: &mut CaptureBuffer) -> u32 {
         let of = self.runs[run as usize].clone();
         let Run { began, start: time, state, partition, key, .. } = of;
@@ -306,20 +306,20 @@ impl Runs {
         copy
     }
 
-    /// Something of a partition has changed.
+    /// Marks a partition as changed.
     #[inline]
     pub fn touch(&mut self, partition: u32) {
         self.changed.touch(partition as usize);
     }
 
-    /// Partitions that a snapshot has to write, each with what names it.
+    /// Returns the partitions that a snapshot must write, with their entry ids.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<(u32, EntryId)> {
         let partitions = &self.partitions;
         let taken = self.changed.take(partitions.len(), |partition| partitions[partition].runs > 0, None, into);
         taken.into_iter().map(|partition| (partition as u32, partitions[partition].id())).collect()
     }
 
-    /// These are the runs that others were, whose places nobody knows any more.
+    /// Takes over change tracking from `others`, which holds the same runs at different indices.
     pub fn replace_all(&mut self, others: &mut Runs) {
         let same = |key: &[Value], other: &[Value]| key.iter().zip(other).all(|(a, b)| same_key(a, b));
         let place = |other: usize| {
@@ -331,7 +331,8 @@ impl Runs {
         self.changed = std::mem::take(&mut others.changed);
     }
 
-    /// All partitions were restored, and written by this snapshot or later; `None`: the next ones write everything.
+    /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
+    /// rewrite everything.
     pub fn go_on_since(&mut self, snapshot: Option<u64>) {
         self.changed.go_on_since(snapshot);
     }
@@ -371,16 +372,16 @@ impl Runs {
     }
 }
 
-/// What a new run is made of.
+/// The initial values of a run.
 pub struct NewRun {
     /// Order of creation.
     pub creation: u64,
-    /// Where its first record stood.
+    /// The arrival position of its first record.
     pub began: Arrival,
     pub time: i64,
     /// First state.
     pub state: u32,
     pub partition: u32,
-    /// Its key, if that looks different from the partition's.
+    /// The run's key, if its representation differs from the partition's.
     pub key: Option<Box<Arc<[Value]>>>,
 }

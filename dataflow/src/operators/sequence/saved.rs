@@ -1,8 +1,8 @@
-//! Runs and waiting records as they are written down: by key, each run with all that it captured, and those that follow it
-//! with what they have for themselves.
+//! Serializes runs and buffered records by key. A leader is saved with all its captures, and a follower with only its
+//! own.
 //!
-//! Invariant: what is read names its columns, so that a program that reads more or fewer fields elsewhere goes on with it.
-//! Places of runs and nodes, the index and deadlines follow from the rest and are made anew.
+//! Invariant: snapshots name their columns, so a program that reads more or fewer fields can resume from them. Run and
+//! node indices, the run index and deadlines are derived, and rebuilt on restore.
 
 use super::absences::LatestAbsences;
 use super::automaton::Automaton;
@@ -49,13 +49,13 @@ pub enum SavedEntry {
         reported: Vec<ReportedMatch>,
     },
     Waiting(SavedRecord),
-    /// Runs of a partition some of which follow others: those that follow each one are behind it.
+    /// A partition with followers, which are stored with their leaders.
     Following {
         key: Arc<[Value]>,
         runs: Vec<(SavedRun, Vec<SavedFollower>)>,
         reported: Vec<ReportedMatch>,
     },
-    /// Records that came together and waited when this was written.
+    /// Buffered records that arrived in the same batch.
     Batch(Vec<SavedRecord>),
     Absences(SavedExpiringKey<LatestAbsences>),
     Trends(SavedExpiringKey<KeyTrends>),
@@ -82,7 +82,7 @@ pub struct SavedFollower {
     creation: u64,
     began: Arrival,
     start: i64,
-    /// In which it began to follow.
+    /// The state in which it began to follow.
     state: u32,
     /// By slot.
     captured: Vec<FollowerCaptures>,
@@ -91,7 +91,7 @@ pub struct SavedFollower {
 #[derive(Serialize, Deserialize)]
 enum FollowerCaptures {
     Own(Vec<SavedCapture>),
-    /// What the other run has captured, but for so many records at the start.
+    /// The leader's captures, without this many leading records.
     Behind(u32),
 }
 
@@ -108,7 +108,7 @@ struct SavedCapture {
 pub struct SavedRecord {
     port: u32,
     seq: u64,
-    /// Its position, and above 64 bits its number there.
+    /// The position in the low 64 bits, and the row number above them.
     pos: u128,
     time: i64,
     event: Arc<str>,
@@ -121,7 +121,7 @@ fn names(columns: &[ColumnDef]) -> ColumnNames {
     columns.iter().map(|column| column.name.clone()).collect()
 }
 
-/// The columns that are written down.
+/// Returns the column names to store in a snapshot.
 pub fn columns(context: &OperatorContext) -> SavedColumns {
     let ports = (0..context.node().inputs.len()).map(|port| names(&context.input_layout(port).columns));
     let slots = match &context.node().op {
@@ -134,7 +134,7 @@ pub fn columns(context: &OperatorContext) -> SavedColumns {
     (ports.collect(), slots)
 }
 
-/// For each column of today where it was then.
+/// Maps each current column to its index in the snapshot.
 fn places(then: &[ColumnNames], now: &[ColumnNames]) -> Vec<Vec<Option<usize>>> {
     let place = |then: &ColumnNames, name: &Arc<str>| then.iter().position(|known| known == name);
     let empty = ColumnNames::new();
@@ -187,7 +187,7 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
     }
 }
 
-/// Writes the records that wait until w has reached their times. It is told with them, so nobody says when they have left.
+/// Writes the buffered records. The snapshot includes the watermark, so released records need no tombstones.
 pub fn write_waiting(queue: &mut RecordQueue, waited: &WaitedRecords, w: i64, into: &mut SnapshotWriter) {
     if into.changes().is_none() {
         for (batch, row) in queue.waiting() {
@@ -280,7 +280,7 @@ fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> Saved
     }
 }
 
-/// Takes over what belongs to this peer, as it was when the watermark was w.
+/// Restores this peer's share of a snapshot that was taken at watermark `w`.
 pub fn read(
     engine: &mut SequenceEngine,
     queue: &mut RecordQueue,
@@ -328,7 +328,7 @@ pub fn read(
             }
             SavedEntry::Following { key, runs, reported } => (key, runs, reported),
         };
-        // Runs of two keys may have been at two peers, which number their records each for itself.
+        // Two keys may come from different peers, which number their records independently.
         engine.store.buffer.read_state(true);
         let partition = engine.store.runs.add_partition(hash_values(&key), key);
         for reported in &reported {
@@ -377,9 +377,9 @@ pub fn read(
 
 /// The columns of a slot in a snapshot.
 struct SavedSlot {
-    /// For each column of the slot where it was then.
+    /// For each column of the slot, its index in the snapshot.
     places: Vec<Option<usize>>,
-    /// The number of columns that it had then.
+    /// The number of columns in the snapshot.
     width: usize,
 }
 
@@ -428,7 +428,7 @@ fn add_run(
     Ok(run)
 }
 
-/// `of_leader`: the records of the run that it follows, by slot.
+/// `of_leader` has the leader's records, by slot.
 fn add_follower(
     engine: &mut SequenceEngine,
     leader: u32,

@@ -1,7 +1,7 @@
-//! `.after_match`: what a match uses up, so that no other one of its key begins with it.
+//! `.after_match`: a match consumes records, so that no other match of its key can start with them.
 //!
-//! Invariant: behind each match the runs of its key end that began with a record up to the one that is used up last; that which
-//! is being taken begins none if it is used up itself.
+//! Invariant: after each match, all runs of its key that started at or before the last consumed record end. The current
+//! record opens no run if it is itself consumed.
 
 use super::engine::SequenceEngine;
 use crate::operators::OperatorContext;
@@ -16,7 +16,7 @@ impl SequenceEngine {
         first.min().unwrap_or(u64::MAX)
     }
 
-    /// Notes what a run has used up that matches.
+    /// Marks the records that a matching run consumes.
     pub(super) fn use_up(&mut self, run: u32) {
         let Some(skip) = self.automaton.skip else { return };
         let chains = &self.store.runs.chains(run)[..self.automaton.slots];
@@ -35,12 +35,12 @@ impl SequenceEngine {
         self.used_up = self.used_up.max(until);
     }
 
-    /// Did a run begin with what is used up?
+    /// Returns whether a run starts with a consumed record.
     pub(super) fn is_used_up(&self, run: u32) -> bool {
         self.used_up > 0 && self.first_event(run) <= self.used_up
     }
 
-    /// Ends the runs of a partition that began with what is used up.
+    /// Ends the runs of a partition that start with a consumed record.
     pub(super) fn end_used_up(&mut self, partition: u32, context: &OperatorContext) {
         if self.used_up == 0 {
             return;

@@ -1,4 +1,4 @@
-//! Where runs and what they captured lie, and how expressions and lookups see them.
+//! Storage for runs and their captures, with the views that expressions and lookups use.
 
 use super::automaton::{Automaton, RunSignature, Taker, TakerSlot};
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
@@ -29,7 +29,7 @@ pub struct RunStore {
 }
 
 impl RunStore {
-    /// Nothing yet. `layouts`: of the input ports.
+    /// `layouts` has one entry per input port.
     pub fn new(buffer: CaptureBuffer, signatures: usize, inner: SequenceInterpreter, layouts: Vec<Layout>) -> RunStore {
         let slots = buffer.slots();
         RunStore {
@@ -47,7 +47,7 @@ impl RunStore {
         EventRow { rows: &batch.rows, row: incoming.row, layout: &self.layouts[batch.port] }
     }
 
-    /// The record beside a run, or alone.
+    /// Returns the evaluation context for a candidate record, with or without a run.
     #[inline(always)]
     pub fn tried<'t>(&'t self, run: Option<u32>, incoming: &IncomingRecord<'t>) -> RunView<'t> {
         let event = Some(self.event_row(incoming));
@@ -67,7 +67,7 @@ impl RunStore {
         }
     }
 
-    /// A run as a match that ends at a time.
+    /// Returns the evaluation context for a run that matches at `end`.
     #[inline]
     pub fn matched(&self, run: u32, end: i64) -> RunView<'_> {
         RunView {
@@ -82,7 +82,7 @@ impl RunStore {
         }
     }
 
-    /// Appends a record to what a run has captured.
+    /// Appends a record to a run's captures.
     pub fn capture(&mut self, run: u32, taker: &Taker, incoming: &IncomingRecord, event: u64) {
         self.capture_into(run, &taker.into, incoming, event);
         if let Some(member) = &taker.member {
@@ -103,7 +103,7 @@ impl RunStore {
         let partition = self.runs.get(run).partition;
         let key = &self.runs.partition(partition).key;
         let read = |index: usize, cell: &mut Value| match into.keys[index].map(|index| &key[index]) {
-            // Equal texts look the same, so the key's can be shared.
+            // Equal strings are identical, so the key's allocation can be shared.
             Some(Value::Str(text)) => *cell = Value::Str(text.clone()),
             _ => {
                 if let Some(column) = into.columns[index] {
@@ -135,7 +135,7 @@ impl RunStore {
         records.filter_map(move |node| self.buffer.event(slot, node))
     }
 
-    /// Takes a run out, with those that follow it.
+    /// Removes a run and its followers.
     pub fn end(&mut self, run: u32) {
         if self.runs.get(run).followers.0 != NONE {
             self.end_followers(run);
@@ -144,7 +144,7 @@ impl RunStore {
         self.runs.remove(run, &mut self.buffer);
     }
 
-    /// Lists a run as its state asks for, after a capture in `slot`.
+    /// Updates a run's index entries for its state, after a capture in `slot`.
     pub fn list(&mut self, run: u32, slot: usize, automaton: &Automaton, interpreter: &mut SequenceInterpreter) {
         let state = &automaton.states[self.runs.get(run).state as usize];
         for (number, signature) in automaton.signatures.iter().enumerate() {

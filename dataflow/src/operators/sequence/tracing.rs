@@ -9,10 +9,10 @@ use rarog_lang::plan::{Expr, Sequence};
 pub struct RunTrace {
     engine: u64,
     reads: Vec<Expr>,
-    /// The records that the engine has taken since it last had no runs, and the number of the first.
+    /// The records processed since the engine last had no runs, and the number of the first.
     records: Vec<Option<RowId>>,
     first_number: u64,
-    /// The record that is being taken, and the current time.
+    /// The current record and time.
     pub cause: (Option<RowId>, i64),
     pub events: Vec<RunEvent>,
     /// The records of each match since the last chunk.
@@ -96,7 +96,7 @@ impl SequenceEngine {
         trace.matches.push(parts);
     }
 
-    /// Called before a run ends alone.
+    /// Counts the end of a single run, without its followers.
     #[inline]
     pub(super) fn count_end(&mut self, run: u32, end: RunEnd, context: &OperatorContext) {
         if let Some(forecaster) = &mut self.forecaster {

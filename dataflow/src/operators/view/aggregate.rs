@@ -1,9 +1,9 @@
-//! The groups of a view, kept by differential.
+//! The aggregates of a view, maintained with differential dataflow.
 //!
 //! ```text
 //! count, sum, avg, variance ── differences ──────────────┬─► count ─┐
 //! count_distinct ───────────── distinct ─────────────────┘          │
-//! collect, top_k, percentile ── reduce ─────────────────────────────┼─► the row of a group goes, another one comes
+//! collect, top_k, percentile ── reduce ─────────────────────────────┼─► retract the group's row, insert the new one
 //! min, max, max_by, top_by ──── an ordered set ─────────────────────┘
 //! ```
 
@@ -27,7 +27,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use timely::dataflow::operators::vec::Map;
 
-/// Stands for a call where the rows of a group are counted.
+/// The pseudo call index for a group's row count.
 const ROWS: u32 = u32::MAX;
 /// The memory of a group for each call and once more for its key: its totals and its current results.
 const CALL_BYTES: i64 = 96;
@@ -49,24 +49,24 @@ pub struct ViewAggregate {
     memory: Rc<ViewMemory>,
 }
 
-/// A result for a group, which comes or goes.
+/// An inserted or retracted partial result of a group.
 enum PartialResult {
     Totals(Totals),
     Call(usize, Packed),
 }
 
-/// Does `reduce` compute it?
+/// Returns whether the function is computed with `reduce`.
 fn is_reduced(function: AggregateFn) -> bool {
     matches!(function.accumulator(), AccumulatorKind::Values | AccumulatorKind::Numbers)
 }
 
-/// The call and the group of a value's key.
+/// Splits a key into its call index and group.
 fn call_and_group(key: &[u8]) -> (u32, &[u8]) {
     let (call, group) = key.split_first_chunk().expect("a key begins with its call");
     (u32::from_le_bytes(*call), group)
 }
 
-/// For each key the result of its call over its values.
+/// Computes each key's aggregate over its values.
 fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>, memory: &Rc<ViewMemory>) -> Pairs<'scope> {
     let functions = functions.clone();
     let memory = memory.clone();
@@ -86,7 +86,7 @@ fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>, memory: 
 }
 
 impl ViewAggregate {
-    /// Over rows of this layout.
+    /// `layout` describes the input rows.
     pub fn new(
         keys: &[(Key, Type)],
         aggregate: &Aggregate,
@@ -137,7 +137,7 @@ impl ViewAggregate {
         });
     }
 
-    /// How groups change by these rows, of this layout: a column for each call, and behind them for each key.
+    /// Applies input changes and returns the group changes, with one column per call followed by one per key.
     pub fn update(&mut self, deltas: &Deltas, layout: &Layout, turn: &ViewTurn<'_>) -> Option<Deltas> {
         let round = self.nested.round(deltas.updates.iter().map(|(moment, _)| *moment))?;
         let keys: Vec<Column> = self.keys.iter_mut().map(|(key, _)| turn.eval(key, deltas, layout)).collect();
@@ -159,7 +159,7 @@ impl ViewAggregate {
         changed
     }
 
-    /// A group has so many more rows with these arguments.
+    /// Adds `count` rows with these arguments to a group.
     fn put(&mut self, group: &[u8], arguments: impl Iterator<Item = Value>, time: u64, count: isize) {
         let mut totals = Totals::count(ROWS, count);
         for ((call, &function), value) in
@@ -183,7 +183,7 @@ impl ViewAggregate {
         self.totals.update_at(group.into(), time, totals);
     }
 
-    /// Puts the results that have come out together, moment by moment.
+    /// Combines the captured partial results into group changes, moment by moment.
     fn changed_groups(&mut self, round: Round, turn: &ViewTurn<'_>) -> Option<Deltas> {
         let counted = self
             .counted
@@ -198,7 +198,7 @@ impl ViewAggregate {
         self.memory.hold(self.rankings.apply(&self.functions, |time, (group, call), value| {
             results.push(((time, group), 1, PartialResult::Call(call, Packed::of(&value, CellForm::Exact))));
         }));
-        // What goes, before what comes in its place.
+        // Retractions sort before insertions.
         results.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         let mut updates = Vec::new();
         let mut columns = vec![Vec::new(); self.functions.len() + self.keys.len()];
@@ -216,7 +216,7 @@ impl ViewAggregate {
         turn.deltas(updates, columns.into_iter().map(from_values).collect())
     }
 
-    /// The results of a group's calls when these have come (true) or gone; `None`: it has no rows.
+    /// Applies insertions (true) and retractions to a group's results. Returns `None` if the group is empty.
     fn changed<'r>(
         &self,
         before: Option<&[Value]>,

@@ -1,8 +1,9 @@
-//! Differential dataflow inside of an operator: collections of packed rows on a worker of their own, which runs until all that was
-//! put in has come out.
+//! Differential dataflow inside an operator: collections of packed rows on a nested worker, which is stepped until all
+//! input is processed.
 //!
-//! Its time counts *moments*: all changes of one cause are one, so a view is never seen half changed. All collections have one type,
-//! and closures are boxed, because each instance of a differential operator takes long to compile.
+//! Its timestamps are *moments*. All changes with the same cause share one, so a view is never seen partially updated.
+//! All collections have one type, and closures are boxed, because each instantiation of a differential operator is slow
+//! to compile.
 
 use super::memory::ViewMemory;
 use crate::table::packed::Packed;
@@ -20,21 +21,21 @@ use timely::worker::Worker;
 
 /// A key and a value.
 pub type Pair = (Packed, Packed);
-/// A multiset of them.
+/// A multiset of pairs.
 pub type Pairs<'scope> = VecCollection<'scope, u64, Pair>;
-/// Where its changes are put in.
+/// The input handle of such a collection.
 pub type PairInput = InputSession<u64, Pair, isize>;
-/// Changes that have come out: what, its time, how many more.
+/// Output updates as (data, time, diff).
 pub type CapturedUpdates<D> = Rc<RefCell<Vec<(D, u64, isize)>>>;
 
 pub struct NestedWorker {
     pub worker: Worker,
     pub probe: ProbeHandle<u64>,
-    /// Nothing was put in at this time or later.
+    /// The next unused timestamp.
     now: u64,
 }
 
-/// The times of the moments that are put in together.
+/// The timestamps of one batch of moments.
 #[derive(Clone, Copy)]
 pub struct Round {
     first: u32,
@@ -53,7 +54,7 @@ impl Round {
         self.first + (time - self.begin) as u32
     }
 
-    /// All is put in.
+    /// Advances an input past this round and flushes it.
     pub fn close<D: Data, R: Semigroup + 'static>(self, input: &mut InputSession<u64, D, R>) {
         input.advance_to(self.end);
         input.flush();
@@ -79,7 +80,7 @@ impl NestedWorker {
         NestedWorker { worker, probe: ProbeHandle::new(), now: 0 }
     }
 
-    /// Times for these moments, behind all so far; `None`: there are none.
+    /// Allocates new timestamps for these moments. Returns `None` if there are no moments.
     pub fn round(&mut self, moments: impl Iterator<Item = u32> + Clone) -> Option<Round> {
         let first = moments.clone().min()?;
         let last = moments.max()?;
@@ -88,7 +89,7 @@ impl NestedWorker {
         Some(Round { first, begin, end: self.now })
     }
 
-    /// Runs until the round is through, which all inputs have closed.
+    /// Steps the worker until the round is complete. All inputs must have closed it.
     pub fn run(&mut self) {
         while self.probe.less_than(&self.now) {
             self.worker.step();
@@ -96,13 +97,13 @@ impl NestedWorker {
     }
 }
 
-/// Lets the changes of a collection come out.
+/// Captures the updates of a collection.
 pub fn capture<D: Data>(collection: VecCollection<'_, u64, D>, into: &CapturedUpdates<D>, probe: &ProbeHandle<u64>) {
     let into = into.clone();
     collection.inspect_batch(move |_, updates| into.borrow_mut().extend_from_slice(updates)).probe_with(probe);
 }
 
-/// Each pair as another one.
+/// Maps pairs with a boxed closure.
 pub fn map(pairs: Pairs<'_>, logic: impl FnMut(Pair) -> Pair + 'static) -> Pairs<'_> {
     pairs.map(Box::new(logic) as Box<dyn FnMut(Pair) -> Pair>)
 }

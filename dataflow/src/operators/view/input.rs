@@ -13,13 +13,13 @@ use rarog_lang::plan::{self, ColumnSource, Expr, ViewStep};
 pub struct ViewInput {
     port: u32,
     condition: Option<Kernel>,
-    /// Its sides of equalities: the number of each, which side it is, and its value.
+    /// This input's equality operands, as (equality index, side, value).
     compared: Vec<(usize, usize, Kernel)>,
-    /// Its columns that are read behind the join.
+    /// This input's columns that are read after the join.
     columns: Vec<usize>,
 }
 
-/// The expressions of a view that are over joined rows.
+/// Returns the expressions of a view that read joined rows.
 fn over_joined(view: &plan::View) -> Vec<&Expr> {
     let mut all = Vec::new();
     for (step, layout) in &view.steps {
@@ -42,7 +42,6 @@ fn over_joined(view: &plan::View) -> Vec<&Expr> {
 }
 
 impl ViewInput {
-    /// That at a port.
     pub fn new(view: &plan::View, port: u32, context: &OperatorContext) -> ViewInput {
         let kernel = |expr: &Expr| context.kernel(expr, &context.plan().layouts[view.joined as usize]);
         let own_side = |(number, sides): (usize, &[(u32, Expr); 2])| {
@@ -58,13 +57,13 @@ impl ViewInput {
         ViewInput { port, condition: view.conditions[port as usize].as_ref().map(kernel), compared, columns }
     }
 
-    /// What its tuples have.
+    /// Returns the layout of this input's tuples.
     pub fn cells(&self) -> Vec<TupleCell> {
         let compared = self.compared.iter().map(|(number, ..)| TupleCell::Equal(*number));
         compared.chain(self.columns.iter().copied().map(TupleCell::Column)).collect()
     }
 
-    /// The tuples that go and come with these changes, in their order.
+    /// Converts row changes to tuple retractions and insertions, in order.
     pub fn tuples(
         &mut self,
         view: &plan::View,

@@ -1,7 +1,7 @@
 //! The join of a view's tables, two at a time, by differential's `join`; rows without a partner are found by its `distinct`.
 //!
-//! A row enters as a *tuple*: the values that are compared, and the columns that are read behind the join. So rows that differ in
-//! nothing else are one tuple with a count, and a change of any other field costs nothing.
+//! A row enters as a *tuple* of its join keys and the columns that are read after the join. Rows that agree on these
+//! collapse into one tuple with a count, and changes to other fields cost nothing.
 
 use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, capture, map};
 use super::memory::{ViewMemory, row_bytes};
@@ -11,7 +11,7 @@ use differential_dataflow::operators::ThresholdTotal;
 use rarog_lang::plan::JoinKind;
 use std::rc::Rc;
 
-/// What a cell of a tuple is.
+/// The meaning of a tuple cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TupleCell {
     /// A side of the equality with this number.
@@ -20,10 +20,10 @@ pub enum TupleCell {
     Column(usize),
 }
 
-/// A tuple, its moment, and how many more of it there are.
+/// A tuple, its moment and its diff.
 pub type TupleUpdate = (Packed, u32, isize);
 
-/// Tuples as values without keys, and what their cells are.
+/// Tuples as values with empty keys, and their layout.
 type TupleCollection<'scope> = (Pairs<'scope>, Vec<TupleCell>);
 
 pub struct TableJoin {
@@ -33,7 +33,7 @@ pub struct TableJoin {
 }
 
 impl TableJoin {
-    /// Of inputs whose tuples have these cells; the cells of its results.
+    /// Builds the join for these input layouts. Also returns the output layout.
     pub fn new(kind: JoinKind, of_inputs: Vec<Vec<TupleCell>>, memory: &Rc<ViewMemory>) -> (TableJoin, Vec<TupleCell>) {
         let mut nested = NestedWorker::new(memory.clone());
         let output = CapturedUpdates::default();
@@ -43,7 +43,7 @@ impl TableJoin {
                 inputs.iter_mut().map(|input| input.to_collection(scope)).zip(of_inputs).collect();
             let mut joined = rest.remove(0);
             while !rest.is_empty() {
-                // One that is compared with what there is, so that not all rows meet all others.
+                // Prefer an input that shares an equality, to avoid a cross product.
                 let next = rest.iter().position(|(_, cells)| cells.iter().any(|cell| joined.1.contains(cell)));
                 joined = join(kind, joined, rest.remove(next.unwrap_or_default()), memory);
             }
@@ -53,7 +53,7 @@ impl TableJoin {
         (TableJoin { inputs, output, nested }, cells)
     }
 
-    /// What these updates of inputs change.
+    /// Applies input updates and returns the output updates.
     pub fn update(&mut self, updates: &[(usize, TupleUpdate)]) -> Vec<TupleUpdate> {
         let Some(round) = self.nested.round(updates.iter().map(|(_, (_, moment, _))| *moment)) else {
             return Vec::new();
@@ -94,7 +94,7 @@ fn join<'scope>(
     let of_left = left.clone().arrange_by_key();
     let of_right = right.clone().arrange_by_key();
     let mut joined = of_left.clone().join_core(of_right.clone(), pair.clone());
-    // All rows of a side that is kept get nulls, and those that have a partner are taken back.
+    // Pad every row of an outer side with nulls, and retract those that have a match.
     if kind.keeps(0) {
         let nulls = nulls(&right_cells);
         joined = joined.concat(of_left.join_core(keys(&right, nulls.clone()), pair.clone()).negate());
@@ -108,7 +108,7 @@ fn join<'scope>(
     (joined, [left_cells, right_cells].concat())
 }
 
-/// Tuples with these cells as their keys, and the others as their values.
+/// Splits tuples into the `key` cells and the remaining ones.
 fn keyed<'scope>((tuples, all): TupleCollection<'scope>, key: &[TupleCell]) -> TupleCollection<'scope> {
     let others: Vec<TupleCell> = all.iter().copied().filter(|cell| !key.contains(cell)).collect();
     let places = [key, &others]

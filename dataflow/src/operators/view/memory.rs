@@ -5,7 +5,7 @@
 //! pending   the changes of the current step
 //! scratch   what differential has produced for the current slice
 //! ```
-//! Invariant: a row weighs the same pending and held, so a view that fits its limit can be recomputed within it.
+//! Invariant: a row has the same size pending and held, so a view that fits its limit can be recomputed within it.
 
 use crate::gauge::StateSizeMeter;
 use crate::operators::OperatorContext;
@@ -85,7 +85,7 @@ impl ViewMemory {
         self.entries.set((self.entries.get() + added as u64).saturating_sub(removed as u64));
     }
 
-    /// Records input tuples. Their mean size stands for that of an arrangement's entries.
+    /// Samples input tuples. Their mean size estimates that of arrangement entries.
     pub fn sample<'t>(&self, tuples: impl Iterator<Item = &'t Packed>) {
         self.tuples.set(tuples.fold(self.tuples.get(), |(count, bytes), tuple| (count + 1, bytes + heap_bytes(tuple))));
     }
@@ -105,7 +105,7 @@ impl ViewMemory {
         }
     }
 
-    /// Checks that a buffer fits which is freed right away. Does not return if it exceeds a limit.
+    /// Checks that a short-lived buffer fits. Does not return if it exceeds a limit.
     pub fn charge_briefly(&self, bytes: u64) {
         let before = self.scratch.get();
         self.charge(bytes);

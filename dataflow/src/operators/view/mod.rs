@@ -1,11 +1,11 @@
-//! `view`: from the changes of tables to upserts and deletes for the table that holds the view's rows.
+//! `view`: turns changes of the input tables into upserts and deletes for the view's own table.
 //!
 //! ```text
-//! changes ─► tuples ─► join ─► where, select (kernels) ─► aggregate ─► … ─► what each cause has changed in all
+//! changes ─► tuples ─► join ─► where, select (kernels) ─► aggregate ─► … ─► net changes per cause
 //!                      └──────────── differential ───────────┘
 //! ```
-//! Nothing of it is in checkpoints. A run begins by putting all rows of its tables in, and gives the result as a refresh: so the
-//! view is right also if it is new, or was edited.
+//! The operator is not checkpointed. A run starts by feeding in all rows of the input tables and emits the result as a
+//! refresh, so a new or edited view is correct too.
 
 mod aggregate;
 mod collections;
@@ -32,22 +32,21 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Tuples that are joined at a time. One may meet any number of others, so it begins with few.
+/// The number of tuples per slice. A tuple can match any number of others, so slices start small.
 const SLICE_TUPLES: RangeInclusive<usize> = 64..=2048;
-/// About so many joined rows are wanted at a time.
+/// The target number of joined rows per slice.
 const SLICE_ROWS: usize = 32_768;
 
-/// The operator.
 pub struct View {
     plan: plan::View,
     inputs: Vec<ViewInput>,
     /// `None`: it reads one table.
     join: Option<TableJoin>,
-    /// Of joined tuples.
+    /// The layout of joined tuples.
     cells: Vec<TupleCell>,
-    /// Each with the layout in front of it.
+    /// Each stage with its input layout.
     stages: Vec<(ViewStage, Layout)>,
-    /// By input the rows that the run begins with, until its first chunk.
+    /// The initial rows of each input, until the first chunk.
     first: Option<Vec<Arc<Vec<RowChange>>>>,
     memory: Rc<ViewMemory>,
 }
@@ -58,20 +57,20 @@ enum ViewStage {
     Aggregate(Box<ViewAggregate>),
 }
 
-/// Rows that come or go.
+/// Inserted and retracted rows.
 pub struct Deltas {
     rows: Rows,
-    /// For each its moment, and how many more of it there are.
+    /// The moment and diff of each row.
     updates: Vec<(u32, isize)>,
 }
 
-/// A moment, a key and a row of the view, and how many more of it there are.
+/// A moment, key and row of the view, with its diff.
 type ViewUpdate = ((u32, Packed, Packed), isize);
 
-/// What a record for the view's table has: position and time, what it asks for unless that is an upsert, and the row.
+/// A record for the view's table: position and time, the command (`None` for an upsert), and the row.
 type ViewRecord = ((u64, i64), Option<TableCommand>, Packed);
 
-/// The work on some changes.
+/// The context for processing one batch of changes.
 pub struct ViewTurn<'t> {
     chunk: &'t Chunk,
     context: &'t OperatorContext,
@@ -81,7 +80,7 @@ pub struct ViewTurn<'t> {
 
 impl ViewTurn<'_> {
     fn moment_of(&self, change: &RowChange) -> u32 {
-        // The rows that a run begins with all belong to its one moment, even those that are ahead of it.
+        // All initial rows belong to a single moment, even those with later times.
         self.moments.partition_point(|moment| *moment < (change.pos, change.time)).min(self.moments.len() - 1) as u32
     }
 
@@ -111,7 +110,7 @@ impl ViewTurn<'_> {
     }
 }
 
-/// Compiles the steps. An aggregate gives its calls and keys, and a projection makes the items of them.
+/// Compiles the steps. An aggregate outputs its calls and keys, from which a projection computes the items.
 fn stages(view: &plan::View, context: &OperatorContext, memory: &Rc<ViewMemory>) -> Vec<(ViewStage, Layout)> {
     let mut stages = Vec::new();
     let mut before = view.joined;
@@ -144,7 +143,6 @@ fn stages(view: &plan::View, context: &OperatorContext, memory: &Rc<ViewMemory>)
 }
 
 impl View {
-    /// Over tables without rows.
     pub fn new(view: &plan::View, context: &OperatorContext) -> View {
         let inputs: Vec<ViewInput> =
             (0..).take(view.conditions.len()).map(|port| ViewInput::new(view, port, context)).collect();
@@ -156,7 +154,7 @@ impl View {
         View { plan: view.clone(), inputs, join, cells, stages: stages(view, context, &memory), first: None, memory }
     }
 
-    /// What these changes of each input ask of the view's table: moment by moment, in the order of keys.
+    /// Returns the view's updates for these input changes, ordered by moment and key.
     fn update(&mut self, changes: &[Arc<Vec<RowChange>>], turn: &ViewTurn<'_>) -> Vec<ViewRecord> {
         let mut tuples: Vec<(usize, TupleUpdate)> = Vec::new();
         for (port, (input, changes)) in self.inputs.iter_mut().zip(changes).enumerate() {
@@ -170,7 +168,7 @@ impl View {
         let net = updates.iter().map(|((_, key, row), count)| count.signum() as i64 * row_bytes(key, row) as i64);
         self.memory.hold(net.sum());
         self.memory.end_slice(0);
-        // Of a key's row that goes and one that comes, the latter says all.
+        // If a key has both a retraction and an insertion, the insertion suffices.
         updates.sort_by(|((a, x, _), m), ((b, y, _), n)| a.cmp(b).then_with(|| compare_cells(x, y)).then(n.cmp(m)));
         updates.dedup_by(|((a, x, _), _), ((b, y, _), _)| a == b && x == y);
         let mut upserts = vec![None; turn.moments.len()];
@@ -190,8 +188,8 @@ impl View {
     /// Passes the tuples of a step through the join and the stages, a few at a time.
     fn in_slices(&mut self, tuples: &[(usize, TupleUpdate)], turn: &ViewTurn<'_>) -> Vec<ViewUpdate> {
         let bytes = |updates: &[ViewUpdate]| updates.iter().map(|((_, key, row), _)| row_bytes(key, row)).sum::<u64>();
-        // Whole tables arrive in one moment, one after the other. The first tuple of the second may meet all of the first,
-        // and most changes of groups cancel each other.
+        // Whole tables arrive in one moment, one after the other. The first tuple of the second may match all of the
+        // first, and most group changes cancel out.
         let is_bulk = turn.moments.len() == 1 && tuples.len() > *SLICE_TUPLES.start();
         let cancels = is_bulk && self.stages.iter().any(|(stage, _)| matches!(stage, ViewStage::Aggregate(_)));
         let mut updates = Vec::new();
@@ -263,7 +261,7 @@ impl StatelessOperator for View {
         let mut all: Vec<(u64, i64)> =
             changes.iter().flat_map(|of| of.iter()).map(|change| (change.pos, change.time)).collect();
         all.sort_unstable();
-        // A record is one cause; of what it fires, all of one time is.
+        // A record's direct changes form one moment. The changes that it fires form one moment per timestamp.
         let is_direct = |pos: u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
         let moments = all.chunk_by(|a, b| a == b || a.0 == b.0 && is_direct(a.0)).map(|of| of[of.len() - 1]).collect();
         records.extend(self.update(&changes, &ViewTurn { chunk, context, moments }));

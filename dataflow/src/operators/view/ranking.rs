@@ -11,14 +11,14 @@ use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
-/// The memory of a row beside its bytes.
+/// The memory overhead of a row, excluding its data.
 const ROW_BYTES: i64 = 64;
 
 pub fn is_ranked(function: AggregateFn) -> bool {
     function.ranks() || matches!(function, AggregateFn::Min | AggregateFn::Max)
 }
 
-/// The cells `by` and `x` of a row, or the value of `min` or `max`. The best row is the least.
+/// The cells `by` and `x` of a row, or the value of `min` or `max`. The best row sorts first.
 #[derive(PartialEq, Eq)]
 struct RankedRow {
     class: u8,
@@ -87,7 +87,7 @@ impl Rankings {
             if rows.is_empty() {
                 self.rows.remove(&of);
             }
-            // 2 equals 2.0, but is another result.
+            // 2 equals 2.0, but is a different result.
             if Packed::of(&after, CellForm::Exact) != Packed::of(&before, CellForm::Exact) {
                 changed(time, of, after);
             }

@@ -1,7 +1,7 @@
-//! Counts and sums of a group, as what differential adds up: a change enters as its difference to them.
+//! The counts and sums of a group, used as the diff type in differential dataflow.
 //!
-//! Floats are summed as whole numbers, apart by their exponents. Invariant: totals depend on the rows that are there alone; what
-//! has come and gone leaves no error of rounding.
+//! Floats are summed exactly, as integers bucketed by exponent. Invariant: totals depend only on the current rows, so
+//! retracted rows leave no rounding error.
 
 use differential_dataflow::difference::{IsZero, Semigroup};
 use rarog_lang::eval::ops::finite;
@@ -10,26 +10,26 @@ use rarog_lang::plan::AggregateFn;
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 
-/// Exponents that are summed together. A sum has room for 2^42 numbers.
+/// The range of exponents per limb. A limb has headroom for 2^42 numbers.
 const LIMB_BITS: u32 = 32;
 const FRACTION_BITS: u32 = 52;
-/// The least float is 2 to this power.
+/// The exponent of the smallest positive float.
 const LEAST_EXPONENT: i32 = -1074;
-/// A third of a sum, which a float holds exactly.
+/// A third of a limb's bits, which a float represents exactly.
 const PIECE_BITS: u32 = 43;
 
-/// What is added up for a call.
+/// The quantities that are summed for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum TotalKind {
     Count,
-    /// Floats among the numbers of a sum; of a variance those whose squares are beyond all floats.
+    /// For a sum, the number of floats. For a variance, the number of values whose squares overflow.
     Special,
     Ints,
     Floats(u8),
     Squares(u8),
 }
 
-/// Those that are not 0, in the order of call and kind.
+/// The nonzero totals, sorted by call and kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Totals(Vec<((u32, TotalKind), i128)>);
 
@@ -48,7 +48,7 @@ impl Semigroup for Totals {
 }
 
 impl Totals {
-    /// So many more are counted for a call.
+    /// Creates totals that add `count` to a call's count.
     pub fn count(call: u32, count: isize) -> Totals {
         let mut totals = Totals::default();
         totals.add((call, TotalKind::Count), count as i128);
@@ -74,7 +74,7 @@ impl Totals {
         );
     }
 
-    /// A call has so many more of a value that is not null.
+    /// Adds a non-null value to a call, with multiplicity `count`.
     pub fn add_value(&mut self, call: u32, function: AggregateFn, value: &Value, count: isize) {
         let count = count as i128;
         match (function, value) {
@@ -144,7 +144,7 @@ fn add_scaled(sum: &mut Compensated, amount: i128, exponent: i32) {
     for shift in [2 * PIECE_BITS, PIECE_BITS, 0] {
         let piece = (amount.unsigned_abs() >> shift) as u64 & ((1 << PIECE_BITS) - 1);
         if piece != 0 {
-            // In two steps: the power itself may be no float.
+            // Scale in two steps, because the power itself may be outside the float range.
             let exponent = exponent + shift as i32;
             sum.add(
                 amount.signum() as f64 * piece as f64 * 2f64.powi(exponent / 2) * 2f64.powi(exponent - exponent / 2),
@@ -153,7 +153,7 @@ fn add_scaled(sum: &mut Compensated, amount: i128, exponent: i32) {
     }
 }
 
-/// Of the sample, with twice the digits of a float: the two terms are nearly equal where numbers lie close together.
+/// Computes the sample variance in double-double precision, because its two terms nearly cancel for close values.
 fn variance(count: f64, sum: Compensated, squares: Compensated) -> f64 {
     let [sum, squares] = [sum, squares].map(|of| [of.value(), -of.distance(of.value())]);
     let terms =

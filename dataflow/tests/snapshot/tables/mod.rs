@@ -1,5 +1,6 @@
-//! Tables, lookups and views against a new computation after every change. Records delete, clear and come back, come twice, have equal
-//! times and are out of order; runs are cut by checkpoints of both kinds, and go on with 1 to 4 workers.
+//! Compares tables, lookups and views with a full recomputation after every change. Inputs include deletes, clears,
+//! reinserts, duplicates, equal timestamps and out-of-order records. Runs stop at full and incremental checkpoints and
+//! resume with 1 to 4 workers.
 
 mod scenario;
 mod views;
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use views::{Contents, Definition, TOTALS, VIEWS};
 
-/// Seeds for each of `RAROG_PROGRAMS`.
+/// The number of seeds, multiplied by `RAROG_PROGRAMS`.
 const SEEDS: u64 = 40;
 
 const LOOKUPS: &str = "
@@ -19,7 +20,7 @@ stream Chained = E .lookup(TA as a, on: k == a.k and a.v > 1) .lookup(TB as b, o
 stream OfView = E .lookup(V0 as t, on: g == t.g) .emit(n, t)
 ";
 
-/// As outputs are: without nulls. Floats are texts, so that they are read back as they were.
+/// Normalizes a value: drops nulls, as outputs do, and formats floats as strings so that they round-trip.
 fn comparable(value: Value) -> Value {
     match value {
         Value::Object(members) => members
@@ -90,7 +91,7 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
     outputs
 }
 
-/// Checks a seed; the streams that had outputs.
+/// Checks one seed and returns the streams that produced outputs.
 fn check(seed: u64) -> Vec<String> {
     let mut below = random::numbers(seed);
     let scenario = Scenario::new(&mut below);

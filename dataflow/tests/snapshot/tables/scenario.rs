@@ -1,12 +1,12 @@
-//! Random records for three tables and a stream, and what the tables have by the language's definition: always found anew among
-//! all records so far.
+//! Random records for three tables and a stream, with a reference model that recomputes the tables from all records so
+//! far.
 
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The event types: those of the tables, and the one that looks up.
+/// The event types of the three tables and of the lookup stream.
 const TYPES: [&str; 4] = ["A", "B", "C", "E"];
-/// Its place there.
+/// The index of the lookup stream's type in `TYPES`.
 pub const EVENT: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -18,16 +18,16 @@ pub struct Record {
     pub g: Option<i64>,
     pub v: Option<i64>,
     pub gone: bool,
-    /// It deletes all rows of its table, and has no key.
+    /// Whether the record deletes all rows of its table. Such a record has no key.
     pub clears: bool,
 }
 
 /// The rows of the three tables.
 pub type Rows = [Vec<Record>; 3];
 
-/// What the tables have after something has happened.
+/// The table contents after a record or an expiry.
 pub struct Step {
-    /// So many records have come.
+    /// The number of records received.
     pub records: usize,
     pub time: i64,
     pub rows: Rows,
@@ -93,7 +93,7 @@ impl Scenario {
         TYPES.into_iter().zip(self.ttls).map(table).collect()
     }
 
-    /// Events that look up have their place as `n`.
+    /// Renders the records as JSON lines. Lookup events carry their index as `n`.
     pub fn lines(&self) -> Vec<String> {
         let line = |(place, Record { of, time, k, g, v, gone, clears }): (usize, &Record)| {
             let k = (!clears).then_some(k);
@@ -114,7 +114,7 @@ impl Scenario {
         !record.gone && self.end(record).is_none_or(|end| time < end)
     }
 
-    /// By key and time what a table has got of so many records.
+    /// Returns a table's row versions by key and time, after the first `records` records.
     fn versions(&self, table: usize, records: usize) -> BTreeMap<(i64, i64), Record> {
         let own: Vec<&Record> = self.records[..records].iter().filter(|record| record.of == table).collect();
         let mut versions = BTreeMap::new();
@@ -138,7 +138,7 @@ impl Scenario {
         })
     }
 
-    /// One for each record, and before it for each time at which it lets rows expire.
+    /// Returns one step per record, preceded by one for each expiry time that its watermark passes.
     pub fn steps(&self) -> Vec<Step> {
         let ends: BTreeSet<i64> = self.records.iter().filter_map(|record| self.end(record)).collect();
         let mut steps = Vec::new();
@@ -154,13 +154,13 @@ impl Scenario {
         steps
     }
 
-    /// So many records have come when the event at a place is looked up.
+    /// Returns the number of records received when the event at `place` is looked up.
     pub fn seen_by(&self, place: usize) -> usize {
         let is_due = |records: &usize| self.delay == 0 || self.watermark(*records) > self.records[place].time;
         (place + 1..self.records.len()).find(is_due).unwrap_or(self.records.len())
     }
 
-    /// The row that it gets for a key.
+    /// Returns the row that the event at `place` finds for a key.
     pub fn look_up(&self, place: usize, table: usize, key: Option<i64>) -> Option<Record> {
         let versions = self.versions(table, self.seen_by(place)).into_values().filter(|record| Some(record.k) == key);
         let time = self.records[place].time;

@@ -1,17 +1,17 @@
-//! Views, each with a computation of its rows from nothing.
+//! Test views, each with a reference function that computes its rows from scratch.
 
 use super::scenario::{Record, Rows};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rows by their keys; null is the first.
+/// Rows by key. Null sorts first.
 pub type Contents = BTreeMap<Vec<Option<i64>>, Value>;
 pub type Definition = fn(&Rows) -> Contents;
 
 /// `TOTALS` stands for these items over `x`.
 pub const TOTALS: &str = ".aggregate(n: count(), c: count(x), s: sum(x) ?? 0, mean: avg(x * 0.25), lo: min(x), hi: max(x), d: count_distinct(x), xs: collect(x), top: top_by(x, x / 2, 2), low: min_by(x, x / 2), big: count(where: x > 3))";
 
-/// They are called `V0`, `V1`, …; others may read the first.
+/// The views, named `V0`, `V1`, and so on. Later views may read `V0`.
 pub const VIEWS: [(&str, Definition); 14] = [
     ("TA .select(g, x: v) .group_by(g) TOTALS", by_group),
     ("TA .select(k, g, v)", |[a, ..]| {
@@ -60,7 +60,7 @@ pub const VIEWS: [(&str, Definition); 14] = [
     ("V0 .select(g: n, x: hi) .group_by(g) TOTALS", |rows| {
         totals(by_group(rows).values().map(|row| (row["n"].as_i64(), row["hi"].as_i64())))
     }),
-    // One change comes by two ways.
+    // The same change reaches both sides of the join.
     ("join(TA as a, V0 as t) .on(a.g == t.g and a.v == t.hi) .select(x: a.v, n: t.n)", |rows| {
         let groups = by_group(rows);
         let highest = rows[0]

@@ -1,4 +1,4 @@
-//! Runs that follow others match as if each had gone its own way.
+//! Tests that followers produce the same matches as independent runs.
 
 use super::super::Sequence as Operation;
 use super::patterns::*;
@@ -84,7 +84,7 @@ fn followers_match_as_runs_of_their_own() {
     let mut with_followers = 0;
     for round in 0..1500 {
         let pattern = pattern(&mut seed);
-        // What is printed of a record is printed for every run, so that none follows another one.
+        // A `print` executes once per run, which disables followers.
         let mut alone = pattern.clone();
         event_mut(&mut alone, 0).notes = vec![Note::Print(vec![])];
         let mut time = 0;
@@ -112,7 +112,7 @@ fn followers_match_as_runs_of_their_own() {
     assert!(matches > 600 && with_followers > 200, "{matches} matches, {with_followers} with followers");
 }
 
-/// So the cost of a record does not grow with the number of runs.
+/// This keeps the cost per record independent of the number of runs.
 #[test]
 fn what_runs_have_in_common_is_held_once() {
     let context = context(sequence("A+ B C"), 0);
@@ -150,7 +150,7 @@ fn runs_that_wait_for_another_value_are_tried_once() {
 #[test]
 fn the_oldest_runs_go_when_a_key_has_captured_too_much() {
     let mut pattern = sequence("A A+ B");
-    // What is above the first number of one run is not above that of another one, so that none follows.
+    // Each run compares against a different first number, so none can follow another.
     event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Gt, Box::new(column(0)), Box::new(Expr::Of(0, 0))));
     let mut records: Vec<Record> = (0..1500).map(|number| Record('A', number, 0, 1)).collect();
     records.push(Record('B', 0, 0, 2));

@@ -1,4 +1,5 @@
-//! Small patterns over events `A`, `B`, `C`, `N`, `Z` with fields `i` (their number), `k`, and what they find.
+//! Helpers that build and run small patterns over events `A`, `B`, `C`, `N`, `Z` with fields `i` (their number) and
+//! `k`.
 
 use super::super::Sequence as Operation;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
@@ -123,7 +124,7 @@ impl Host for Quiet {
     }
 }
 
-/// The operator is given its rows by hand.
+/// An empty intake, because the tests pass rows to the operator directly.
 struct Nothing;
 
 impl Intake for Nothing {
@@ -133,7 +134,7 @@ impl Intake for Nothing {
     fn on_data(&self, _: Box<dyn Fn() + Send + Sync>) {}
 }
 
-/// A plan that shows the numbers of what each slot captured, and the operator's surroundings.
+/// Builds an operator context whose plan outputs the record numbers captured in each slot.
 pub fn context(mut sequence: Sequence, out_of_order: i64) -> OperatorContext {
     let number = |(slot, shape): (usize, &Slot)| {
         let slot = slot as u32;
@@ -194,7 +195,7 @@ pub fn rows(records: &[Record], name: char) -> Option<Rows> {
     })
 }
 
-/// Matches as text, in order: `(1,[2,3])@4`, times in s; the operator; and what was counted.
+/// Runs a sequence. Returns its matches, such as `(1,[2,3])@4` with times in s, and the context with its counters.
 pub fn found(sequence: Sequence, records: &[Record], size: usize, out_of_order: i64) -> (Vec<String>, OperatorContext) {
     found_over_checkpoint(sequence, records, size, out_of_order, usize::MAX)
 }
@@ -204,7 +205,7 @@ fn operator(context: &OperatorContext) -> Operation {
     Operation::new(&sequence.clone(), context).unwrap()
 }
 
-/// The same of an operator whose state another one takes over behind this chunk.
+/// Like [`run_pattern`], but snapshots and restores the operator after chunk `checkpoint`.
 pub fn found_over_checkpoint(
     sequence: Sequence,
     records: &[Record],
@@ -226,7 +227,7 @@ pub fn found_over_checkpoint(
         let ports = TYPES.iter().map(|name| rows(part, name.chars().next().unwrap())).collect();
         let chunk = Arc::new(chunk);
         let rows = operator.apply(&chunk, ports, &context);
-        assert!(context.late_rows(&chunk).is_none(), "nobody reads late records");
+        assert!(context.late_rows(&chunk).is_none(), "no stream reads late records");
         if seq == checkpoint && seq < parts {
             let mut written = SnapshotWriter::new(operator.state_version().unwrap());
             operator.snapshot(&mut written, &context);
@@ -240,6 +241,6 @@ pub fn found_over_checkpoint(
             lines.push(format!("({})@{}", values.join(","), rows.time[row] / SECOND));
         }
     }
-    assert_eq!(operator.open(), 0, "runs are left behind the end of input");
+    assert_eq!(operator.open(), 0, "runs remain after the end of input");
     (lines, context)
 }

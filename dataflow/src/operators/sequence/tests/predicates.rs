@@ -1,4 +1,4 @@
-//! Conditions that are made in place against the interpreter, on values of every kind.
+//! Checks the predicate fast path against the interpreter, for values of every kind.
 
 use super::super::buffer::{CaptureBuffer, CaptureChain, SlotShape};
 use super::super::predicate::{Predicate, SequenceInterpreter};
@@ -59,7 +59,7 @@ fn conditions() -> BoxedStrategy<Expr> {
     prop_oneof![part(), (part(), part()).prop_map(|(a, b)| Expr::And(Box::new(a), Box::new(b))),].boxed()
 }
 
-/// Holds a condition on one of the rows against the interpreter; slot 1 has captured nothing.
+/// Checks a condition against the interpreter on each row. Slot 1 has no captures.
 fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Result<(), TestCaseError> {
     let rows = Rows {
         pos: Arc::new(vec![1; 2]),

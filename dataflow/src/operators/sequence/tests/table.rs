@@ -1,9 +1,9 @@
-//! The table of sequences in docs/language.md, and what its text says beside it.
+//! Tests the table of sequence examples in docs/language.md, and the rules around it.
 
 use super::patterns::*;
 use rarog_lang::plan::{BinOp, Expr, SelectionStrategy, Sequence};
 
-/// Has what these records give, in batches of any size.
+/// Asserts the matches for an input, with several batch sizes.
 fn gives(sequence: &Sequence, input: &str, expected: &[&str]) {
     let records = records(input);
     for size in [1, 2, 3, records.len()] {
@@ -141,7 +141,7 @@ fn conditions_see_what_was_captured_before() {
     gives(&limited, "A1 B4 A5 B7", &["(5,7)@7"]);
 }
 
-/// Without a partition, what opens runs or is compared for equality must not look at all of them.
+/// Without a partition key, opening steps and equality steps must not scan all runs.
 #[test]
 fn equalities_leave_other_runs_alone() {
     let mut pattern = sequence("A B C");

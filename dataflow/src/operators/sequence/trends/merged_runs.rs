@@ -1,4 +1,4 @@
-//! Runs that no later event can tell apart, and what one event does to them.
+//! Merges runs that no later event can distinguish, and applies events to them.
 
 use super::super::automaton::{Automaton, Candidate};
 use super::super::engine::IncomingRecord;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// All that decides the future of a run, apart from its deadline.
+/// The state that determines a run's future, apart from its deadline.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunIdentity {
     pub state: u32,
@@ -35,7 +35,7 @@ impl Hash for RunIdentity {
 /// In order of creation, so that floats are always added in the same order.
 pub type MergedRuns = IndexMap<RunIdentity, Tally, foldhash::fast::RandomState>;
 
-/// The runs that one event has begun.
+/// The runs that one event has started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Cohort {
     pub start: i64,
@@ -43,7 +43,7 @@ pub struct Cohort {
 }
 
 pub struct TrendRules {
-    /// What conditions read of captured events.
+    /// The captured values that conditions read.
     reads: Vec<Expr>,
     /// By state and read, whether a later step needs it.
     live: Vec<Vec<bool>>,
@@ -86,7 +86,7 @@ fn has_part(expr: &Expr, wanted: &Expr) -> bool {
     expr.map(&|part| (part == wanted).then(|| Expr::Array(Vec::new()))) != *expr
 }
 
-/// The event that is being tried, beside a merged run.
+/// The evaluation context for a candidate event and a merged run.
 struct MergedRunView<'v> {
     event: EventRow<'v>,
     reads: &'v [Expr],
@@ -134,13 +134,13 @@ impl RecordAccess for MergedRunView<'_> {
     }
 }
 
-/// What an event adds to the trends in which a taker captures it.
+/// An event's contribution to the trends in which one matcher captures it.
 #[derive(Default)]
 pub struct TakerShare {
-    /// Each with its measure, and whether that has extremes.
+    /// Each value with its measure, and whether the measure tracks extremes.
     pub values: Vec<(usize, Value, bool)>,
     pub events: Vec<(usize, Arc<StepEvent>)>,
-    /// The trends that end with it, before it is added to them.
+    /// The trends that the event completes, before its contribution is added.
     pub completed: Tally,
     pub is_used: bool,
 }
@@ -165,7 +165,8 @@ pub struct TrendStep<'s> {
     pub interpreter: &'s mut SequenceInterpreter,
     /// Indexed like [`Automaton::takers`].
     pub shares: &'s mut [TakerShare],
-    /// The runs that have captured the event, each with its taker, before the event is added. Only so many are in use.
+    /// The runs that captured the event, each with its matcher and its tally before the event, and the number of
+    /// entries in use.
     pub moved: (Vec<(RunIdentity, usize, Tally)>, usize),
     pub next: RunIdentity,
 }
@@ -244,7 +245,7 @@ impl TrendStep<'_> {
         let Some(state) = candidate.step.next else { return };
         self.remember(candidate.taker, run, state);
         let (moved, used) = &mut self.moved;
-        // Most runs of a cohort move to the same few places.
+        // Most runs of a cohort move to the same few identities.
         let recent = moved[..*used]
             .iter_mut()
             .rev()

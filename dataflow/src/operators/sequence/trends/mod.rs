@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tally::{StepEvent, Tally};
 
-/// If a key has more, its oldest cohort is dropped.
+/// The limit per key, above which its oldest cohort is dropped.
 const MAX_MERGED_RUNS: usize = 1_000_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub struct KeyTrends {
     events: i64,
     /// Sorted by start time, so they expire from the front.
     cohorts: VecDeque<Cohort>,
-    /// By their end, each with the event that has completed its first trend.
+    /// Open windows by end time, each with the event that completed its first trend.
     windows: BTreeMap<i64, (Arrival, Tally)>,
     /// In a replay with a trace, the captured events with their times.
     #[serde(skip)]
@@ -52,7 +52,7 @@ pub struct KeyTrends {
 pub struct TrendEngine {
     plan: Arc<TrendPlan>,
     pub keys: ExpiringKeys<KeyTrends>,
-    /// By the end of a window, the keys that have trends in it.
+    /// The keys with trends in each window, by window end.
     due: BTreeMap<i64, Vec<Arc<[Value]>>>,
     shares: Vec<TakerShare>,
 }
@@ -62,7 +62,8 @@ struct TrendPlan {
     rules: TrendRules,
     grid: Grid,
     within: i64,
-    /// By slot: whether its events are kept, whether as maps too, and whether it is that of a first step.
+    /// For each slot: whether its events are kept, whether they are also kept as maps, and whether it belongs to a
+    /// first step.
     slots: Vec<(bool, bool, bool)>,
 }
 
@@ -249,7 +250,7 @@ impl KeyTrends {
 }
 
 impl TrendPlan {
-    /// `number` is that of the event among those of its key.
+    /// `number` is the event's index within its key.
     fn share(&self, taker: &Taker, step: &mut TrendStep, number: i64, context: &OperatorContext) -> TakerShare {
         let inputs = &context.node().inputs;
         let event = step.event;
@@ -275,7 +276,7 @@ impl TrendPlan {
     }
 }
 
-/// What the items of a result read.
+/// The evaluation context for the items of a result.
 struct WindowTrends<'w> {
     tally: &'w Tally,
     trends: &'w Trends,

@@ -51,7 +51,7 @@ impl WideFloat {
         WideFloat::new(self.mantissa * factor.mantissa, self.exponent.saturating_add(factor.exponent))
     }
 
-    /// Stops at the largest float.
+    /// Divides, saturating at the largest float.
     fn over(self, divisor: WideFloat) -> Value {
         let quotient = WideFloat { mantissa: self.mantissa / divisor.mantissa, ..self }.scaled(divisor.exponent);
         if quotient.is_nan() { Value::Null } else { Value::Float(quotient.clamp(f64::MIN, f64::MAX)) }
@@ -108,7 +108,7 @@ impl MeasureTally {
     }
 }
 
-/// An event that stands for a step in the result.
+/// The representative event of a step in the result.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StepEvent {
     /// The smallest is kept.
