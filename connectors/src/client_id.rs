@@ -1,4 +1,4 @@
-//! The MQTT client ids of a run: the same for every run of one name, within what brokers accept.
+//! Generates MQTT client ids that are stable for a run name and that brokers accept.
 //!
 //! Invariant: a client id consists of `[A-Za-z0-9-]`, is at most [`MAX_LENGTH`] characters long,
 //! and two different (name, connector, end) give two different ids.
@@ -74,7 +74,7 @@ fn fnv1a(parts: &[&[u8]]) -> u64 {
     hash
 }
 
-/// Thirteen characters that hold 64 bits.
+/// Encodes 64 bits as 13 characters.
 fn base32(mut value: u64) -> String {
     const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     (0..SUFFIX_LENGTH)

@@ -1,4 +1,4 @@
-//! The identity of a pipeline towards servers, and its right to use it.
+//! The identity that a pipeline presents to servers, and its permit to use it.
 //!
 //! `rarog run` derives it from the name of the run; a worker of a cluster sets each part. Invariant: client ids depend
 //! on the pipeline, never on the process that runs it.
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long brokers keep the sessions of a run while it is away.
+/// How long brokers keep the sessions of a disconnected run.
 const SESSION_EXPIRY: Duration = Duration::from_secs(3600);
 
 /// Builds a client id from a prefix, the connector's name and the connection's role.
@@ -34,7 +34,7 @@ pub enum ReplicaShare {
 #[derive(Clone)]
 pub struct PayloadFilter {
     payloads: Arc<PayloadPredicate>,
-    /// The field that is the key, and whose values are for this replica.
+    /// The key field, and a predicate that selects this replica's values.
     topics: Option<(Arc<str>, Arc<TopicPredicate>)>,
 }
 

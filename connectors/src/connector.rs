@@ -1,12 +1,12 @@
-//! What a kind of connector is: a declaration, and how its two ends are set up and opened.
+//! The connector traits: a kind declares its parameters, and plans and opens its sources and sinks.
 //!
 //! ```text
 //!                  .from, .from … ──> SourceSetup ── open ──> Source ──> messages or lines
 //!  ConnectorKind ─┤
 //!                  .to, .to …     ──> SinkSetup ──── open ──> Sink <──── outputs
 //! ```
-//! Setting up opens nothing: that is how programs are checked. Uses of a connector that can share a connection are one setup.
-//! A new kind is a folder with an implementation of [`ConnectorKind`], and a line in [`crate::KINDS`].
+//! Planning performs no I/O, so it also serves to check programs. Uses of a connector that can share a connection share
+//! a setup. To add a kind, implement [`ConnectorKind`] in a new folder and register it in [`crate::KINDS`].
 
 use crate::access::{AccessPolicy, Resource};
 use crate::client_identity::ClientIdentity;

@@ -1,5 +1,5 @@
-//! What a kind of connector says of itself: plain data, from which the checker, `rarog explain`, the check of a connector over
-//! REST and the table in the documentation are made.
+//! Static connector metadata, used by the checker, `rarog explain`, connector validation in the REST API and the
+//! generated documentation.
 
 /// The static description of a kind of connector.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct Parameter {
 }
 
 impl Parameter {
-    /// One that takes a text.
+    /// Creates a string parameter.
     pub(crate) const fn text(name: &'static str, default: &'static str, description: &'static str) -> Parameter {
         Parameter { name, takes: SettingType::Text, default, description }
     }

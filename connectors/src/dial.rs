@@ -1,7 +1,7 @@
-//! Connects to a name, whichever of its addresses answers.
+//! Connects to the first reachable address of a host name.
 //!
-//! The addresses are tried in their order (RFC 6724). The next one does not wait for the one before to fail (RFC 8305): a machine
-//! that is off says nothing for minutes.
+//! Addresses are tried in resolver order (RFC 6724). Attempts overlap (RFC 8305), because connecting to a host that is
+//! down takes minutes to time out.
 
 use crate::access::AddressLimit;
 use crate::error::TransportError;
@@ -13,19 +13,19 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How long an address is tried alone.
+/// The delay before the next address is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// A connection to a name; the error says why there is none.
+/// Resolves a host and connects to one of its allowed addresses.
 pub(crate) async fn dial(host: &str, port: u16, limit: &AddressLimit) -> Result<TcpStream, TransportError> {
     let addresses = limit.among(host, addresses(host, port).await?)?;
     let stream = first_of(addresses).await.map_err(TransportError::Io)?;
-    // Without it small writes wait for the acknowledgement of the one before; nothing is lost if it fails.
+    // Disable Nagle's algorithm, which delays small writes. Failure is harmless.
     _ = stream.set_nodelay(true);
     Ok(stream)
 }
 
-/// The connection that comes about first; otherwise why the first address refuses.
+/// Returns the first connection to succeed, or the first error if all fail.
 async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut left = addresses.into_iter();
     let mut attempts = JoinSet::new();
@@ -65,10 +65,10 @@ mod tests {
         {
             let all = [before.clone(), vec![living.1]].concat();
             let connected = block_on(first_of(all)).expect("threads can be started");
-            assert_eq!(connected.and_then(|stream| stream.peer_addr()).ok(), Some(living.1), "behind {before:?}");
+            assert_eq!(connected.and_then(|stream| stream.peer_addr()).ok(), Some(living.1), "after {before:?}");
         }
         let refused = block_on(first_of(vec![refusing, refusing])).expect("threads can be started");
-        assert_eq!(refused.expect_err("nobody listens").kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(refused.expect_err("no listener").kind(), io::ErrorKind::ConnectionRefused);
         assert!(block_on(first_of(Vec::new())).expect("threads can be started").is_err());
     }
 }

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The parameters of a connector, or of one of its uses, cannot work.
+/// The parameters of a connector, or of one of its uses, are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -143,7 +143,7 @@ pub(crate) enum TransportError {
     /// The server has rejected the login or the request.
     #[error("{0}")]
     Rejected(String),
-    /// The server is busy and has said when to retry.
+    /// The server is busy and sent a retry delay.
     #[error("the server answered {status} and asks to retry after {} s", after.as_secs())]
     Throttled { status: hyper::StatusCode, after: Duration },
     #[error("the response is larger than {} MiB", limit_bytes >> 20)]

@@ -1,6 +1,6 @@
-//! Says that requests fail, and that they pass again, without flooding whoever reads it.
+//! Rate-limited reporting of request failures and recoveries.
 //!
-//! Invariant: at most two reports within [`PAUSE`], and none of them hides how often it has happened.
+//! Invariant: there are at most two reports per [`REPORT_INTERVAL`], and failure reports count the suppressed failures.
 
 use crate::io_threads::may_block;
 use parking_lot::Mutex;
@@ -36,7 +36,7 @@ pub(crate) struct FailureLog {
 struct FailureCount {
     failed: u64,
     said: Option<Instant>,
-    /// A report of failures is the latest.
+    /// Whether the latest report was a failure report.
     open: bool,
 }
 
@@ -45,7 +45,7 @@ impl FailureLog {
         FailureLog { state: Mutex::default(), hook }
     }
 
-    /// A request failed and will be repeated.
+    /// Records a failed request that will be retried.
     pub(crate) fn met(&self, reason: &str) {
         self.met_at(reason, Instant::now());
     }
@@ -62,7 +62,7 @@ impl FailureLog {
         may_block(|| (self.hook)(TroubleReport::Failing { reason, attempts }));
     }
 
-    /// A request passed.
+    /// Records a successful request.
     pub(crate) fn over(&self) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.open) {

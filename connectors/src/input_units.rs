@@ -2,8 +2,8 @@
 
 use crate::settings::{ConnectorSettings, ORDERED_WITH};
 
-/// Returns for each `.from`, given with its filter, the index of the first one of its unit. Those of one connector are
-/// in the same unit if a message can match both, or if the program needs them in order.
+/// Maps each `.from`, given with its filter, to the index of the first `.from` in its unit. Two uses of a connector
+/// share a unit if a message can match both, or if the program needs them in order.
 pub fn input_units(uses: &[(&ConnectorSettings, &str)], overlaps: impl Fn(&str, &str) -> bool) -> Vec<usize> {
     let mut units: Vec<usize> = Vec::with_capacity(uses.len());
     for (index, (settings, filter)) in uses.iter().enumerate() {

@@ -3,11 +3,11 @@
 //! ```text
 //!   MqttSource, MqttSink, HttpSource, HttpSink ──> ConnectionTask ──> threads "connections", one per processor
 //! ```
-//! They start with the first connection and stay. Callbacks run on them, those of one connection one after the other. One that
-//! comes with every message must not block: other connections wait behind it. Those that come rarely may write to a file or a
-//! terminal ([`may_block`]). A callback may end any connection, its own as well; it does not wait for that.
+//! The threads start with the first connection and never exit. Callbacks run on them, sequentially for each connection.
+//! Per-message callbacks must not block, because that stalls other connections. Infrequent ones may write to a file or
+//! terminal ([`may_block`]). A callback may abort any connection, including its own, but does not wait for it to end.
 //!
-//! Invariant: nothing on these threads waits for another task of them.
+//! Invariant: no task on these threads blocks on another.
 
 use parking_lot::Mutex;
 use std::convert::Infallible;
@@ -19,11 +19,11 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{AbortHandle, block_in_place};
 
-/// Threads at the least: one that is busy does not hold up everybody.
+/// The minimum number of threads, so that one busy thread does not stall all connections.
 const FEWEST_THREADS: usize = 2;
-/// Threads at the most, however many processors there are.
+/// The maximum number of threads, regardless of the CPU count.
 const MOST_THREADS: usize = 16;
-/// Further threads for callbacks that block and for names that are looked up; they end when they are not needed.
+/// The maximum number of extra threads for blocking callbacks and DNS lookups. They exit when idle.
 const MOST_HELPERS: usize = 64;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
@@ -43,48 +43,48 @@ fn runtime() -> io::Result<&'static Runtime> {
     Ok(RUNTIME.get_or_init(|| runtime))
 }
 
-/// Runs something on the calling thread that needs the network, and waits for it. Not for callbacks.
+/// Runs a future to completion on the calling thread. Must not be called from a callback.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> io::Result<T> {
     Ok(runtime()?.block_on(work))
 }
 
-/// Is this one of the shared threads, so that a callback is the caller?
+/// Returns whether this is a shared I/O thread, which means that the caller is a callback.
 pub(crate) fn is_current() -> bool {
     let shared = RUNTIME.get().map(|runtime| runtime.handle().id());
     shared.is_some() && Handle::try_current().ok().map(|handle| handle.id()) == shared
 }
 
-/// Until when the caller may wait: a callback not at all, because what it waits for may need its thread.
+/// Clamps a deadline to now within a callback, where waiting could deadlock.
 pub(crate) fn latest(deadline: Instant) -> Instant {
     if is_current() { deadline.min(Instant::now()) } else { deadline }
 }
 
-/// Calls back somebody who may take his time; other connections go on meanwhile.
+/// Runs a callback that may block, without stalling other connections.
 pub(crate) fn may_block<T>(callback: impl FnOnce() -> T) -> T {
     if is_current() && !thread::panicking() { block_in_place(callback) } else { callback() }
 }
 
-/// A connection at work.
+/// A handle to a connection's task.
 pub(crate) struct ConnectionTask {
     abort: AbortHandle,
     ended: Mutex<Receiver<Infallible>>,
 }
 
-/// Held by everything that belongs to a connection: it has ended when the last one is dropped.
+/// Held by all tasks of a connection, which has ended when the last guard is dropped.
 #[derive(Clone)]
 pub(crate) struct TaskGuard {
     _alive: Sender<Infallible>,
 }
 
 impl ConnectionTask {
-    /// Starts a connection. It ends by itself, or is dropped where it stands by [`ConnectionTask::cut`].
+    /// Spawns a connection task. It runs to completion unless [`ConnectionTask::abort`] cancels it.
     pub(crate) fn spawn<F>(connection: impl FnOnce(TaskGuard) -> F) -> io::Result<ConnectionTask>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let (alive, ended) = channel();
         let guard = TaskGuard { _alive: alive };
-        // In this order they are dropped, also if it is cut before it has begun.
+        // The tuple fixes the drop order, even if the task is aborted before its first poll.
         let parts = (connection(guard.clone()), guard);
         let task = runtime()?.spawn(async move {
             let (connection, _guard) = parts;
@@ -93,7 +93,7 @@ impl ConnectionTask {
         Ok(ConnectionTask { abort: task.abort_handle(), ended: Mutex::new(ended) })
     }
 
-    /// Waits until it has ended by itself; false at the deadline.
+    /// Waits for the task to finish. Returns `false` on timeout.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
         let ended = self.ended.lock();
@@ -101,11 +101,11 @@ impl ConnectionTask {
         ended.recv_timeout(left) == Err(RecvTimeoutError::Disconnected)
     }
 
-    /// Ends it wherever it stands, and waits until it is gone, unless a callback is the caller.
+    /// Aborts the task and, unless called from a callback, waits until it has ended.
     pub(crate) fn cut(&self) {
         self.abort.abort();
         if !is_current() {
-            // Nothing is ever sent: the answer is that the last guard is gone.
+            // Nothing is ever sent: `recv` returns when the last guard is dropped.
             _ = self.ended.lock().recv();
         }
     }
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn callbacks_that_block_hold_nobody_up() {
-        // As many as there may be threads, each waiting for one that comes later.
+        // More tasks than threads, each waiting for a task that is spawned later.
         let mut tasks = Vec::new();
         let mut next = None::<Receiver<()>>;
         for _ in 0..MOST_THREADS * 2 {
             let (sender, receiver) = channel();
             let before = next.replace(receiver);
             let wait = move |_| async move {
-                may_block(|| before.map(|before| before.recv_timeout(PATIENCE).expect("the one before is through")));
+                may_block(|| before.map(|before| before.recv_timeout(PATIENCE).expect("the previous task finishes")));
                 _ = sender.send(());
             };
             tasks.push(wait);

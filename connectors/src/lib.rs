@@ -1,4 +1,4 @@
-//! The two ends of a pipeline: bytes in, bytes out, acknowledgements.
+//! The sources and sinks of a pipeline: bytes in, bytes out, acknowledgements.
 //!
 //! Connectors move bytes and know nothing of values, plans or timely: decoding is an operator of
 //! the dataflow. Every connector offers a blocking API for plain OS threads; all connections of a
@@ -6,18 +6,18 @@
 //!
 //! ```text
 //!   MQTT broker ──> mqtt::MqttSource ──┐               ┌──> mqtt::MqttSink ──> MQTT broker
-//!   file, stdin ──> file::PieceReader ─┼──> pipeline ──┼──> file::FileSink
+//!   file, stdin ──> file::BlockReader ─┼──> pipeline ──┼──> file::FileSink
 //!   Kafka, NATS ──> partitioned ───────┤               ├──> QueuedSink ──> Kafka, NATS, PostgreSQL, TCP
 //!   HTTP        ──> http::HttpSource ──┤               ├──> http::HttpSink ──> HTTP
 //!   seed        ──> generator ─────────┘               └──> console::ConsoleSink
 //! ```
 //!
-//! Beside these ends, servers are asked for keys ([`request`]), and the content of tables is fetched ([`poll`]).
+//! Connectors also perform key lookups ([`request`]) and fetch table contents ([`poll`]).
 //!
-//! A kind of connector is an implementation of [`connector::ConnectorKind`] in a folder of its own, and a line in [`KINDS`].
+//! Each connector kind implements [`connector::ConnectorKind`] in its own folder and is registered in [`KINDS`].
 //!
-//! Invariants: no queue without a bound (the queue of an HTTP sink is bounded by callers who ask whether it has room), no input acknowledged before the caller says that its
-//! effects are safe, no output forgotten before the broker has confirmed or refused it.
+//! Invariants: all queues are bounded (an HTTP sink's by its callers, through `has_room`); an input is acknowledged
+//! only after the caller reports its effects as durable; an output is kept until the broker confirms or rejects it.
 
 pub mod access;
 pub mod backoff;

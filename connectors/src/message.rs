@@ -32,7 +32,7 @@ pub struct Message {
     pub is_redelivered: bool,
     /// Whether the message is part of the snapshot that the broker sends to a new subscriber, rather than a live update.
     pub is_snapshot: bool,
-    /// Where it is in its topic, if that has partitions.
+    /// The partition and offset, if the topic is partitioned.
     pub place: Option<RecordPlace>,
     /// Whether it has no payload at all, as opposed to an empty one.
     pub is_tombstone: bool,
@@ -155,7 +155,7 @@ impl Output {
     }
 }
 
-/// What some sinks need to know about an output beside its payload.
+/// Output metadata that some sinks need in addition to the payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputMetadata {
     /// The media type of the payload.

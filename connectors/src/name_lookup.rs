@@ -1,8 +1,7 @@
-//! Looks names of machines up before they are connected to, once at a time for each name, whoever waits for it.
+//! DNS resolution that coalesces concurrent lookups of the same name.
 //!
-//! A look-up takes a thread of its own, and cannot be ended when nobody answers. Client libraries begin a new one with every
-//! attempt to connect; with thousands of connections there would be thousands. Invariant: no more of them hang than there are
-//! names.
+//! A lookup blocks a thread and cannot be cancelled. Client libraries start one per connection attempt, so thousands of
+//! connections could block thousands of threads. Invariant: at most one lookup per name is in flight.
 
 use crate::error::LookupError;
 use parking_lot::Mutex;
@@ -11,13 +10,13 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use tokio::sync::watch::{Receiver, channel};
 use tokio::task::spawn_blocking;
 
-/// The addresses of a name, or why it has none, once that is known.
+/// The result of a lookup, or `None` while it is pending.
 type LookupResult = Option<Result<Vec<SocketAddr>, LookupError>>;
 
-/// By name, look-ups that are under way.
+/// The pending lookups by host name.
 static UNDER_WAY: Mutex<BTreeMap<String, Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
 
-/// The addresses behind a name, in the order in which they are to be tried; the error says why it has none.
+/// Resolves a host to its addresses, in the order in which to try them.
 pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![(address, port).into()]);
@@ -33,7 +32,7 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, 
     Ok(found)
 }
 
-/// The look-up that is under way, or a new one.
+/// Joins the pending lookup of `host`, or starts one.
 fn begin(host: &str) -> Receiver<LookupResult> {
     let mut all = UNDER_WAY.lock();
     if let Some(result) = all.get(host) {
@@ -43,11 +42,11 @@ fn begin(host: &str) -> Receiver<LookupResult> {
     all.insert(host.to_owned(), result.clone());
     let host = host.to_owned();
     spawn_blocking(move || {
-        // The port means nothing.
+        // The port is a placeholder.
         let found =
             (&*host, 0).to_socket_addrs().map(Vec::from_iter).map_err(|error| LookupError::Resolver(error.into()));
         UNDER_WAY.lock().remove(&host);
-        // Nobody may be waiting any more.
+        // All receivers may have been dropped.
         _ = sender.send(Some(found));
     });
     result

@@ -40,7 +40,7 @@ pub(crate) fn worker_id(id: &str, worker: u32) -> String {
     format!("{id}-w{worker}")
 }
 
-/// How far a writer has come.
+/// The progress of a writer.
 pub(crate) struct WrittenPosition {
     pub(crate) writer: WriterName,
     /// The position that the server has.

@@ -7,9 +7,9 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::sync::Arc;
 
-/// The bytes of a topic at the most.
+/// The maximum topic length.
 const TOPIC_BYTES: usize = u16::MAX as usize;
-/// The levels of a topic at the most: mosquitto takes no more.
+/// The maximum number of topic levels that mosquitto accepts.
 const TOPIC_LEVELS: usize = 200;
 
 const KAFKA_TOPIC_BYTES: usize = 249;
@@ -156,7 +156,7 @@ impl OutputTopic {
             0 => Err(TopicError::Empty),
             bytes if bytes > TOPIC_BYTES => Err(TopicError::TooLong { bytes }),
             _ if levels > TOPIC_LEVELS => Err(TopicError::TooDeep { levels }),
-            // By some of them brokers are given orders.
+            // Some `$` topics control the broker.
             _ if self.first_value == Some(0) && self.text.starts_with('$') => Err(TopicError::Reserved),
             _ => Ok(self.text.into()),
         }
@@ -181,7 +181,7 @@ fn check_subject(subject: &str) -> Result<(), TopicError> {
     if subject.split('.').any(str::is_empty) { Err(TopicError::EmptyToken) } else { Ok(()) }
 }
 
-/// Brokers may close the connection over control characters, and over what Unicode says is no character.
+/// Rejects control characters and Unicode noncharacters, which can make a broker disconnect.
 fn is_text(char: char) -> bool {
     !char.is_control() && !matches!(char, '\u{FDD0}'..='\u{FDEF}') && u32::from(char) & 0xFFFE != 0xFFFE
 }

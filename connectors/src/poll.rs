@@ -1,9 +1,9 @@
-//! Polled sources: the whole content of a table, fetched again and again.
+//! Polled sources, which periodically fetch the full contents of a table.
 //!
 //! ```text
 //!  ConnectorKind ── polled ──> PollSetup ── open ──> PolledSource ── take ──> PolledText
 //! ```
-//! Invariant: a text is one complete answer, never a part of one; only the newest one waits to be taken.
+//! Invariant: a text is always a complete response, and only the latest one is kept.
 
 pub(crate) mod repeat;
 
@@ -60,7 +60,7 @@ pub struct PolledText {
 }
 
 impl PolledText {
-    /// Says that there are no rows.
+    /// Returns an empty table.
     pub(crate) fn no_rows() -> PolledText {
         PolledText { bytes: Bytes::from_static(b"[]"), format: Some(LineFormat::Jsonl) }
     }
@@ -83,7 +83,7 @@ impl SourceSetup for Polling {
         self.setup.resources()
     }
 
-    /// Each replica fetches all of it.
+    /// Each replica fetches the whole table.
     fn is_divisible(&self) -> bool {
         true
     }

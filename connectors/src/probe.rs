@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const PROBE_LIMIT: Duration = Duration::from_secs(15);
 
-/// A step on the way to a working connector, in order.
+/// The steps of a connection test, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProbeStep {
     Name,

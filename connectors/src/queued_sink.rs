@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Outputs that may wait before the intake has to hold back, and their bytes.
+/// The number and size of queued outputs at which backpressure starts.
 const QUEUE_LIMIT: usize = 20_000;
 const QUEUE_LIMIT_BYTES: usize = 64 * 1024 * 1024;
 
@@ -23,18 +23,18 @@ const QUEUE_LIMIT_BYTES: usize = 64 * 1024 * 1024;
 pub(crate) trait OutputWriter: Display + Send + 'static {
     type Connection: Send;
 
-    /// Returns how long a connection may take.
+    /// Returns the connect timeout.
     fn connect_limit(&self) -> Duration {
         CONNECT_LIMIT
     }
 
     fn connect(&mut self) -> impl Future<Output = Result<Self::Connection, Interruption>> + Send;
 
-    /// Writes outputs until the connection is of no more use. Each output that it takes is settled or put back.
+    /// Writes outputs until the connection fails. Each dequeued output is settled or put back.
     fn write(&mut self, connection: Self::Connection, queue: &SinkQueue) -> impl Future<Output = Interruption> + Send;
 }
 
-/// Dropping it cuts the connection and discards the queue.
+/// A running sink. Dropping it aborts the connection and discards the queue.
 pub(crate) struct QueuedSink {
     queue: Arc<SinkQueue>,
     task: ConnectionTask,
@@ -43,7 +43,7 @@ pub(crate) struct QueuedSink {
 pub(crate) struct SinkQueue {
     content: Mutex<QueueContent>,
     filled: Notify,
-    /// Outputs have been settled, or the connection has another state.
+    /// Signalled when outputs are settled or the connection state changes.
     moved: Condvar,
     outcomes: OutcomeHook,
     on_state: StateHook,
@@ -212,7 +212,7 @@ impl SinkQueue {
         content.bytes -= bytes;
         drop(content);
         self.moved.notify_all();
-        // The caller looks for room when it is told of outcomes.
+        // Call the hook again so that the caller rechecks `has_room`.
         (self.outcomes)(&[]);
     }
 }

@@ -1,4 +1,4 @@
-//! Paces the attempts of a connection that is retried for ever, and reports its state.
+//! Reconnect backoff and connection state reporting.
 
 use crate::backoff::Backoff;
 use crate::connector::{ConnectionError, ConnectionState, StateHook};
@@ -52,7 +52,7 @@ impl Attempts {
         }
     }
 
-    /// Runs an attempt for at most `limit`, and no longer than the first connection may take.
+    /// Runs an attempt until `limit` or the deadline of the first connection, whichever is earlier.
     pub(crate) async fn within<T>(
         &self,
         limit: Duration,
@@ -60,7 +60,7 @@ impl Attempts {
     ) -> Result<T, Interruption> {
         let left = self.first.map_or(limit, |(deadline, _)| deadline.saturating_duration_since(Instant::now()));
         tokio::time::timeout(left.min(limit), attempt).await.unwrap_or_else(|_| match &self.last_reason {
-            // An attempt that was cut short says less than the previous one.
+            // The previous error is more informative than that of a truncated attempt.
             Some(reason) if left < limit => Err(Interruption::Retry(reason.clone())),
             _ => Err(TransportError::Timeout { awaited: "answer", limit: left.min(limit) }.into()),
         })
@@ -91,7 +91,7 @@ impl Attempts {
     }
 }
 
-/// The state of a source's connection, with the callback that is told of changes.
+/// The state of a source's connection, with its change callback.
 pub(crate) struct StateCell {
     state: Mutex<ConnectionState>,
     hook: StateHook,

@@ -1,7 +1,7 @@
-//! Requests: a server is asked for what it has under a key, for many keys at once.
+//! Concurrent key lookups at a server.
 //!
 //! ```text
-//!  ConnectorKind ── requests ──> RequestSetup ── open ──> RequestClient ── ask(key) ──> Reply
+//!  ConnectorKind ── requests ──> RequestSetup ── open ──> RequestClient ── look_up(key) ──> Reply
 //! ```
 //! Invariant: every request gets exactly one reply, unless its client is dropped before. Replies come in any order.
 
@@ -61,7 +61,7 @@ pub enum RequestError {
     Failed(String),
 }
 
-/// The parameter `concurrency` of a kind.
+/// Declares the `concurrency` parameter with a default.
 pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
     Parameter {
         name: "concurrency",
@@ -71,9 +71,9 @@ pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
     }
 }
 
-/// Its value.
+/// Returns the configured or default `concurrency`.
 pub(crate) fn concurrency(settings: &ConnectorSettings) -> Result<usize, ConfigError> {
     let default = || settings.declaration.parameter("concurrency")?.default.parse().ok();
     let given = settings.integer("concurrency")?.and_then(|count| usize::try_from(count).ok());
-    Ok(given.or_else(default).expect("kinds that can be asked declare a default"))
+    Ok(given.or_else(default).expect("kinds with key lookups declare a default"))
 }

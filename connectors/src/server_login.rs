@@ -1,6 +1,6 @@
-//! Where a database is, and who we are there: what PostgreSQL and Redis have in common.
+//! The address, credentials and TLS settings that PostgreSQL and Redis share.
 //!
-//! Invariant: neither user nor password is shown.
+//! Invariant: the user name and password are never displayed.
 
 use crate::access::{AddressLimit, Resource};
 use crate::declaration::Parameter;
@@ -47,7 +47,7 @@ pub(crate) struct ServerLogin {
 }
 
 impl ServerLogin {
-    /// Parameters win over the URL.
+    /// Parameters override the URL.
     pub(crate) fn new(
         settings: &ConnectorSettings,
         url: &ServerUrl,
@@ -73,7 +73,7 @@ impl ServerLogin {
         self.tls != TlsFiles::default()
     }
 
-    /// The client of TLS; the error says what is wrong with the certificates.
+    /// Builds the TLS connector. Fails if the certificates are invalid.
     pub(crate) fn tls_client(&self) -> Result<TlsConnector, TlsError> {
         Ok(Arc::new(self.tls.pinning_client(self.checks_name)?).into())
     }
@@ -82,7 +82,7 @@ impl ServerLogin {
         dial(&self.host, self.port, &self.limit).await
     }
 
-    /// Speaks TLS over a connection to it.
+    /// Performs the TLS handshake with the server.
     pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, TransportError> {
         let name = ServerName::try_from(self.host.clone())
             .map_err(|error| TransportError::Handshake(format!("host {}: {error}", self.host)))?;

@@ -1,13 +1,13 @@
-//! The URL of a database, `scheme://user:password@host:port/path?option=value`, taken apart.
+//! Parses database URLs: `scheme://user:password@host:port/path?option=value`.
 //!
-//! Invariant: no error repeats any part of it, for one that is written wrongly may have its password anywhere.
+//! Invariant: errors never quote the URL, because a malformed one may have its password anywhere.
 
 use crate::error::{ConnectorUrlError, ServerUrlError};
 use crate::host_port;
 use crate::settings::{NamedSettings, SettingValue};
 use percent_encoding::percent_decode_str;
 
-/// The parts, decoded. Only the host is needed; texts that are left out are empty.
+/// The decoded components. Only the host is required; omitted strings are empty.
 pub(crate) struct ServerUrl {
     pub(crate) scheme: String,
     pub(crate) username: Option<String>,
@@ -15,7 +15,7 @@ pub(crate) struct ServerUrl {
     /// Name or IP address, IPv6 without brackets.
     pub(crate) host: String,
     pub(crate) port: Option<u16>,
-    /// Without its first slash.
+    /// The path without its leading slash.
     pub(crate) path: String,
     pub(crate) options: Vec<(String, String)>,
 }
@@ -51,14 +51,14 @@ impl ServerUrl {
     }
 }
 
-/// The parameters that a URL stands for. The password is one of its own, so that it is hidden wherever passwords are.
+/// Converts a URL to parameters. The password becomes a separate parameter, so that it is redacted like any other.
 pub(crate) fn parameters_of_url(scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
     let ([username, password], rest) = split_user(rest.strip_prefix("//").unwrap_or(rest))?;
     let all = [("url", Some(format!("{scheme}://{rest}"))), ("username", username), ("password", password)];
     Ok(all.into_iter().filter_map(|(name, text)| Some((name.into(), SettingValue::Text(text?)))).collect())
 }
 
-/// User and password, and what follows them.
+/// Splits the user name and password from the rest of the URL.
 fn split_user(text: &str) -> Result<([Option<String>; 2], &str), ServerUrlError> {
     let (user, rest) = text.rsplit_once('@').unwrap_or(("", text));
     if user.contains(['/', '?']) {

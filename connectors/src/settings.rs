@@ -1,8 +1,8 @@
-//! The parameters of a connector, and of one `.from` or `.to` that uses it, read as the types that are needed.
+//! Typed access to the parameters of a connector and of one `.from` or `.to` that uses it.
 //!
-//! A parameter of the use wins over the connector's. Registered connectors give all parameters as text, so numbers and
-//! durations are read from text as well. Invariant: a parameter that is present and cannot be read is an error that names it;
-//! limits are those of the declaration.
+//! Parameters of the use override the connector's. Registered connectors store all parameters as strings, so numbers
+//! and durations are also parsed from strings. Invariant: an invalid parameter causes an error that names it. Ranges
+//! come from the declaration.
 
 use crate::connector::Warnings;
 use crate::declaration::{KindDeclaration, SettingType};
@@ -20,8 +20,8 @@ pub const WHOLE_MESSAGES: &str = "whole messages";
 pub const READS_HEADERS: &str = "reads headers";
 /// The internal flag of a `.from` in a program that reads the keys of messages.
 pub const READS_KEY: &str = "reads the key";
-/// The internal number that is equal for the `.from` that must stay in order, such as those of a table and of the streams
-/// that look it up.
+/// An internal group number shared by `.from` uses that must stay in order, such as a table and the streams that look
+/// it up.
 pub const ORDERED_WITH: &str = "ordered with";
 /// The internal flag of a `.to` whose outputs carry their path as their topic.
 pub const PATH_PER_OUTPUT: &str = "a path per output";
@@ -90,7 +90,7 @@ impl ConnectorSettings {
         format!("connector {}: {text}", self.connector)
     }
 
-    /// Warns about those of `names` that the `.from` or `.to` has, although they mean nothing to this kind.
+    /// Warns about each of `names` that the `.from` or `.to` sets although this kind ignores it.
     pub(crate) fn warn_of_unused(&self, names: &[&str], warnings: &mut Warnings) {
         for (name, _) in self.of_use.iter().filter(|(name, _)| names.contains(&&**name)) {
             warnings.add(self.warning(format_args!("{name} has no effect on {}; remove it", self.declaration.name)));
@@ -240,7 +240,7 @@ pub(crate) mod tests {
         sink: &[],
     };
 
-    /// Parameters out of pairs.
+    /// Builds parameters from name-value pairs.
     pub fn named(list: &[(&str, SettingValue)]) -> NamedSettings {
         list.iter().map(|(name, value)| ((*name).into(), value.clone())).collect()
     }

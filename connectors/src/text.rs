@@ -1,6 +1,6 @@
-//! Texts with positions: out of a file, standard input or a generator, read by a thread with a short queue.
+//! Text sources with positions. A thread reads a file, standard input or a generator into a short queue.
 //!
-//! Invariant: bytes are given once, in order, and each block says where it begins and ends.
+//! Invariant: bytes are delivered once and in order, and each block carries its start and end positions.
 
 use crate::connector::SourceHooks;
 use crate::error::ReadError;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread;
 
-/// Blocks that may wait to be taken.
+/// The maximum number of queued blocks.
 const BLOCK_QUEUE: usize = 2;
 
 /// The declared format of a text.
@@ -65,7 +65,7 @@ pub struct TextSource {
 }
 
 impl TextSource {
-    /// Reads on a thread of its own; `read` gives the next piece each time that it is called.
+    /// Spawns a thread that calls `read` for each block.
     pub(crate) fn start(
         unit: TextUnit,
         hooks: SourceHooks,
@@ -81,7 +81,8 @@ impl TextSource {
             };
             forward(next, &sender, &hooks.wake);
         };
-        // Detached: a read that blocks cannot be ended from outside. It ends with its input, or with its receiver.
+        // The thread is detached because a blocking read cannot be cancelled. It exits at EOF or when the receiver is
+        // dropped.
         thread::Builder::new().name("text".into()).spawn(run)?;
         Ok(TextSource { queue: Mutex::new(receiver), unit, is_live: false, ended: false })
     }

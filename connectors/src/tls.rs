@@ -1,8 +1,8 @@
-//! Certificates: whom a connection trusts, who it is itself, and what went wrong with either.
+//! TLS client configuration: trust roots, client certificates and error messages.
 //!
-//! Authorities are those of a file, or the ones that this machine trusts: these are read once per process, from where the
-//! system keeps them or from `SSL_CERT_FILE` and `SSL_CERT_DIR`. Files are read again for each configuration, so that renewed
-//! ones count from the next connection on. Invariant: there is no configuration that trusts without looking.
+//! CAs come from a file or from the system. System roots are loaded once per process, from the platform store or from
+//! `SSL_CERT_FILE` and `SSL_CERT_DIR`. Files are reloaded for each configuration, so renewed certificates apply from
+//! the next connection. Invariant: verification cannot be disabled.
 
 use crate::access::Resource;
 use crate::error::ConfigError;
@@ -54,7 +54,7 @@ pub enum TlsError {
 }
 
 impl TlsFiles {
-    /// Those that a connector names.
+    /// Reads the file paths from a connector's parameters.
     pub(crate) fn of_settings(settings: &ConnectorSettings) -> Result<TlsFiles, ConfigError> {
         let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
         let identity = match (file("cert_file")?, file("key_file")?) {
@@ -65,7 +65,7 @@ impl TlsFiles {
         Ok(TlsFiles { ca: file("ca_file")?, identity })
     }
 
-    /// All of them, for an access policy.
+    /// Returns the files to check against the access policy.
     pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
         let identity = self.identity.iter().flat_map(|identity| [&identity.certificates, &identity.key]);
         self.ca.iter().chain(identity).map(|path| Resource::File(path))
@@ -171,7 +171,7 @@ impl TlsIdentity {
     }
 }
 
-/// What encrypts and signs.
+/// Returns the crypto provider.
 #[allow(
     deprecated,
     reason = "newer versions of rustls advise aws-lc, for its post-quantum key exchange; it takes minutes to compile"
@@ -208,13 +208,13 @@ fn wrong(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
     }
 }
 
-/// The authorities that this machine trusts.
+/// Returns the system's root certificates.
 fn of_this_machine() -> Result<Arc<RootCertStore>, TlsError> {
     static ROOTS: OnceLock<Result<Arc<RootCertStore>, TlsError>> = OnceLock::new();
     let load = || {
         let found = rustls_native_certs::load_native_certs();
         let mut roots = RootCertStore::empty();
-        // One that cannot be read is one that nobody can be proven by; the others are as good as without it.
+        // Skip unparsable certificates; the others remain usable.
         let (usable, _) = roots.add_parsable_certificates(found.certs);
         if usable == 0 {
             let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
@@ -269,7 +269,7 @@ pub fn failure(error: &(dyn Error + 'static), names: TlsSettingNames) -> Option<
     Some(format!("TLS: {text}"))
 }
 
-/// The TLS error within an error: sockets wrap it in one of their own.
+/// Finds the rustls error in an error chain, including inside an `io::Error`.
 fn cause<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -312,8 +312,8 @@ mod tests {
         drop((std::fs::remove_file(text), std::fs::remove_file(broken)));
     }
 
-    /// Does a client with this configuration, which has connected to an IP address, trust a server whose certificate is for
-    /// `localhost`?
+    /// Performs an in-memory handshake in which the client connects by IP address and the server's certificate is for
+    /// `localhost`.
     fn trusts(client: ClientConfig) -> Result<(), rustls::Error> {
         let of_tests = |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/mqtt/tls").join(name);
         let identity = TlsIdentity { certificates: of_tests("server.pem"), key: of_tests("server.key") };

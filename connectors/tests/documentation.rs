@@ -1,6 +1,7 @@
-//! The manual's tables of parameters are what the kinds declare: they stand between marks, and are made from that.
+//! Checks that the manual's parameter tables, which are generated between marker comments, match the connector
+//! declarations.
 //!
-//! `BLESS=1 cargo test -p rarog-connectors --test connectors documentation` writes them anew.
+//! `BLESS=1 cargo test -p rarog-connectors --test connectors documentation` regenerates them.
 
 use rarog_connectors::KINDS;
 use rarog_connectors::declaration::{KindDeclaration, SettingType};
@@ -29,16 +30,16 @@ fn table(kind: &KindDeclaration) -> String {
         let name = parameter.name;
         let takes = takes(parameter.takes);
         writeln!(text, "| `{name}` | {takes} | {} | {} |", parameter.default, parameter.description)
-            .expect("memory takes it");
+            .expect("in-memory writes cannot fail");
     }
     if !kind.one_of.is_empty() {
         let names: Vec<String> = kind.one_of.iter().map(|name| format!("`{name}`")).collect();
-        writeln!(text, "\nNeeded: {}.", names.join(" or ")).expect("memory takes it");
+        writeln!(text, "\nNeeded: {}.", names.join(" or ")).expect("in-memory writes cannot fail");
     }
     text + "\n"
 }
 
-/// A page with the tables of the kinds that it has marks for, and the names of these.
+/// Regenerates the marked tables of a page. Returns the page and the kinds that it documents.
 fn with_tables(mut page: String) -> (String, Vec<&'static str>) {
     let mut found = Vec::new();
     for kind in KINDS.iter().map(|kind| kind.declaration()) {
@@ -53,9 +54,9 @@ fn with_tables(mut page: String) -> (String, Vec<&'static str>) {
 
 #[test]
 fn the_tables_of_the_manual_are_those_of_the_kinds() {
-    // These have no more than a format, which the text names.
+    // Their only parameter is `format`, which the prose covers.
     let mut documented = vec!["stdin", "stdout", "console"];
-    // Another name of postgres.
+    // An alias of `postgres`.
     documented.push("database");
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for entry in std::fs::read_dir(folder).expect("the manual is there") {

@@ -1,6 +1,6 @@
-//! HTTP sink and source over sockets: servers that are slow, refuse, die and come back; clients that send what they should not.
+//! Tests the HTTP sink and source against slow, failing and restarting servers, and misbehaving clients.
 //!
-//! The other side is written by hand, on plain sockets.
+//! The peers are implemented on plain sockets.
 
 use bytes::Bytes;
 use rarog_connectors::failure_log::TroubleReport;
@@ -21,7 +21,7 @@ mod silent_port;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A request or an answer: first line, headers in lower case, body.
+/// A request or response: start line, lower-cased header names with values, and body.
 #[derive(Debug)]
 struct Parcel {
     first: String,
@@ -29,7 +29,7 @@ struct Parcel {
     body: String,
 }
 
-/// Reads one from a connection; `None` at its end.
+/// Reads one message. Returns `None` at EOF.
 fn read(stream: &mut BufReader<TcpStream>) -> Option<Parcel> {
     let mut first = String::new();
     let mut headers = String::new();
@@ -52,7 +52,7 @@ fn read(stream: &mut BufReader<TcpStream>) -> Option<Parcel> {
     Some(Parcel { first: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
-/// A server that answers the requests that it gets, over all connections, by `answer` of their number and body.
+/// Starts a server that responds with `answer(index, body)`, counting requests across connections.
 fn serve(
     listener: TcpListener,
     answer: impl Fn(usize, &str) -> String + Send + Sync + Clone + 'static,
@@ -80,7 +80,7 @@ fn answer_all(
     while let Some(request) = read(&mut stream) {
         let number = numbers.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         let body = request.body.clone();
-        // The test may be over, the client gone.
+        // The test may have finished and dropped the receiver.
         _ = sender.send(request);
         let text = answer(number, &body);
         if text.is_empty() || stream.get_mut().write_all(text.as_bytes()).is_err() {
@@ -169,15 +169,15 @@ fn a_server_that_is_busy_slow_or_hangs_up_gets_it_again_and_a_refusal_is_final()
     let began = Instant::now();
     sink.send_over(&[output(1)]);
     assert_eq!(tag(&outcomes), 1);
-    assert!(began.elapsed() >= Duration::from_secs(3), "a second that was asked for, two for the timeout");
-    // Who hangs up on a connection that was used before gets the request again at once: it may have been closing.
+    assert!(began.elapsed() >= Duration::from_secs(3), "1 s of Retry-After and 2 s of timeout");
+    // A close on a reused connection causes an immediate resend, which does not count as a retry.
     assert_eq!((requests.try_iter().count(), sink.counters().repeated), (5, 3));
     sink.send_over(&[output(2)]);
     let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(PATIENCE) else { panic!("it fails") };
     assert_eq!((failure.output.tag, &*failure.reason), (2, "the server answered 422: no"));
     assert_eq!(requests.try_iter().count(), 1, "no second attempt");
     let said: Vec<String> = said.try_iter().collect();
-    assert!(said.len() == 2 && said[0].contains("503") && said[1] == "Over", "few words: {said:?}");
+    assert!(said.len() == 2 && said[0].contains("503") && said[1] == "Over", "reports are rate-limited: {said:?}");
 }
 
 #[test]
@@ -201,8 +201,8 @@ fn a_server_that_dies_is_waited_for_and_holds_the_pipeline_back() {
     assert!(sink.has_room());
     sink.send_over(&(0..50).map(output).collect::<Vec<_>>());
     assert!(!sink.has_room());
-    assert!(said.recv_timeout(PATIENCE).expect("it is said").contains("refused"));
-    // More attempts than an answer of 5xx would get, and nothing is given up.
+    assert!(said.recv_timeout(PATIENCE).expect("failure is reported").contains("refused"));
+    // Retries continue beyond the attempt limit for 5xx responses.
     let deadline = Instant::now() + PATIENCE;
     while sink.counters().repeated < 100 {
         assert!(Instant::now() < deadline, "the requests are not repeated");
@@ -221,7 +221,7 @@ fn a_server_whose_machine_is_silent_is_waited_for_too() {
     let target = HttpTarget { timeout: Duration::from_secs(1), ..target(silent.address().port()) };
     let (sink, outcomes, said) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target) });
     sink.send_over(&[output(1)]);
-    assert!(said.recv_timeout(PATIENCE).expect("it is said").contains("no connection within 1000 ms"));
+    assert!(said.recv_timeout(PATIENCE).expect("failure is reported").contains("no connection within 1000 ms"));
     let deadline = Instant::now() + PATIENCE;
     while sink.counters().repeated < 5 {
         assert!(Instant::now() < deadline && sink.counters().failed == 0, "{:?}", outcomes.try_recv());
@@ -255,7 +255,7 @@ fn at(paths: &[&str]) -> HttpSourceConfig {
     HttpSourceConfig::new("127.0.0.1", 0, paths.iter().map(|path| (*path).to_owned()))
 }
 
-/// Sends a request; what answers it can be read from the connection.
+/// Sends a request and returns the connection for reading the response.
 fn send(source: &HttpSource, head: &str, body: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(source.address()).expect("it listens");
     let length =
@@ -293,7 +293,7 @@ fn a_request_is_answered_when_all_its_effects_are_safe() {
     let others = receive(&source, 2);
     source.acknowledge([messages[1].receipt]);
     one.get_ref().set_read_timeout(Some(Duration::from_millis(100))).expect("not zero");
-    assert!(one.fill_buf().is_err(), "one object is still under way");
+    assert!(one.fill_buf().is_err(), "one object is still unacknowledged");
     one.get_ref().set_read_timeout(Some(PATIENCE)).expect("not zero");
     source.acknowledge([others[0].receipt, messages[0].receipt, others[1].receipt]);
     for stream in [&mut one, &mut two] {
@@ -358,7 +358,7 @@ fn who_asks_before_he_sends_is_refused_without_the_body() {
     let head = "POST /else HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 20000000";
     let mut stream = send(&source, head, "");
     assert!(read(&mut stream).expect("it is answered").first.contains("404"));
-    assert!(read(&mut stream).is_none(), "the connection ends, for nobody knows whether the body comes");
+    assert!(read(&mut stream).is_none(), "the server closes because the body may still follow");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! JSON lines over TCP, with real sockets on this machine.
+//! Tests JSON lines over TCP on loopback sockets.
 
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{
@@ -17,12 +17,12 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn settings(port: u16) -> ConnectorSettings {
-    let kind = rarog_connectors::kind("tcp").expect("it is one of the kinds");
+    let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let of_connector = vec![("port".into(), SettingValue::Integer(port.into()))];
     ConnectorSettings { connector: "c".into(), declaration: kind.declaration(), of_use: Vec::new(), of_connector }
 }
 
-/// Listens on a port that no client and no other test gets, so that it stays free when the listener is dropped.
+/// Listens on a reserved port, which stays free after the listener is dropped.
 fn listener() -> TcpListener {
     TcpListener::bind(("127.0.0.1", crate::ports::free_port())).expect("the port is reserved")
 }
@@ -32,13 +32,13 @@ fn port(listener: &TcpListener) -> u16 {
 }
 
 fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()>) {
-    let kind = rarog_connectors::kind("tcp").expect("it is one of the kinds");
+    let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let planned = kind.sources(&[settings(port)], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let planned = planned.expect("it can be planned").remove(0);
     let (woken, wakes) = channel();
     let woken = Mutex::new(woken);
     let hooks = SourceHooks {
-        wake: Arc::new(move || _ = woken.lock().expect("nobody has panicked").send(())),
+        wake: Arc::new(move || _ = woken.lock().expect("not poisoned").send(())),
         state: Box::new(|_| ()),
         failed: Box::new(|why| panic!("{why}")),
         lost: Box::new(|_| ()),
@@ -47,7 +47,7 @@ fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()
     match planned.setup.open(0, hooks).expect("it listens") {
         OpenConnectorSource::Messages(source) => (source, wakes),
         OpenConnectorSource::Text(_) | OpenConnectorSource::Polled(_) | OpenConnectorSource::Files(..) => {
-            panic!("what comes over a socket has no position")
+            panic!("expected a message source")
         }
     }
 }
@@ -65,7 +65,7 @@ fn every_line_of_every_connection_is_a_message() {
             writeln!(stream, "{{\"client\":{client},\"number\":{number}}}").expect("it is read");
         }
     }
-    // The last line of one of them has no end.
+    // One client's last line has no newline.
     write!(clients[0], "{{\"client\":0,\"number\":100}}").expect("it is read");
     drop(clients);
     let mut lines = Vec::new();
@@ -86,7 +86,7 @@ fn every_line_of_every_connection_is_a_message() {
     }
     assert_eq!(source.counts().received, 301);
     source.close(Duration::ZERO);
-    assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "nobody listens any more");
+    assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "the listener is closed");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_half_closed_server_keeps_its_connection() {
     stream.shutdown(Shutdown::Write).expect("it is connected");
     let mut lines = BufReader::new(stream).lines();
     for number in 0..30 {
-        sink.send(&[output(number)]).expect("it waits for nothing");
+        sink.send(&[output(number)]).expect("send does not block");
         assert_eq!(lines.next().expect("it comes").expect("it can be read"), format!("{{\"number\":{number}}}"));
     }
 }
@@ -127,7 +127,7 @@ fn sink(port: u16) -> (Box<dyn Sink>, Arc<AtomicU64>) {
 }
 
 fn sink_that_tells(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
-    let kind = rarog_connectors::kind("tcp").expect("it is one of the kinds");
+    let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let planned = kind.sinks(&[settings(port)], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let planned = planned.expect("it can be planned").remove(0);
     let hooks = SinkHooks { outcomes, state: Box::new(|_| ()), trouble: Box::new(|_| ()), notice: Arc::new(|_| ()) };
@@ -153,7 +153,7 @@ fn outputs_wait_for_a_server_and_go_on_over_its_next_connection() {
     let (sink, confirmed) = sink(port);
     let mut lines = BufReader::new(server.accept().expect("it connects").0).lines();
     assert!(sink.wait_connected(PATIENCE));
-    sink.send(&(0..1000).map(output).collect::<Vec<_>>()).expect("it waits for nothing");
+    sink.send(&(0..1000).map(output).collect::<Vec<_>>()).expect("send does not block");
     for number in 0..1000 {
         let line = lines.next().expect("all come").expect("they can be read");
         assert_eq!(line, format!("{{\"number\":{number}}}"));
@@ -161,9 +161,9 @@ fn outputs_wait_for_a_server_and_go_on_over_its_next_connection() {
     assert!(sink.flush(PATIENCE));
     assert_eq!((confirmed.load(Ordering::Acquire), sink.confirmed()), (1000, 1000));
     drop(lines);
-    // The end of the connection is seen without anything to write, so what follows goes to the next one.
+    // The sink detects the close while idle, so the next output uses a new connection.
     let mut lines = BufReader::new(server.accept().expect("it connects again").0).lines();
-    sink.send(&[output(1000)]).expect("it waits for nothing");
+    sink.send(&[output(1000)]).expect("send does not block");
     assert_eq!(lines.next().expect("it comes").expect("it can be read"), "{\"number\":1000}");
     assert!(sink.flush(PATIENCE));
     sink.close(Duration::ZERO);
@@ -179,11 +179,11 @@ fn nothing_counts_as_confirmed_before_it_was_told() {
     let told = Arc::new(AtomicU64::new(0));
     let counted = told.clone();
     let outcomes = move |outcomes: &[Outcome]| {
-        may_tell.lock().expect("nobody has panicked").recv().expect("the test goes on");
+        may_tell.lock().expect("not poisoned").recv().expect("the test releases the hook");
         counted.fetch_add(outcomes.len() as u64, Ordering::AcqRel);
     };
     let sink = sink_that_tells(port(&server), Arc::new(outcomes));
-    sink.send(&[output(0)]).expect("it waits for nothing");
+    sink.send(&[output(0)]).expect("send does not block");
     let mut lines = BufReader::new(server.accept().expect("it connects").0).lines();
     assert!(lines.next().is_some_and(|line| line.is_ok()));
     assert!(!sink.flush(Duration::from_millis(50)));
@@ -194,18 +194,18 @@ fn nothing_counts_as_confirmed_before_it_was_told() {
 
 #[test]
 fn a_server_that_does_not_come_up_in_time_is_a_failure() {
-    // Nobody can listen there meanwhile: all servers of these tests are at another address.
+    // No test server listens on 127.0.0.2, so the port stays closed there.
     let taken = listener();
     let port = port(&taken);
     let mut settings = settings(port);
     settings.of_connector.push(("host".into(), SettingValue::Text("127.0.0.2".into())));
-    let kind = rarog_connectors::kind("tcp").expect("it is one of the kinds");
+    let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let planned = kind.sinks(&[settings], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let mut setup = planned.expect("it can be planned").remove(0).setup;
     setup.set_connect_timeout(Some(Duration::from_millis(100)));
     let (told, states) = channel();
     let told = Mutex::new(told);
-    let state = move |state: &ConnectionState| _ = told.lock().expect("nobody has panicked").send(state.clone());
+    let state = move |state: &ConnectionState| _ = told.lock().expect("not poisoned").send(state.clone());
     let hooks = SinkHooks {
         outcomes: Arc::new(|_| ()),
         state: Box::new(state),

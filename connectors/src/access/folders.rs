@@ -1,11 +1,11 @@
-//! Where a path leads.
+//! Path resolution.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Links that are followed at the most, as the system does it.
+/// The maximum number of symlinks to follow, as in the kernel.
 const LINKS_LIMIT: usize = 40;
 
 /// Resolves all symbolic links in a path. A missing file resolves to where it would be created, also through a dangling
@@ -21,7 +21,7 @@ pub fn resolved(path: &Path) -> io::Result<PathBuf> {
             continue;
         }
         if part == ".." {
-            // There is no link in it any more, so that it lies where its name says.
+            // The prefix contains no symlinks, so `..` can be resolved lexically.
             place.pop();
             continue;
         }
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn neither_links_nor_dots_lead_out_of_a_folder() {
         let folder = std::env::temp_dir().join(format!("rarog-access-{}", std::process::id()));
-        fs::create_dir_all(folder.join("data/sub")).expect("it can be made");
+        fs::create_dir_all(folder.join("data/sub")).expect("create directory");
         fs::write(folder.join("outside"), "").expect("it is writable");
         for (target, link) in [
             ("../outside", "data/to-a-file"),

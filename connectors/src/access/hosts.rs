@@ -1,7 +1,7 @@
-//! Hosts that may be called, by their names or by their addresses.
+//! The host allow list, by name or address.
 //!
-//! A name on the list stands for whatever it leads to. A name that is not on it may be called if the list has ranges, and then
-//! leads to addresses in these alone: [`AddressLimit`] holds whenever a connection is made.
+//! A listed name may resolve to any address. An unlisted name is allowed only if it resolves into a listed range;
+//! [`AddressLimit`] enforces that on every connection.
 
 use super::{AccessError, PolicyError};
 use crate::host_port;
@@ -28,7 +28,7 @@ enum HostPattern {
     Range(AddressRange),
 }
 
-/// Addresses with the same first bits.
+/// A CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct AddressRange {
     first: IpAddr,
@@ -40,7 +40,7 @@ struct AddressRange {
 pub struct AddressLimit(Option<Arc<[AddressRange]>>);
 
 impl AddressLimit {
-    /// Those among the addresses of a name that may be connected to; the error says that there are none.
+    /// Filters resolved addresses down to the allowed ones. Fails if all are forbidden.
     pub(crate) fn among(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, AccessError> {
         let Some(ranges) = &self.0 else { return Ok(found) };
         let first = found.first().map(SocketAddr::ip);
@@ -92,7 +92,7 @@ impl AddressRange {
 impl FromStr for AllowedHost {
     type Err = PolicyError;
 
-    /// A host or several, and perhaps a port; an IPv6 address before a port stands in brackets.
+    /// Parses a host pattern with an optional port. An IPv6 address with a port needs brackets.
     fn from_str(text: &str) -> Result<AllowedHost, PolicyError> {
         let (hosts, rest) = host_port::split_or_bare_ipv6(text);
         let port = host_port::port_text(rest).map(|port| port.parse().ok().filter(|port: &u16| *port > 0));
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     fn allowed(list: &[&str]) -> Vec<AllowedHost> {
-        list.iter().map(|text| text.parse().expect("it can be read")).collect()
+        list.iter().map(|text| text.parse().expect("valid host")).collect()
     }
 
     #[test]

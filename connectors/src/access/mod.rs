@@ -1,11 +1,11 @@
-//! What the programs of others may use of a machine and its network: files, servers, ports.
+//! The access policy: which files, servers and ports untrusted programs may use.
 //!
 //! ```text
-//!  --allow-files, --allow-hosts, --allow-listen ──> AccessPolicy ── check ──> yes, or why not
-//!  an end that is to be opened ── resources() ───────────────────────^
+//!  --allow-files, --allow-hosts, --allow-listen ──> AccessPolicy ── check ──> Ok or AccessError
+//!  a planned source or sink ───── resources() ───────────────────────^
 //! ```
-//! A list that is not given allows everything. Invariant: what a policy allows depends on where a path leads and on which address is
-//! connected to, whatever they are called, unless the list has the name itself.
+//! An omitted list allows everything. Invariant: the policy checks resolved paths and addresses, unless a host name is
+//! itself listed.
 
 mod error;
 mod folders;
@@ -21,11 +21,11 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// The options of a worker, as refusals name them.
+/// The worker options, as named in error messages.
 const FILES: &str = "--allow-files";
 const HOSTS: &str = "--allow-hosts";
 const LISTEN: &str = "--allow-listen";
-/// Given alone it allows nothing.
+/// As the only entry of a list, allows nothing.
 const NONE: &str = "none";
 
 /// A resource that a source or sink uses.
@@ -35,7 +35,7 @@ pub enum Resource<'r> {
     File(&'r Path),
     /// Files whose names are only known later.
     Files {
-        /// The directory that they are in or below.
+        /// The directory that contains them, at any depth.
         within: &'r Path,
         /// Set by [`AccessPolicy::check`] to the policy against which each must be checked.
         policy: &'r mut AccessPolicy,
@@ -57,7 +57,7 @@ pub enum Resource<'r> {
 /// The files, servers and ports that programs may use. The default allows everything.
 #[derive(Clone, Debug, Default)]
 pub struct AccessPolicy {
-    /// Where files may lie; without links.
+    /// The allowed directories, canonicalized.
     folders: Option<Vec<PathBuf>>,
     hosts: Option<Vec<AllowedHost>>,
     ports: Option<Vec<RangeInclusive<u16>>>,
@@ -125,7 +125,7 @@ impl AccessPolicy {
     }
 }
 
-/// What an option lists; `None`: it is not given.
+/// Parses the entries of an option. Returns `None` if the option is absent.
 fn list<G: AsRef<OsStr>, A>(
     given: &[G],
     read: impl Fn(&G) -> Result<A, PolicyError>,
@@ -137,7 +137,7 @@ fn list<G: AsRef<OsStr>, A>(
     }
 }
 
-/// `8080`, `9000-9010`.
+/// Parses `8080` or `9000-9010`.
 fn ports(text: &str) -> Result<RangeInclusive<u16>, PolicyError> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {

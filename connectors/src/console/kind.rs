@@ -1,4 +1,4 @@
-//! The kinds `console` and `stdout`, which are one.
+//! The `stdout` connector kind and its alias `console`.
 
 use super::{Console, ConsoleSink};
 use crate::access::Resource;

@@ -1,11 +1,11 @@
-//! Lines to standard output or standard error.
+//! Writes lines to standard output or standard error.
 //!
-//! Lines are gathered and written whole. Invariant: after [`ConsoleSink::flush`] nothing is held
-//! back. A reader that has gone away (`| head`) shows as [`std::io::ErrorKind::BrokenPipe`].
+//! Lines are buffered and never split. Invariant: the buffer is empty after [`ConsoleSink::flush`]. A closed reader
+//! (`| head`) causes [`std::io::ErrorKind::BrokenPipe`].
 
 use std::io::{self, Write};
 
-/// Bytes gathered before they are written.
+/// The buffer size that triggers a write.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Standard output or standard error as a sink.
@@ -74,11 +74,11 @@ mod tests {
     #[test]
     fn lines_come_out_whole_and_in_order() {
         let mut sink = ConsoleSink::new(Vec::new());
-        sink.write_line(b"a").expect("memory takes it");
+        sink.write_line(b"a").expect("in-memory writes cannot fail");
         assert!(sink.console.is_empty());
-        sink.write_line(&[b'x'; BUFFER_BYTES]).expect("memory takes it");
-        sink.write_line(b"b").expect("memory takes it");
-        sink.flush().expect("memory takes it");
+        sink.write_line(&[b'x'; BUFFER_BYTES]).expect("in-memory writes cannot fail");
+        sink.write_line(b"b").expect("in-memory writes cannot fail");
+        sink.flush().expect("in-memory writes cannot fail");
         assert_eq!(sink.console.len(), BUFFER_BYTES + 5);
         assert!(sink.console.starts_with(b"a\nx") && sink.console.ends_with(b"x\nb\n"));
     }

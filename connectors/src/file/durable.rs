@@ -1,5 +1,5 @@
-//! Names that survive a power cut: a new file or folder has its name for good when the folder above it is on the disk. And files
-//! that only their owner may read, because there are events in them.
+//! Durable, private files and directories. A new directory entry survives power loss only after its parent is synced.
+//! Files are readable only by their owner, because they contain events.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -27,7 +27,7 @@ pub fn create_folder(folder: &Path) -> io::Result<()> {
 /// Syncs the directory entry of a path, if the platform supports it.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // Who may write into a folder may not always read it, and not every kind of file system syncs folders.
+    // A writable directory may not be readable, and some file systems cannot sync directories.
     let cannot = [ErrorKind::PermissionDenied, ErrorKind::InvalidInput, ErrorKind::Unsupported];
     match File::open(above).and_then(|folder| folder.sync_all()) {
         Err(error) if !cannot.contains(&error.kind()) => Err(error),

@@ -1,4 +1,4 @@
-//! Keeps rows of CSV under the header that names their columns.
+//! Ensures that CSV rows are appended only to a file with a matching header.
 
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What is known about the first line of an output file.
+/// The cached header check of an output file.
 #[derive(Debug, Default)]
 pub(super) struct FileHeader {
     /// The header that was checked last, and whether the file starts with it.

@@ -1,4 +1,4 @@
-//! An undo log for sinks that write to many files, some of which no checkpoint knows.
+//! An undo log for sinks that write to many files, including files that no checkpoint records.
 //!
 //! Before the first write to a file after a barrier, its length is logged and synced. A run that resumes from a
 //! checkpoint truncates the files that were logged after that checkpoint's barrier. Each line is a JSON array:
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// Obsolete entries that the file may have before it is rewritten.
 const OBSOLETE_ENTRIES: usize = 4096;
 
-/// How a pipeline with checkpoints starts.
+/// Recovery settings for the file sinks of a checkpointed pipeline.
 #[derive(Clone, Debug)]
 pub struct FileRecovery {
     /// The directory of the journal. With `None` it is kept beside the outputs.
@@ -151,7 +151,7 @@ fn undo((_, path, length, inode): &Entry) -> io::Result<()> {
         None => fs::remove_file(path).and_then(|()| sync_name(Path::new(path))),
         Some(length) => File::options().write(true).open(path).and_then(|file| {
             let found = file.metadata()?;
-            // A file that was rotated or emptied since then has nothing to take back.
+            // Leave a file alone if it was rotated or truncated since then.
             if found.ino() == *inode && found.len() > *length {
                 file.set_len(*length)?;
                 file.sync_data()?;

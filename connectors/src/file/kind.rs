@@ -1,4 +1,4 @@
-//! The kinds `file` and `stdin`.
+//! The `file` and `stdin` connector kinds.
 
 use super::header::{FileHeader, confirmed, other_header};
 use super::journal::{FileRecovery, Journal};
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// `format` of kinds that have lines.
+/// The `format` parameter of line-based connectors.
 pub(crate) const FORMAT: Parameter = Parameter {
     name: "format",
     takes: SettingType::Text,
@@ -30,13 +30,12 @@ pub(crate) const FORMAT: Parameter = Parameter {
         applies to outputs.",
 };
 
-/// What holds for records that are written to a file or a stream.
+/// The delivery guarantee of file and stream sinks.
 pub(crate) const WRITTEN: &[Guarantee] = &[Guarantee {
     when: &[],
     text: "at least once: after a crash, the outputs of unacknowledged input are written again",
 }];
 
-/// Leads to whatever the process was given as standard input.
 const STANDARD_INPUT: &str = "/dev/stdin";
 
 /// The `file` kind: reads from the start or a checkpointed offset, or appends.
@@ -227,7 +226,7 @@ fn sources(
     Ok(sources.into_iter().map(|(.., source)| source).collect())
 }
 
-/// The form of lines that is asked for.
+/// Returns the configured line format.
 pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFormat>, ConfigError> {
     match settings.text("format")?.as_deref() {
         None => Ok(None),
@@ -239,7 +238,7 @@ pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFor
     }
 }
 
-/// Where records go that are written as lines: there is one place.
+/// Returns the single destination of a line sink.
 pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destination, ConfigError> {
     if let (None, Some(name)) = (settings.text_of_use("format")?, settings.text("format")?)
         && !matches!(line_format(settings), Ok(Some(LineFormat::Jsonl)))
@@ -334,12 +333,12 @@ impl SinkSetup for AppendedFile {
     }
 }
 
-/// Something that lines are written to.
+/// A destination for output lines.
 pub(crate) trait LineWriter: Send {
-    /// Adds an output, or refuses it.
+    /// Buffers an output, or rejects it.
     fn write(&mut self, output: &Output) -> io::Result<Outcome>;
 
-    /// Hands all lines to the operating system.
+    /// Flushes all lines to the operating system.
     fn flush(&mut self) -> io::Result<()>;
 }
 
@@ -363,10 +362,10 @@ impl LineWriter for AppendedLines {
     }
 }
 
-/// Writes each output as a line; it is confirmed when the operating system has it.
+/// Writes each output as a line, and confirms it once it is flushed to the operating system.
 pub(crate) struct LineSink<W> {
     writer: Mutex<W>,
-    /// Stands in for the first checkpoint.
+    /// Records the file's length until the first checkpoint is stored.
     journal: Mutex<Option<Journal>>,
     outcomes: OutcomeHook,
 }

@@ -1,7 +1,6 @@
 //! Files and standard input as sources, files as sinks.
 //!
-//! A source gives bytes; what they mean is decided by whoever takes them. Invariant: the pieces of a
-//! file, joined, are the file.
+//! A source yields raw bytes, which the caller decodes. Invariant: the concatenated blocks equal the file.
 
 mod durable;
 mod header;
@@ -21,5 +20,5 @@ pub use reader::{NextPiece, PieceReader, TextPiece};
 pub use set::FileSet;
 pub use sink::FileSink;
 
-/// The maximum size of a piece, except for a single read from a pipe.
+/// The maximum size of a block, except for a single read from a pipe.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;

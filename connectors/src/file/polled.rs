@@ -1,6 +1,6 @@
-//! A file as the content of a table: read at once, and again when it has changed and then stood still.
+//! Loads a table from a file, and reloads it once the file has changed and is stable again.
 //!
-//! Invariant: a text is given only if the file was the same before and after it was read.
+//! Invariant: contents are returned only if the file did not change during the read.
 
 use crate::access::Resource;
 use crate::connector::SourceHooks;
@@ -13,7 +13,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// The pause between two looks if nothing else is said, and the longest time for which a file has to stand still.
+/// The default poll interval, and the maximum debounce time.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl PollSetup for TableFile {
     }
 }
 
-/// By what a change is noticed.
+/// The metadata used to detect changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileStamp {
     modified: SystemTime,
@@ -59,9 +59,9 @@ struct FileStamp {
 
 struct WatchedFile {
     file: TableFile,
-    /// For how long it has to stand still.
+    /// How long the file must be unchanged before it is read.
     rest: Duration,
-    /// At the last look.
+    /// The stamp at the last poll.
     seen: FileStamp,
     given: Option<FileStamp>,
 }
@@ -85,7 +85,7 @@ impl TableOrigin for WatchedFile {
 }
 
 impl WatchedFile {
-    /// Does something with the file where a slow disk holds up no connection.
+    /// Runs file I/O on the blocking pool, so that a slow disk does not stall connections.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
@@ -112,7 +112,7 @@ fn stamp(path: &Path) -> io::Result<FileStamp> {
     })
 }
 
-/// The content, unless the file changes meanwhile.
+/// Reads the file. Returns `None` if it changed during the read.
 fn read_unchanged(path: &Path, before: FileStamp) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::with_capacity(before.bytes as usize);
     File::open(path)?.take(TEXT_LIMIT_BYTES as u64).read_to_end(&mut bytes)?;

@@ -1,7 +1,7 @@
-//! Reads a file, a pipe or standard input in pieces.
+//! Reads a file, a pipe or standard input in blocks.
 //!
-//! Regular files are read directly. Pipes and terminals may go quiet, so a thread reads them and what has come is handed out once
-//! nothing came for [`QUIET`], or once it has waited for [`LONGEST_WAIT`].
+//! Regular files are read directly. Pipes and terminals can block, so a thread reads them. Buffered data is returned
+//! after [`IDLE_TIMEOUT`] without input, or at the latest after [`MAX_DELAY`].
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use super::CHUNK_TARGET_BYTES;
 
-/// What has come is handed out when nothing came for this long.
+/// Buffered data is returned after this long without input.
 const QUIET: Duration = Duration::from_millis(2);
-/// It waits at most this long for more, however steadily it trickles.
+/// The maximum time that data is buffered while input keeps arriving.
 const LONGEST_WAIT: Duration = Duration::from_millis(10);
 /// Bytes per read of a pipe.
 const PIPE_READ_BYTES: usize = 64 * 1024;
-/// Reads of a pipe that may wait to be taken.
+/// The maximum number of queued pipe reads.
 const PIPE_QUEUE: usize = 4;
 
 /// A block of bytes read from a source.
@@ -38,13 +38,13 @@ pub enum NextPiece {
     End,
 }
 
-/// Reads a file or pipe in pieces.
+/// Reads a file or pipe in blocks.
 #[derive(Debug)]
 pub struct PieceReader {
     input: FileInput,
-    /// What has come of a pipe.
+    /// Data received from a pipe but not yet returned.
     gathered: Vec<u8>,
-    /// Position of what comes next.
+    /// The offset of the next byte.
     offset: u64,
     ended: bool,
 }
@@ -80,8 +80,8 @@ impl PieceReader {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "cannot seek in a pipe"));
         }
         let (sender, receiver) = sync_channel(PIPE_QUEUE);
-        // Detached: a read that blocks cannot be ended from outside; the thread ends with its
-        // input or at the first read after the receiver is gone.
+        // The thread is detached because a blocking read cannot be cancelled. It exits at EOF, or at the first read
+        // after the receiver is dropped.
         thread::Builder::new().name("pipe-reader".into()).spawn(move || forward(input, &sender))?;
         Ok(Self::new(FileInput::Pipe(receiver), 0))
     }
@@ -95,7 +95,7 @@ impl PieceReader {
         matches!(self.input, FileInput::Pipe(_))
     }
 
-    /// Returns the next piece. Waits up to `wait` for a pipe, or indefinitely if it is `None`.
+    /// Returns the next block. Waits up to `wait` for a pipe, or indefinitely if it is `None`.
     pub fn next(&mut self, wait: Option<Duration>) -> io::Result<NextPiece> {
         let deadline = wait.map(|wait| Instant::now() + wait);
         let bytes = match &mut self.input {
@@ -121,7 +121,7 @@ impl PieceReader {
         Ok(NextPiece::Piece(piece))
     }
 
-    /// Waits until enough has come of a pipe, or nothing more will; false: nothing has come until the deadline.
+    /// Buffers pipe input until a block is ready or the pipe ends. Returns `false` if nothing arrived by the deadline.
     fn gather(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
         let FileInput::Pipe(receiver) = &self.input else { return Ok(true) };
         let mut oldest: Option<Instant> = None;
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    /// A file of its own, removed at the end.
+    /// A temporary file, removed on drop.
     struct TestFile(std::path::PathBuf);
 
     impl TestFile {

@@ -22,10 +22,10 @@ use std::time::Duration;
 
 /// The queued payload bytes at which the sink applies backpressure.
 const QUEUE_LIMIT_BYTES: usize = 32 << 20;
-/// What a queued output costs beside its payload.
+/// The memory overhead of a queued output.
 const OUTPUT_OVERHEAD_BYTES: usize = 256;
 
-/// The sink of all `paths:` of a pipeline, so that a file which two of them name has one writer.
+/// One sink for all `paths:` of a pipeline, so that a file has a single writer even if two templates expand to it.
 #[derive(Debug, Default)]
 pub(super) struct RoutedFiles {
     templates: Vec<String>,
@@ -165,7 +165,7 @@ impl Drop for RoutedSink {
     }
 }
 
-/// Syncs a file, or the entries of a directory. One that has been moved away is no longer ours.
+/// Syncs a file or directory. A path that no longer exists is ignored.
 fn sync(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => sync_name(&path.join("entry")),
@@ -234,7 +234,7 @@ impl RoutedWriter {
         (self.hooks.outcomes)(&outcomes);
         self.shared.queue.lock().bytes -= cost(outputs);
         self.shared.changed.notify_all();
-        // The caller looks for room when it is told of outcomes.
+        // Call the hook again so that the caller rechecks `has_room`.
         (self.hooks.outcomes)(&[]);
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
-/// The files that one source reads at most. Each has a buffer, and a descriptor if it is followed.
+/// The maximum number of files per source. Each has a buffer, and a descriptor if it is followed.
 const FILES_LIMIT: usize = 4096;
 
 /// A path or glob, and how to read its files.

@@ -1,15 +1,14 @@
 //! Appends to a file.
 //!
-//! Lines go through a buffer; they are safe from a crash of this process after
-//! [`FileSink::flush`], from a crash of the machine after [`FileSink::sync`]. Invariant: the file
-//! is never truncated.
+//! Lines are buffered. They survive a process crash after [`FileSink::flush`], and a host crash after
+//! [`FileSink::sync`]. Invariant: the file is never truncated.
 
 use super::sync_name;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-/// Bytes gathered before they are written.
+/// The size of the write buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// An append-only output file.

@@ -1,4 +1,4 @@
-//! The kind `generator`.
+//! The `generator` connector kind.
 
 use super::{Generator, GeneratorConfig};
 use crate::access::Resource;

@@ -1,11 +1,11 @@
-//! Sensor readings out of a seed, for trying things out and for load.
+//! Seeded sensor readings for experiments and load tests.
 //!
 //! ```text
 //! {"event_type":"SensorReading","sensor_id":"s12","temperature":63.4,"seq":7,"ts":1700000000007}
 //! ```
 //!
-//! Invariant: a reading is a function of (configuration, number) alone, so the source can be read
-//! again from any number. Rate and pauses decide when a reading comes, never what it is.
+//! Invariant: a reading depends only on the configuration and its index, so the source can replay from any index.
+//! Pacing affects timing, never content.
 
 use std::io::Write;
 use std::thread;
@@ -15,9 +15,9 @@ use crate::random::SplitMix64;
 
 /// The event time of reading 0, in milliseconds since 1970.
 const FIRST_TS_MS: u64 = 1_700_000_000_000;
-/// Readings per chunk at most.
+/// The maximum number of readings per chunk.
 const CHUNK_READINGS: u64 = 4096;
-/// Readings made before this much time has passed since they were due come in one chunk.
+/// Readings that become due within this interval are batched into one chunk.
 const GATHER: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -44,7 +44,7 @@ impl Default for GeneratorConfig {
 pub struct Generator {
     config: GeneratorConfig,
     next: u64,
-    /// When, and at which number, the present pace began.
+    /// The time and index at which pacing started.
     began: Option<(Instant, u64)>,
 }
 
@@ -90,7 +90,7 @@ impl Generator {
         self.config.interval.filter(|interval| !interval.is_zero())
     }
 
-    /// Waits until the next reading is due; how many are due then, at least one.
+    /// Waits until the next reading is due, and returns the number of due readings (at least one).
     fn wait_until_due(&mut self, period: Duration) -> u64 {
         let (began, at) = *self.began.get_or_insert((Instant::now(), self.next));
         let period_nanos = period.as_nanos().max(1);

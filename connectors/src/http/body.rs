@@ -1,6 +1,6 @@
-//! The body of a request, taken apart into the objects in it: one, an array of them, or one behind the other (JSON lines).
+//! Splits a request body into JSON objects. It accepts a single object, an array or JSON lines.
 //!
-//! All or nothing: a body with anything else in it gives no object. Pure.
+//! A body that contains anything else is rejected as a whole. This module performs no I/O.
 
 use super::request::BODY_LIMIT_BYTES;
 use bytes::Bytes;
@@ -13,17 +13,17 @@ use std::io::Read;
 /// The maximum size of one message, the same as for other sources.
 pub const MESSAGE_LIMIT_BYTES: usize = 1024 * 1024;
 
-/// What some editors and libraries put before a text in UTF-8.
+/// The UTF-8 BOM, which some editors and libraries prepend.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a body is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BodyError {
-    /// It is not what it has to be.
+    /// The body is malformed.
     Bad(String),
     /// An object is over the limit.
     TooLarge,
-    /// It is over the limit of bodies when it is unpacked.
+    /// The decompressed body exceeds the size limit.
     Unpacked,
 }
 
@@ -37,12 +37,12 @@ impl fmt::Display for BodyError {
     }
 }
 
-/// A body in the form in which stations and web pages send their fields: `tempf=70.1&station=a+b`; anything else as it is.
+/// Converts a URL-encoded form such as `tempf=70.1&station=a+b` to JSON. Other bodies are returned unchanged.
 pub(crate) fn of_form(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
     let is_form =
         content_type.is_some_and(|of| of.to_ascii_lowercase().starts_with(b"application/x-www-form-urlencoded"));
     let first = body.iter().find(|byte| !byte.is_ascii_whitespace());
-    // Tools call everything a form that nobody has said the type of.
+    // Some clients send the form content type by default, so check the body too.
     if !is_form || !first.is_some_and(|first| first.is_ascii_alphanumeric() || *first == b'_') || !body.contains(&b'=')
     {
         return body;
@@ -57,7 +57,7 @@ pub(crate) fn of_form(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
     serde_json::to_vec(&fields.collect::<BTreeMap<String, String>>()).map_or(body.clone(), Bytes::from)
 }
 
-/// The text of a body in UTF-8, without what may stand around it: a byte order mark, or the NUL that ends a text in C.
+/// Converts UTF-16 with a BOM to UTF-8, and strips trailing NULs.
 pub(crate) fn plain(body: Bytes) -> Bytes {
     let units =
         |unit: fn([u8; 2]) -> u16| body[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect::<Vec<u16>>();
@@ -71,7 +71,7 @@ pub(crate) fn plain(body: Bytes) -> Bytes {
     body.slice(..length)
 }
 
-/// A text with percent signs for what it could not hold.
+/// Decodes `%XX` escapes.
 pub(crate) fn decoded(value: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(value.len());
     let mut rest = value;
@@ -85,7 +85,7 @@ pub(crate) fn decoded(value: &[u8]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The text of a body that is packed with gzip or deflate, whatever its head says: no JSON begins like one.
+/// Decompresses gzip or deflate, regardless of the headers. No JSON starts with their magic bytes.
 pub(crate) fn unpacked(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyError> {
     let mut text = Vec::new();
     let limit = limit_bytes as u64 + 1;
@@ -104,7 +104,7 @@ pub(crate) fn unpacked(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyErr
     }
 }
 
-/// The objects of a body, in order. A byte order mark before them means nothing.
+/// Returns the objects of a body in order, ignoring a leading BOM.
 pub(crate) fn split(body: &Bytes) -> Result<Vec<Bytes>, BodyError> {
     let body = if body.starts_with(BYTE_ORDER_MARK) { &body.slice(BYTE_ORDER_MARK.len()..) } else { body };
     let bad = |error: serde_json::Error| BodyError::Bad(format!("the body is not JSON: {error}"));

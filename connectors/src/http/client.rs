@@ -1,6 +1,6 @@
-//! One request after the other over a connection that is kept while both sides want it.
+//! Sends sequential requests over a keep-alive connection.
 //!
-//! Invariant: a request is answered, or the connection it went over is not used again.
+//! Invariant: a connection is reused only after a complete response.
 
 use super::config::HttpTarget;
 use super::tls;
@@ -21,34 +21,34 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 
-/// Bytes of an answer that are read; a longer one costs the connection.
+/// The maximum response size to read. After a larger response the connection is dropped.
 const ANSWER_LIMIT_BYTES: usize = 64 * 1024;
-/// Characters of an answer that are shown.
+/// The number of response characters quoted in messages.
 const SHOWN_CHARS: usize = 200;
 /// The header that carries an output's id.
 pub(crate) const ID_HEADER: &str = crate::mqtt::ID_PROPERTY;
 
-/// Takes one request after the other.
+/// An HTTP/1.1 connection, which handles one request at a time.
 pub(super) type HttpConnection = SendRequest<Full<Bytes>>;
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Debug)]
 pub(crate) enum PostOutcome {
-    /// The server has answered.
+    /// The server responded.
     Answered {
         status: u16,
-        /// How long the server asks to wait.
+        /// The `Retry-After` delay.
         retry_after: Option<Duration>,
-        /// The beginning of the answer.
+        /// The start of the response body.
         text: String,
     },
-    /// No connection could be made: the server has seen nothing.
+    /// Connecting failed, so the server has not received the request.
     Unreachable(TransportError),
-    /// The server may have seen it.
+    /// The exchange failed. The server may have received the request.
     Broken(TransportError),
 }
 
-/// What one request sends.
+/// The contents of a request.
 pub(crate) struct PostRequest<'r> {
     /// The path and query.
     pub uri: &'r str,
@@ -58,7 +58,7 @@ pub(crate) struct PostRequest<'r> {
     pub metadata: &'r OutputMetadata,
 }
 
-/// A connection to one target, made when it is needed.
+/// A lazily opened connection to one target.
 pub(crate) struct TargetConnection {
     target: Arc<HttpTarget>,
     connection: Option<HttpConnection>,
@@ -69,14 +69,14 @@ impl TargetConnection {
         TargetConnection { target, connection: None }
     }
 
-    /// Sends a request and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn send(&mut self, post: &PostRequest<'_>) -> PostOutcome {
         let deadline = Instant::now() + self.target.timeout;
         let limit = self.target.timeout;
         let late = |_| PostOutcome::Broken(TransportError::Timeout { awaited: "answer", limit });
         if let Some(kept) = self.connection.take() {
             let reply = timeout_at(deadline, self.exchange(kept, post)).await;
-            // A server may close an idle connection just when it is used again: that is nobody's failure.
+            // The server may close an idle connection just as it is reused. Reconnect without counting a failure.
             if !matches!(reply, Ok(PostOutcome::Broken(_))) {
                 return reply.unwrap_or_else(late);
             }
@@ -107,7 +107,7 @@ impl TargetConnection {
                 self.connection = Some(connection);
                 String::from_utf8_lossy(&answer.to_bytes()).chars().take(SHOWN_CHARS).collect()
             }
-            // The status was the answer; what follows it does not matter.
+            // Only the status matters, so ignore errors in the body.
             Err(_) => String::new(),
         };
         PostOutcome::Answered { status, retry_after, text }
@@ -130,7 +130,7 @@ impl TargetConnection {
     }
 }
 
-/// Completes a request with what all to a target carry.
+/// Builds a request with the target's method and common headers.
 pub(super) fn request_to(
     target: &HttpTarget,
     request: Builder,
@@ -150,7 +150,7 @@ pub(super) fn request_to(
     Ok(request)
 }
 
-/// A new connection to a target.
+/// Opens a connection to a target.
 pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, TransportError> {
     let (host, port) = target.url.address();
     let stream = dial(host, port, &target.limit).await?;
@@ -160,23 +160,23 @@ pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, Trans
     begin(TokioIo::new(tls::connect(host, stream).await?)).await
 }
 
-/// Speaks HTTP over a connection that stands.
+/// Performs the HTTP handshake on an established stream.
 pub(super) async fn begin(
     stream: impl Read + Write + Unpin + Send + 'static,
 ) -> Result<HttpConnection, TransportError> {
     let (sender, connection) = handshake(stream).await?;
-    // Ends with the connection; what goes wrong is reported to the request as well.
+    // The task ends with the connection. Its errors are also reported to the request.
     tokio::spawn(async move { _ = connection.await });
     Ok(sender)
 }
 
-/// An error of the HTTP library with what is behind it, which its own text leaves out.
+/// Formats a hyper error with its source, which its `Display` omits.
 pub(crate) fn with_cause(error: &hyper::Error) -> String {
     let cause = std::error::Error::source(error);
     cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
-/// How long a server asks to wait: seconds, or until a moment by its own clock.
+/// Parses `Retry-After`: either seconds, or a date relative to the server's `Date` header.
 pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: HeaderName| headers.get(name)?.to_str().ok().map(str::trim);
     let asked = text(RETRY_AFTER)?;
@@ -200,7 +200,7 @@ mod tests {
             headers.insert(DATE, date.parse().expect("it can be sent"));
             retry_after(&headers).map(|wait| wait.as_secs())
         };
-        // Long ago, so that this machine's clock would say that it is over.
+        // A date in the past, so that using the local clock would yield no delay.
         let now = "Sun, 06 Nov 1994 08:49:37 GMT";
         assert_eq!(asked("20", now), Some(20));
         assert_eq!(asked("Sun, 06 Nov 1994 08:49:57 GMT", now), Some(20));

@@ -1,4 +1,4 @@
-//! CloudEvents in binary mode: the attributes are in the head of a request, and its body is the event's data.
+//! CloudEvents in binary mode: the request headers carry the attributes, and the body is the event's data.
 //!
 //! ```text
 //! ce-type: Temperature          {"specversion":"1.0","type":"Temperature",
@@ -12,10 +12,10 @@ use hyper::header::HeaderMap;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// What the names of their headers begin with.
+/// The prefix of attribute headers.
 const PREFIX: &str = "ce-";
 
-/// The objects of a body in the envelopes that they have in structured mode, if its head has attributes.
+/// Wraps each object in a structured-mode envelope if the request has CloudEvents headers.
 pub(crate) fn enveloped(headers: &HeaderMap, objects: Vec<Bytes>) -> Vec<Bytes> {
     if !headers.contains_key("ce-type") {
         return objects;

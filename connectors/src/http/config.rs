@@ -1,4 +1,4 @@
-//! What an HTTP sink needs to know: where, how, how patiently. Plain data; nothing here opens a connection.
+//! HTTP sink configuration: target, concurrency, timeouts and retries.
 
 use super::url::Url;
 use crate::access::{AddressLimit, Resource};
@@ -39,7 +39,7 @@ impl HttpTarget {
         }
     }
 
-    /// All that requests to it use.
+    /// Returns the resources to check against the access policy.
     pub(crate) fn resources(&mut self) -> Vec<Resource<'_>> {
         let (host, port) = self.url.address();
         vec![Resource::Server { host, port, limit: &mut self.limit }]
@@ -78,7 +78,7 @@ impl HttpTarget {
 
 impl fmt::Debug for HttpTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Headers may hold secrets, the token is one.
+        // Redact the token and header values, which may be secrets.
         f.debug_struct("HttpTarget")
             .field("url", &self.url)
             .field("method", &self.method)

@@ -1,7 +1,7 @@
-//! Requests that fetch: what a server has under a key, or all rows of a table.
+//! HTTP key lookups and table fetches.
 //!
-//! Invariant: of the URL only the server is ever shown, and of a refusal only its status: paths and queries hold secrets, and pages
-//! of errors repeat them.
+//! Invariant: messages show only the server of a URL and the status of an error response. Paths and queries can contain
+//! secrets, and error pages echo them.
 
 use super::body::{BodyError, unpacked};
 use super::client::{HttpConnection, begin, connect, request_to, retry_after};
@@ -36,13 +36,13 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// All but what RFC 3986 calls unreserved.
+/// All characters except the unreserved ones of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The maximum number of pages of a table.
 const PAGE_LIMIT: usize = 10_000;
 
-/// A URL that is asked for keys.
+/// The setup for key lookups at a URL.
 #[derive(Debug)]
 pub(super) struct HttpKeys {
     pub(super) target: HttpTarget,
@@ -88,7 +88,7 @@ impl KeyServer for HttpTarget {
     }
 }
 
-/// Gets `uri`, or posts JSON to it, over a connection of its own. `ca` names the setting for the certificates.
+/// GETs `uri`, or POSTs JSON to it, on a new connection. `ca` names the CA setting for error messages.
 pub(crate) async fn exchange(
     target: &HttpTarget,
     files: &TlsFiles,
@@ -112,12 +112,12 @@ pub(crate) async fn exchange(
     Ok((response.status(), whole(response.into_body(), TEXT_LIMIT_BYTES).await?))
 }
 
-/// A URL that gives all rows of a table.
+/// A table fetched from a URL.
 #[derive(Debug)]
 pub(super) struct HttpTable {
     pub(super) target: HttpTarget,
     pub(super) format: Option<LineFormat>,
-    /// Of the last complete answer.
+    /// The ETag of the last complete response.
     pub(super) etag: Option<HeaderValue>,
 }
 
@@ -149,7 +149,7 @@ impl TableOrigin for HttpTable {
             return Ok(None);
         };
         let next = next_page(&self.target.url, &headers)?;
-        // The ETag of the first page says nothing about the others.
+        // The first page's ETag does not cover the other pages.
         let etag = headers.get(ETAG).filter(|_| next.is_none()).cloned();
         if next.is_some() {
             bytes = Some(self.all_pages(bytes.unwrap_or_default(), next).await?);
@@ -249,7 +249,7 @@ async fn send(
     connection: &mut HttpConnection,
     request: Builder,
 ) -> Result<Response<Incoming>, TransportError> {
-    // Some servers refuse a POST that does not say its length.
+    // Some servers reject a POST without `Content-Length`.
     let request = if target.method == "POST" { request.header(CONTENT_LENGTH, 0) } else { request };
     let request = request_to(target, request.header(ACCEPT_ENCODING, "gzip"), Bytes::new())?;
     connection.ready().await?;

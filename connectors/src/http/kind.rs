@@ -1,6 +1,6 @@
-//! The kind `http`: where records are posted to, and where rarog listens for them.
+//! The `http` connector kind, which posts records and listens for them.
 //!
-//! `.to` and `.from` add a path; a parameter of theirs wins over the connector's.
+//! `.to` and `.from` add a path. Their parameters override the connector's.
 
 use super::fetch::{HttpKeys, HttpTable};
 use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, Url, UrlError};
@@ -28,9 +28,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where rarog listens unless it is told: nobody else's machine can reach it.
+/// The default listen address, which other hosts cannot reach.
 const DEFAULT_HOST: &str = "127.0.0.1";
-/// The path of a `.from` that names none.
+/// The default path of a `.from`.
 const DEFAULT_PATH: &str = "/";
 
 /// The `http` kind, as client and as server.
@@ -208,7 +208,7 @@ fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<
     })
 }
 
-/// Where records are posted to.
+/// Builds the target of a sink.
 fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigError> {
     if let Some(name) = name_in_braces(url.target()) {
         return Err(settings.invalid(format_args!(
@@ -222,7 +222,7 @@ fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigEr
     completed(settings, target)
 }
 
-/// Where keys are asked for, or rows are fetched.
+/// Builds the target for key lookups and table fetches.
 fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| format!("the url cannot be used: {}", error.why))?;
     if let Some(name) = name_in_braces(url.target()) {
@@ -236,12 +236,12 @@ fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Resul
 }
 
 fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError> {
-    // The method of the connector is that of its outputs, or of `.enrich`.
+    // The connector's `method` applies only to outputs and `.enrich`.
     let target = fetched_target(settings, settings.text_of_use("method")?)?;
     Ok(Box::new(HttpTable { target, format: line_format(settings)?, etag: None }))
 }
 
-/// The URL of the connector with the path of the use. `shown`: what is said of one that cannot be used.
+/// Joins the connector's URL with the path of this use. `describe` formats URL errors.
 fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Url, ConfigError> {
     let url = match settings.text("url")? {
         Some(url) => Some(url),
@@ -249,14 +249,14 @@ fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Ur
     };
     let url = url.ok_or_else(|| settings.invalid("specify the server as url: \"http://host/path\""))?;
     let mut url = Url::parse(&url).map_err(|error| settings.invalid(shown(error)))?;
-    // The connector's own path is where it listens, if it does.
+    // The connector's own `path` applies only to listening.
     if let Some(path) = settings.text_of_use("path")? {
         url = url.join(&path).map_err(|error| settings.invalid(shown(error)))?;
     }
     Ok(url)
 }
 
-/// A target with the token, the headers and the timeout that are given.
+/// Adds the configured token, headers and timeout to a target.
 fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
     if let Some(token) = settings.text("token")? {
         target.set_token(&token).map_err(|why| settings.invalid(why))?;
@@ -268,7 +268,7 @@ fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<Htt
     Ok(target)
 }
 
-/// A map, or lines `Name: value`, which is all that registered connectors can say.
+/// Parses `headers`: a map, or `Name: value` lines, because registered connectors cannot have maps.
 fn headers(settings: &ConnectorSettings) -> Result<Vec<(String, String)>, ConfigError> {
     let wrong = || settings.invalid("parameter headers must be a map: { \"X-Team\": \"red\" }");
     match settings.get("headers") {
@@ -289,7 +289,7 @@ fn headers(settings: &ConnectorSettings) -> Result<Vec<(String, String)>, Config
 /// A server on one port with its paths.
 #[derive(Debug)]
 struct ServedPort<'s> {
-    /// Of the first `.from` that needs it.
+    /// The settings of the first `.from` on this port.
     settings: &'s ConnectorSettings,
     config: HttpSourceConfig,
     routes: Vec<Route>,
@@ -321,7 +321,7 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
     Ok(ports)
 }
 
-/// Where to listen, with one path.
+/// Builds the listener configuration for a single path.
 fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError> {
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
@@ -418,7 +418,7 @@ impl SinkSetup for HttpRequests {
     }
 }
 
-/// An open sink, and why its requests fail, while they do.
+/// An open sink with its current failure reason, if any.
 struct OpenHttpSink {
     sink: HttpSink,
     failing: Arc<Mutex<Option<String>>>,

@@ -1,8 +1,9 @@
-//! HTTP: a sink that posts each output until it is answered for good, and a source that answers when effects are safe.
+//! The HTTP connector: a sink that retries each output until it gets a final response, and a source that responds once
+//! effects are durable.
 //!
-//! Version 1.1, requests also over TLS; each end is a task with others below it. Invariants: no queue without a
-//! bound, an output is forgotten only confirmed or reported as failed, a request is answered with 200 only when everything
-//! that it caused is safe.
+//! Both use HTTP/1.1, and outgoing requests can use TLS. Each runs as a task with subtasks. Invariants: all queues are
+//! bounded; an output is dropped only after it is confirmed or reported as failed; a request gets 200 only after all
+//! its effects are durable.
 
 mod body;
 mod client;

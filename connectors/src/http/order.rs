@@ -5,7 +5,7 @@
 use crate::message::{Output, Ticket};
 use std::collections::{HashMap, VecDeque};
 
-/// The lines of one request, as InfluxDB recommends.
+/// The maximum number of lines per request, as InfluxDB recommends.
 const BATCH_OUTPUTS: usize = 5000;
 const BATCH_BYTES: usize = 1 << 20;
 

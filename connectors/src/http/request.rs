@@ -1,7 +1,7 @@
-//! What comes with a request: the objects in it, or why it is refused.
+//! Validates an incoming request and extracts its objects.
 //!
-//! Invariant: a refusal reaches its client. Whoever closes a connection on which something is still coming destroys what he has
-//! answered, so the rest of a refused body is read and thrown away.
+//! Invariant: the client receives the error response. Closing a socket with unread data resets the connection and can
+//! lose the response, so the rest of a rejected body is drained.
 
 use super::body::{BodyError, of_form, plain, split, unpacked, whole};
 use super::cloud_event;
@@ -21,10 +21,10 @@ use tokio::time::timeout;
 
 /// The maximum size of a request body.
 pub const BODY_LIMIT_BYTES: usize = 16 * 1024 * 1024;
-/// How long a request may take to come in, and the rest of one that is refused.
+/// The timeout for reading a request, and for draining a rejected one.
 pub(super) const INTAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An answer other than 200.
+/// An error response.
 pub(super) struct RequestRefusal {
     pub(super) status: StatusCode,
     pub(super) text: String,
@@ -44,7 +44,7 @@ impl RequestRefusal {
     }
 }
 
-/// The objects of a request, all or none.
+/// Returns all objects of a request, or rejects it as a whole.
 pub(super) async fn objects(
     config: &HttpSourceConfig,
     request: Request<Incoming>,
@@ -54,7 +54,7 @@ pub(super) async fn objects(
     let (head, mut body) = request.into_parts();
     let is_whole = config.whole_paths.iter().any(|whole| whole == path);
     if let Err(refusal) = check(config, &head, &body, path) {
-        // Who waits for a word before he sends the body has it now.
+        // A client that sent `Expect` has not sent the body, so there is nothing to drain.
         if !head.headers.contains_key(EXPECT) {
             discard(body, closing);
         }
@@ -84,7 +84,7 @@ pub(super) async fn objects(
     })
 }
 
-/// Reads the rest of a refused body while its answer goes out, until its end, the time-out or the end of the source.
+/// Drains a rejected body in the background until it ends, the timeout expires or the source closes.
 fn discard(mut body: Incoming, closing: &watch::Sender<bool>) {
     if body.is_end_stream() {
         return;
@@ -99,7 +99,7 @@ fn discard(mut body: Incoming, closing: &watch::Sender<bool>) {
     });
 }
 
-/// Refuses what the body cannot change.
+/// Performs the checks that do not need to read the body.
 fn check(config: &HttpSourceConfig, head: &Parts, body: &Incoming, path: &str) -> Result<(), RequestRefusal> {
     if !config.paths.iter().any(|served| served == path) {
         let served = config.paths.join(", ");
@@ -131,7 +131,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), RequestRefusal> {
     Err(RequestRefusal { header: Some((ACCEPT_ENCODING, "gzip, deflate")), ..refusal })
 }
 
-/// Takes as long for a wrong token as for the right one.
+/// Compares a bearer token in constant time.
 fn is_bearer(given: &[u8], token: &[u8]) -> bool {
     let Some((scheme, given)) = given.split_at_checked("Bearer ".len()) else { return false };
     let different = given.iter().zip(token).fold(0, |different, (a, b)| different | (a ^ b));

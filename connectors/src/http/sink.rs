@@ -1,11 +1,11 @@
-//! The HTTP sink: one request per output or batch, several under way, each repeated until it is answered for good.
+//! The HTTP sink: sends concurrent requests, one per output or batch, and retries each until it gets a final response.
 //!
 //! ```text
-//!   send_over ──> queue (bounded by has_room) ──> lanes, a connection each ──> server
-//!   outcomes  <── 2xx: confirmed; other 4xx: failed; 408, 429, 5xx, no answer: again, then failed
+//!   enqueue ────> queue (bounded by has_room) ──> lanes, a connection each ──> server
+//!   outcomes  <── 2xx: confirmed; other 4xx: failed; 408, 429, 5xx, no response: retried, then failed
 //! ```
-//! Outputs with the same order key are sent one after the other. Invariant: every taken output is reported
-//! exactly once by `on_outcomes`, unless the sink is closed before; then [`HttpSink::close`] counts it.
+//! Outputs with the same order key are sent sequentially. Invariant: every accepted output is reported exactly once to
+//! `on_outcomes`, or counted by [`HttpSink::close`] if the sink closes first.
 
 use super::client::{PostOutcome, PostRequest, TargetConnection};
 use super::config::HttpSinkConfig;
@@ -25,15 +25,15 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-/// First and longest pause before an output is sent again that the server has not taken.
+/// The initial and maximum retry delays.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The longest pause that a server can ask for.
+/// The maximum `Retry-After` delay that is honoured.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(30);
-/// What an output costs beside its payload, for the bound in bytes.
+/// The per-output overhead counted against the byte limit.
 const OUTPUT_OVERHEAD_BYTES: usize = 256;
 
-/// Called with confirmed and failed outputs, one after the other.
+/// Called with confirmed and failed outputs, never concurrently.
 type HttpOutcomeHook = Box<dyn FnMut(&[Outcome]) + Send>;
 
 /// The counters of a sink since it was started.
@@ -95,7 +95,7 @@ impl HttpSink {
             open.bytes += cost(output);
             let slot = PendingOutput { ticket: Ticket(open.counters.taken), output: output.clone() };
             if let Some(key) = open.queues.push(slot, self.shared.config.is_ordered) {
-                // Fails only when the sink has ended; then it stays unconfirmed.
+                // This fails only if the sink has ended, in which case the output stays unconfirmed.
                 _ = self.shared.ready.send(key);
             }
         }
@@ -154,7 +154,7 @@ struct UnconfirmedOutputs {
     count: usize,
     bytes: usize,
     counters: HttpSinkCounters,
-    /// Those that are not in flight.
+    /// The outputs that are not in flight.
     queues: KeyQueues,
 }
 
@@ -163,7 +163,7 @@ struct SharedRequests {
     open: Mutex<UnconfirmedOutputs>,
     /// The keys that have outputs and no request in flight.
     ready: UnboundedSender<u64>,
-    /// Outputs left the list, or the sink has ended.
+    /// Signalled when outputs complete or the sink ends.
     moved: Condvar,
     ended: AtomicBool,
     on_outcomes: Mutex<HttpOutcomeHook>,
@@ -180,7 +180,7 @@ impl SharedRequests {
             Some(error) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: error.to_string() })),
         };
         let outcomes: Vec<Outcome> = batch.into_iter().map(outcome).collect();
-        // Before it leaves the list: whoever waits for an empty one is to find everything reported.
+        // Report before decrementing the count, so that `flush` returns only after all outcomes are reported.
         let mut on_outcomes = self.on_outcomes.lock();
         if confirmed {
             on_outcomes(&outcomes)
@@ -195,19 +195,19 @@ impl SharedRequests {
         drop(open);
         self.moved.notify_all();
         if count > 1 {
-            // The caller looks for room when it is told of outcomes, and no further ones may follow a batch.
+            // Call the hook again so that the caller rechecks `has_room`. No further outcomes may follow this batch.
             (self.on_outcomes.lock())(&[]);
         }
     }
 }
 
-/// Says that a sink has ended, however it did.
+/// Marks the sink as ended on drop, including on cancellation or panic.
 struct EndNotice(Arc<SharedRequests>);
 
 impl Drop for EndNotice {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::Release);
-        // Under the lock, so that somebody between his check and his wait is not missed.
+        // Take the lock to avoid a lost wakeup.
         drop(self.0.open.lock());
         self.0.moved.notify_all();
     }
@@ -243,7 +243,7 @@ async fn lane(
         let mut batches = vec![shared.open.lock().queues.take(key)];
         while let Some(mut batch) = batches.pop() {
             match deliver(&shared, &mut client, &batch, &mut random).await {
-                // Only the lines that the server rejects by themselves are dead letters.
+                // Bisect the batch, so that only the rejected lines become dead letters.
                 Err(DeliveryError::Rejected { status: 400 | 413 | 422, .. }) if batch.len() > 1 => {
                     batches.push(batch.split_off(batch.len() / 2));
                     batches.push(batch);
@@ -320,7 +320,7 @@ async fn again(shared: &SharedRequests, pause: Duration) {
     shared.open.lock().counters.repeated += 1;
 }
 
-/// The pause behind a number of attempts: doubling, the upper half of it by chance.
+/// Returns the exponential backoff after `attempts` attempts, with jitter in its upper half.
 fn pause(attempts: u32, random: u64) -> Duration {
     let most = FIRST_PAUSE.saturating_mul(1 << (attempts - 1).min(10)).min(LONGEST_PAUSE);
     most / 2 + Duration::from_micros(random % (most.as_micros() as u64 / 2 + 1))

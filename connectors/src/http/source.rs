@@ -1,11 +1,11 @@
-//! The HTTP source: a server that takes objects in and answers when their effects are safe.
+//! The HTTP source: a server that accepts objects and responds once their effects are durable.
 //!
 //! ```text
 //!   POST ──> checks ──> inbox (bounded) ──> HttpSource::receive
 //!   200  <── all of the request's objects <── HttpSource::acknowledge
 //! ```
-//! Invariant: a request is answered with 200 only after every object in it was acknowledged; one that is answered otherwise
-//! before its objects were taken in leaves none behind.
+//! Invariant: a request gets 200 only after all its objects are acknowledged. A request that is rejected before being
+//! queued leaves no objects in the inbox.
 
 use super::request::{self, INTAKE_TIMEOUT, RequestRefusal};
 use crate::error::OpenError;
@@ -30,15 +30,15 @@ use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-/// How long a request waits for the effects of its objects.
+/// How long a request waits for its objects to be acknowledged.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections at a time; further ones wait to be accepted.
+/// The maximum number of concurrent connections. Further ones wait in the accept queue.
 const CONNECTION_LIMIT: usize = 1024;
-/// What a waiting message costs beside its payload, for the bound in bytes.
+/// The per-message overhead counted against the byte limit.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
-/// How long the last answers may take to leave.
+/// The grace period for sending the final responses.
 const FAREWELL: Duration = Duration::from_millis(200);
-/// How long nothing is accepted after that has failed, for example for lack of file descriptors.
+/// The delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
@@ -172,7 +172,7 @@ impl HttpSource {
         self.shared.closing.send_replace(true);
         if !self.task.wait(timeout) {
             self.shared.inner.lock().waiting.clear();
-            // The deadline is over: answers that do not leave by then are not waited for.
+            // The deadline has passed. Wait only briefly for the remaining responses.
             self.task.wait(FAREWELL);
         }
         self.task.cut();
@@ -189,7 +189,7 @@ fn cost(payload: &Bytes) -> usize {
     payload.len() + MESSAGE_OVERHEAD_BYTES
 }
 
-/// A request whose objects are on their way.
+/// A request with unacknowledged objects.
 struct PendingRequest {
     count: u64,
     left: u64,
@@ -202,13 +202,13 @@ struct RequestInbox {
     inbox_bytes: usize,
     intake: bool,
     last_receipt: u64,
-    /// By the receipt of its first object; the others follow it without gaps.
+    /// Pending requests, keyed by the first of their consecutive receipts.
     waiting: BTreeMap<u64, PendingRequest>,
     counters: HttpSourceCounters,
 }
 
 impl RequestInbox {
-    /// The request of this object is answered as if there were no room.
+    /// Fails the request that contains this object with 503.
     fn turn_away(&mut self, receipt: Receipt) {
         let first = self.waiting.range(..=receipt.0).next_back().map(|(first, _)| *first);
         if let Some(first) = first.filter(|first| receipt.0 < first + self.waiting[first].count) {
@@ -220,14 +220,14 @@ impl RequestInbox {
         let Some((first, request)) = self.waiting.range_mut(..=receipt.0).next_back() else { return };
         let first = *first;
         if receipt.0 >= first + request.count {
-            // It belongs to a request that was told to come again.
+            // The receipt belongs to a request that already got 503.
             return;
         }
         request.left -= 1;
         if request.left == 0
             && let Some(request) = self.waiting.remove(&first)
         {
-            // Fails if the client has gone, or has been told to come again.
+            // This fails if the client has disconnected or already got 503.
             _ = request.answer.send(());
         }
     }
@@ -237,19 +237,19 @@ struct SharedRequestInbox {
     config: HttpSourceConfig,
     inner: Mutex<RequestInbox>,
     wake: Box<dyn Fn() + Send + Sync>,
-    /// Connections are to end when what they are doing is done.
+    /// Signals connections to shut down gracefully.
     closing: watch::Sender<bool>,
 }
 
 impl SharedRequestInbox {
-    /// Takes the objects of a request in, all or none; what is told when their effects are safe.
+    /// Queues all objects of a request, or none. The receiver completes when all are acknowledged.
     fn take_in(&self, path: &str, objects: Vec<Bytes>) -> Result<oneshot::Receiver<()>, RequestRefusal> {
         let mut inner = self.inner.lock();
         if !inner.intake {
             return Err(RequestRefusal::unavailable("this run is stopping"));
         }
         let bytes: usize = objects.iter().map(cost).sum();
-        // One request is always taken by an empty inbox.
+        // An empty inbox accepts a request of any size.
         if inner.inbox_bytes + bytes > self.config.inbox_limit_bytes && !inner.inbox.is_empty() {
             return Err(RequestRefusal::unavailable("the pipeline is overloaded; retry later"));
         }
@@ -274,14 +274,14 @@ impl SharedRequestInbox {
     }
 }
 
-/// The message has no position, because a retried request cannot be told from a new one.
+/// The message has no position, because a retried request is indistinguishable from a new one.
 fn message(payload: Bytes, topic: Arc<str>, receipt: Receipt) -> Message {
     Message { receipt, ..Message::new(topic, payload) }
 }
 
 /// Serves connections until the source is closed, then until all of them have ended.
 async fn accept(shared: Arc<SharedRequestInbox>, listener: TcpListener, guard: TaskGuard) {
-    // Fails only outside of a runtime; without a listener nobody can connect.
+    // This fails only outside a runtime.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
     let mut closing = shared.closing.subscribe();
@@ -289,7 +289,7 @@ async fn accept(shared: Arc<SharedRequestInbox>, listener: TcpListener, guard: T
         () = serve_all(&shared, &listener, &mut connections, &guard) => {}
         _ = closing.wait_for(|closing| *closing) => {}
     }
-    // Whoever connects from here on is refused by the machine.
+    // From here on, the OS refuses new connections.
     drop(listener);
     while connections.join_next().await.is_some() {}
 }
@@ -320,7 +320,7 @@ async fn serve_all(
 }
 
 async fn serve(shared: Arc<SharedRequestInbox>, stream: TcpStream) {
-    // Without it small answers wait for the acknowledgement of the one before; nothing is lost if it fails.
+    // Disable Nagle's algorithm, which delays small responses. Failure is harmless.
     _ = stream.set_nodelay(true);
     let mut closing = shared.closing.subscribe();
     let service = service_fn(move |request| {
@@ -330,7 +330,7 @@ async fn serve(shared: Arc<SharedRequestInbox>, stream: TcpStream) {
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(INTAKE_TIMEOUT);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
-    // It ends when the client leaves, or does not speak HTTP; neither is ours to report.
+    // Client disconnects and protocol errors are not reported.
     tokio::select! {
         _ = connection.as_mut() => return,
         _ = closing.wait_for(|closing| *closing) => connection.as_mut().graceful_shutdown(),
@@ -361,7 +361,7 @@ async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Res
     response
 }
 
-/// Takes a request in and waits until its effects are safe: how many objects it had.
+/// Queues a request's objects, waits until they are acknowledged, and returns their count.
 async fn answer(shared: &SharedRequestInbox, request: Request<Incoming>) -> Result<usize, RequestRefusal> {
     let path = request.uri().path().to_owned();
     let objects = request::objects(&shared.config, request, &path, &shared.closing).await?;

@@ -1,4 +1,4 @@
-//! TLS for requests: servers are proven by the certificates that this machine trusts.
+//! TLS for HTTP requests. Servers are verified against the system's root certificates.
 
 use crate::error::TransportError;
 use crate::tls::{TlsError, TlsFiles, TlsSettingNames};
@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How authorities are given here; a client has no certificate.
+/// The setting names for TLS error messages. Client certificates are not supported.
 pub(super) const NAMES: TlsSettingNames =
     TlsSettingNames { ca: "SSL_CERT_FILE", identity: "a client certificate, which HTTP requests do not support" };
 
-/// The configuration of all connections; the error says why there is none.
+/// Returns the TLS configuration shared by all connections.
 fn config() -> Result<Arc<ClientConfig>, TlsError> {
     static CONFIG: OnceLock<Result<Arc<ClientConfig>, TlsError>> = OnceLock::new();
     let load = || {
@@ -24,17 +24,17 @@ fn config() -> Result<Arc<ClientConfig>, TlsError> {
     CONFIG.get_or_init(load).clone()
 }
 
-/// Can connections be made at all?
+/// Checks that the TLS configuration can be loaded.
 pub(crate) fn check() -> Result<(), TlsError> {
     config().map(drop)
 }
 
-/// Speaks TLS over a connection to this host.
+/// Performs the TLS handshake with `host`.
 pub(crate) async fn connect(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, TransportError> {
     connect_with(config()?, NAMES, host, stream).await
 }
 
-/// Like [`connect`], with a configuration of its own.
+/// Like [`connect`], with a custom configuration.
 pub(super) async fn connect_with(
     config: Arc<ClientConfig>,
     names: TlsSettingNames,

@@ -1,12 +1,12 @@
-//! An `http` or `https` URL, taken apart once: where to connect, what to ask for.
+//! Parses `http` and `https` URLs into an address and a request target.
 //!
-//! Only what posting needs; no user information, no fragments. Invariant: [`Url::target`] begins with `/` and can stand in a
+//! User information and fragments are not supported. Invariant: [`Url::target`] starts with `/` and is valid in a
 //! request line.
 
 use crate::host_port::{self, UrlHost};
 use std::fmt;
 
-/// The port of plain HTTP, and of HTTP over TLS.
+/// The default ports of HTTP and HTTPS.
 const PLAIN_PORT: u16 = 80;
 const SECURE_PORT: u16 = 443;
 
@@ -160,7 +160,7 @@ mod tests {
             let error = Url::parse(text).expect_err(text).to_string();
             assert!(error.contains(why), "{error}");
         }
-        let url = Url::parse("http://h?c").expect("it is one");
+        let url = Url::parse("http://h?c").expect("valid URL");
         assert!(url.join("a#b").is_err());
         assert_eq!(url.join("a?b").expect("it has a query").target(), "/a?c&b");
     }

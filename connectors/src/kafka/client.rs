@@ -1,4 +1,4 @@
-//! Consumers and producers whose blocking calls run on threads of their own, and whose errors name a cause and a remedy.
+//! Kafka client wrappers that run blocking calls on dedicated threads and report errors with a cause and a remedy.
 
 use super::config::KafkaConfig;
 use super::ffi;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// How long a request may take, with its retries.
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// For how long the failure of a broker explains the failure of a request.
+/// How long a broker failure is reported as the cause of failed requests.
 const FAILURE_TTL: Duration = Duration::from_secs(35);
 
 pub(super) struct KafkaContext {
@@ -62,7 +62,7 @@ impl KafkaContext {
         let has_tls = self.config.tls.is_some();
         let has_login = self.config.has_login;
         let (step, why) = match text {
-            // The access policy has refused it, and said why.
+            // An access policy violation has already been recorded with its reason.
             _ if !broker.contains(':') || text.contains("Permission denied") && self.failures.lock().contains_key(broker) => return,
             _ if text.starts_with("Failed to resolve") => (ProbeStep::Name, format!("{text}; check the host name")),
             _ if text.contains("certificate verify failed") => {
@@ -90,7 +90,7 @@ impl KafkaContext {
         self.note(broker, step, &why);
     }
 
-    /// Returns the recent failure that has come furthest, and the number of brokers that have one.
+    /// Returns the recent failure at the latest connection step, and the number of failing brokers.
     pub fn failure(&self) -> Option<(StepFailure, usize)> {
         let mut failures = self.failures.lock();
         failures.retain(|_, (at, _)| at.elapsed() < FAILURE_TTL);
@@ -227,7 +227,7 @@ impl<R: KafkaRole> KafkaClient<R> {
 
     /// Creates a client, which connects when it needs to.
     pub fn create(config: &KafkaConfig, own: &[(String, String)]) -> Result<Arc<Self>, StepFailure> {
-        // Its errors name the file and the cause, unlike OpenSSL's.
+        // Load the files with rustls first: its errors name the file and the cause, unlike OpenSSL's.
         if let Some(files) = config.tls.as_ref().filter(|files| files.ca.is_some()) {
             files.client().map_err(TransportError::from)?;
         }

@@ -1,4 +1,4 @@
-//! Translates the parameters of a connector into settings of librdkafka. Performs no I/O.
+//! Translates connector parameters into librdkafka settings. Performs no I/O.
 
 use crate::access::{AccessPolicy, AddressLimit, Resource};
 use crate::error::ConfigError;
@@ -55,7 +55,7 @@ pub(super) struct KafkaConfig {
     /// The topic in the URL.
     pub topic: Option<String>,
     common: ClientSettings,
-    /// They override the defaults of a source or sink.
+    /// User options, which override the defaults of a source or sink.
     pub options: ClientSettings,
 }
 
@@ -197,7 +197,7 @@ fn tls_settings(files: &TlsFiles) -> ClientSettings {
     settings
 }
 
-/// A registered connector gives them as `name=value`, separated by commas.
+/// Parses `options`: a map or, for registered connectors, comma-separated `name=value` pairs.
 fn options(settings: &ConnectorSettings) -> Result<ClientSettings, ConfigError> {
     let pair = |text: &str| text.split_once('=').map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()));
     let options = match settings.get("options") {

@@ -1,4 +1,4 @@
-//! The parameters and guarantees of the kind `kafka`.
+//! The parameters and guarantees of the `kafka` connector kind.
 
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::partitioned::{GROUP_ID, OUT_OF_RANGE, START};

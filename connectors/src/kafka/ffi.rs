@@ -1,5 +1,5 @@
-//! The parts of librdkafka that the `rdkafka` crate does not wrap: a check of every address that it connects to, batches
-//! from the queue of a partition with the offset of its end, and a callback for a producer's events.
+//! The parts of librdkafka that the `rdkafka` crate does not wrap: a connect callback that checks every address, batch
+//! reads from partition queues with their end offsets, and a producer event callback.
 #![allow(unsafe_code, reason = "calls of a C library")]
 
 use super::client::{KafkaClient, KafkaContext, KafkaRole};
@@ -26,7 +26,7 @@ pub(super) fn init_openssl() {
     unsafe { OPENSSL_init_crypto(NO_ATEXIT, null()) };
 }
 
-/// Gives a new client its brokers. The client must have been created without any.
+/// Adds the brokers to a new client, which must have been created without any.
 pub(super) fn add_brokers(client: &Client<KafkaContext>, brokers: &CStr) {
     // SAFETY: only broker threads read the callback, and the first of them starts after it is set. The configuration
     // is owned by the client, and `rd_kafka_conf` only returns it as `const`.
@@ -187,7 +187,7 @@ impl FetchedRecord<'_> {
         u64::try_from(self.fields().offset).unwrap_or(0)
     }
 
-    /// Returns `None` for a tombstone, and the description of an error.
+    /// Returns the payload, or the error description for an error. `None` for a tombstone.
     pub fn value(&self) -> Option<&[u8]> {
         // SAFETY: the message owns its payload.
         unsafe { bytes(self.fields().payload, self.fields().len) }

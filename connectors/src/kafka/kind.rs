@@ -1,4 +1,4 @@
-//! The kind `kafka`.
+//! The `kafka` connector kind.
 
 use super::client::{KafkaClient, KafkaConsumer};
 use super::config::{DISCOVERY_OPTION, KafkaConfig};
@@ -153,7 +153,7 @@ impl Probe for KafkaProbe {
                 return Err(ProbeStep::Topic.fails(format_args!("no topic matches {}", filter.text)));
             }
             if !listing.partitions.is_empty() {
-                // It reaches the leaders at their advertised addresses.
+                // This checks that the leaders are reachable at their advertised addresses.
                 log.offsets(&listing.partitions, StartPosition::Latest).await?;
             }
             if self.has_group && !listing.partitions.is_empty() {

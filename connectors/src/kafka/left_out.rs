@@ -1,4 +1,4 @@
-//! The kind `kafka` in a build without it: programs that use it can be checked, and run on files.
+//! A stub for builds without the `kafka` feature. Programs that use Kafka can still be checked and run on files.
 
 use super::declaration::KAFKA;
 use crate::client_identity::ClientIdentity;

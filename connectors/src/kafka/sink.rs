@@ -30,7 +30,7 @@ pub(super) struct KafkaSinkSetup {
     pub transactions: Option<(String, WriterName)>,
     pub permit: PermitCheck,
     pub registry: Option<RegistryConfig>,
-    /// By `.to`: its topic unless that depends on the record, and its framing unless it has another format.
+    /// For each `.to`: its topic if that is fixed, and its framing if it uses a registry format.
     pub targets: Vec<(Option<Arc<str>>, Option<OutputFraming>)>,
     pub taken_over: Vec<Output>,
     connect_timeout: Option<Duration>,
@@ -113,7 +113,7 @@ impl KafkaSinkSetup {
         Ok(Destination { topic, options })
     }
 
-    /// Returns how an output is framed. One of an earlier program may have no `.to` any more.
+    /// Returns how an output is framed. An output of an earlier program version may no longer have a `.to`.
     pub fn framing(&self, output: &Output) -> Option<&OutputFraming> {
         static BY_SUBJECT: OutputFraming = OutputFraming { format: None, fields: Vec::new() };
         let [kind, index] = output.options.to_bytes();

@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The records that are taken from a partition at a time.
+/// The maximum number of records per read from a partition.
 const READ_RECORDS: usize = 1024;
-/// What all partitions together may prefetch, unless there are very many.
+/// The total prefetch budget. Per-partition minimums can exceed it if there are many partitions.
 const PREFETCH_KIB: usize = 64 << 10;
 const PREFETCH_RECORDS: usize = 200_000;
 
@@ -87,7 +87,7 @@ impl LogServer for KafkaServer {
             ("queued.min.messages", &(PREFETCH_RECORDS / partitions).max(1000)),
             ("max.partition.fetch.bytes", &(queue_kib.min(1024) << 10)),
             ("fetch.max.bytes", &(50 << 20)),
-            // A partition whose queue has room again waits for both.
+            // Both settings delay refilling a partition's queue.
             ("fetch.queue.backoff.ms", &10),
             ("fetch.wait.max.ms", &100),
         ]));
@@ -117,7 +117,7 @@ pub(super) fn partition_list(
     Ok(list)
 }
 
-/// Returns the offsets in an answer, in the order of `partitions`.
+/// Returns the offsets in a response, in the order of `partitions`.
 fn offsets_of(list: &TopicPartitionList, partitions: &[PartitionId]) -> KafkaResult<Vec<Option<u64>>> {
     let elements = list.elements();
     let mut found = HashMap::new();

@@ -171,7 +171,7 @@ impl TopicWriter {
         Ok(())
     }
 
-    /// Writes a batch. What is left in it afterwards has to be written again.
+    /// Writes a batch. Outputs that remain in it must be retried.
     async fn write_batch(
         &mut self,
         session: &ProducerSession,
@@ -269,7 +269,7 @@ impl TopicWriter {
         Ok(Vec::new())
     }
 
-    /// Confirms what was written, and refuses what can never be.
+    /// Confirms the written outputs, and rejects those that failed permanently.
     async fn settle_failures(
         &self,
         session: &ProducerSession,
@@ -361,7 +361,7 @@ impl ProducerSession {
         }
     }
 
-    /// Waits for an answer of the brokers, and reports a stall while it is overdue.
+    /// Waits for a broker response, and reports a stall while it is overdue.
     async fn watch<T>(&self, answer: impl Future<Output = T>, queue: &SinkQueue) -> T {
         let mut answer = std::pin::pin!(answer);
         loop {
@@ -373,7 +373,7 @@ impl ProducerSession {
         }
     }
 
-    /// librdkafka can overrun its own timeout without end after a broker has restarted.
+    /// Enforces a timeout, because librdkafka can overrun its own indefinitely after a broker restart.
     async fn end_transaction(&self, end: impl Future<Output = KafkaResult<()>>, queue: &SinkQueue) -> KafkaResult<()> {
         let ended = timeout(TRANSACTION_LIMIT, self.watch(end, queue)).await;
         ended.unwrap_or(Err(KafkaError::Global(Code::OperationTimedOut)))

@@ -16,7 +16,7 @@ const SLACK: Duration = Duration::from_millis(500);
 const REFILL_PER_MESSAGE: Duration = Duration::from_millis(10);
 /// This many messages in one sample may be a backlog that is still filling a large window.
 const BURST_MESSAGES: u32 = 250;
-/// A sample with a burst counts this many times less.
+/// The factor by which a sample with a burst is discounted.
 const BURST_DIVISOR: u32 = 10;
 /// A broker whose window has been full for this long may have queued messages.
 const STALL: Duration = Duration::from_secs(2);

@@ -23,13 +23,13 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// The size of a read buffer. Received payloads are slices of it, and keep all of it alive.
 const READ_BYTES: usize = 16 << 10;
-/// No further request joins a write of this size.
+/// Requests are batched into one write until it reaches this size.
 const WRITE_BYTES: usize = 64 << 10;
 
 trait BrokerStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> BrokerStream for S {}
 
-/// Sends CONNECT to one address of the broker, and waits for the answer.
+/// Sends CONNECT to one address of the broker, and waits for CONNACK.
 pub(super) async fn open(
     options: &ClientOptions,
     address: SocketAddr,
@@ -46,7 +46,7 @@ pub(super) async fn open(
     };
     let allowed = accepted.receive_maximum.unwrap_or(u16::MAX).into();
     connection.in_flight_limit = connection.in_flight_limit.min(allowed).max(1);
-    // A broker that asks for a keep-alive of 0 needs no pings, but they still detect its death.
+    // A keep-alive of 0 makes pings optional, but they still detect a dead broker.
     connection.keep_alive = accepted.keep_alive.filter(|time| !time.is_zero()).unwrap_or(connection.keep_alive);
     connection.schedule_ping();
     Ok((requests, connection, accepted))
@@ -71,9 +71,9 @@ pub(crate) struct Connection {
     events: VecDeque<LinkEvent>,
     /// Reported after the events.
     failure: Option<ConnectionLoss>,
-    /// After a failed write, what the broker sent before it closed is still read: its answers, and its reason.
+    /// After a failed write, reading continues, to get the broker's last acknowledgements and its disconnect reason.
     can_write: bool,
-    /// The packet ids of the publishes that are not answered.
+    /// The packet ids of unacknowledged publishes.
     in_flight: HashSet<u16>,
     in_flight_limit: usize,
     last_packet_id: u16,
@@ -196,7 +196,7 @@ impl Connection {
         Ok(())
     }
 
-    /// There is always one, because requests are taken only below the limit on publishes in flight.
+    /// Returns an unused packet id. One exists, because requests are dequeued only below the in-flight limit.
     fn free_packet_id(&mut self) -> u16 {
         loop {
             self.last_packet_id = self.last_packet_id.checked_add(1).unwrap_or(1);
@@ -235,12 +235,12 @@ impl Connection {
         timeout(limit, self.stream.flush()).await.map_err(stalled)?
     }
 
-    /// Would the next poll wait for the network?
+    /// Returns whether the next poll would wait for the network.
     pub(crate) fn is_drained(&self) -> bool {
         self.events.is_empty()
     }
 
-    /// The time between pings; the broker may have asked for another than ours.
+    /// Returns the ping interval, which the broker may have overridden.
     pub(crate) fn keep_alive(&self) -> Duration {
         self.keep_alive
     }
@@ -265,8 +265,8 @@ pub(crate) struct ConnectionClosed;
 pub(crate) struct Requests(mpsc::Sender<Request>);
 
 impl Requests {
-    /// Subscribes to all of these filters at once. Retained messages come, if they are wanted, with a new subscription only, not
-    /// with each one that is repeated; with 3.1.1 they come each time.
+    /// Subscribes to all filters in one request. If retained messages are requested, MQTT 5 sends them only for a new
+    /// subscription, whereas 3.1.1 sends them on every resubscription.
     pub(super) async fn subscribe(&self, request: SubscribeRequest) -> Result<(), ConnectionClosed> {
         if request.filters.is_empty() || !request.filters.iter().all(|(filter, _)| valid_filter(filter)) {
             return Err(ConnectionClosed);
@@ -286,7 +286,7 @@ impl Requests {
         Ok(())
     }
 
-    /// Publishes an output. `mark`: what its echo is recognised by.
+    /// Publishes an output. `mark` identifies its echo.
     pub(crate) async fn publish(&self, output: Output, mark: Option<String>) -> Result<(), ConnectionClosed> {
         if !valid_topic(&output.topic) {
             return Err(ConnectionClosed);
@@ -294,7 +294,7 @@ impl Requests {
         self.send(Request::Publish(output, mark)).await
     }
 
-    /// Asks for the end of the connection.
+    /// Queues a DISCONNECT.
     pub(crate) async fn disconnect(&self) -> Result<(), ConnectionClosed> {
         self.send(Request::Disconnect).await
     }
@@ -322,7 +322,7 @@ mod tests {
         ClientOptions::new(&MqttConfig::new(address.clone(), "client"), &address, terms).unwrap()
     }
 
-    /// Returns a connection with three queued publishes, and the broker's end, which buffers so many bytes.
+    /// Returns a connection with three queued publishes, and the broker's end, which buffers `buffer` bytes.
     async fn publishing(buffer: usize) -> (Connection, DuplexStream) {
         let (own, broker) = duplex(buffer);
         let (requests, connection) = Connection::new(Box::new(own), &options(Address::new("localhost", 1883)), 3);

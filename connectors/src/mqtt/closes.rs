@@ -1,16 +1,19 @@
-//! Finds the output that a broker answers by closing the connection.
+//! Isolates a poison output, which makes the broker close the connection.
 //!
-//! With protocol 3.1.1 that is the only way to refuse one: a topic that is forbidden, a packet that is too large. With version 5
-//! many brokers do it as well. Such an output would come first over every new connection, and nothing behind it would go out.
+//! In MQTT 3.1.1, closing is the only way to reject a publish, for example for a forbidden topic or an oversized
+//! packet. Many MQTT 5 brokers do the same. Such an output would be resent first on every connection and block all
+//! later ones.
 //!
 //! ```text
-//!   outputs 1 to 9 under way ── closed ── again ── closed: 1 alone ── answered: 2 and 3 ── answered: 4 to 7 ── closed: 4 alone ──
+//!   outputs 1 to 9 in flight ── closed ── again ── closed: 1 alone ── answered: 2 and 3 ── answered: 4 to 7 ── closed: 4 alone ──
 //!   answered: 5 and 6 ── closed: 5 alone ── closed: 5 alone ── closed, and a pause: 5 alone ── closed: 5 is refused
 //! ```
-//! A close may take answers with it. That is why those before the cause are tried, too, and why more and more go at a time. The
-//! pause tells the cause from a connection that is closed whatever is sent, as when another client uses the client id.
+//! A close can lose acknowledgements, so the outputs before the poison one are retried too, in a growing window. The
+//! pause distinguishes a poison output from a connection that closes regardless of what is sent, as when another client
+//! uses the same client id.
 //!
-//! What is larger and goes to the same topic is refused for a while without another trial, because it holds up everything else.
+//! Outputs to the same topic that are at least as large are then rejected for a while without a trial, because trials
+//! block all other outputs.
 //!
 //! Pure: no I/O; time is an argument. Invariant: an output is refused only if it was sent alone and the connection was closed.
 
@@ -18,34 +21,34 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long nothing is sent before the last trial. Another client that lost the client id to us is back much sooner.
+/// The pause before the last trial. A client that competes for the client id reconnects much sooner.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long outputs like a refused one are refused without a trial.
+/// How long similar outputs are rejected without a trial.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// Topics that are remembered at the most.
+/// The maximum number of topics with cached rejections.
 const TOPIC_LIMIT: usize = 1000;
-/// The fewest trials of an output: one could be chance.
+/// The minimum number of trials per output. A single close could be a coincidence.
 const FEWEST_TRIALS: u32 = 2;
 
-/// Outputs that a broker has not answered before it closed the connection.
+/// The range of unacknowledged outputs when the broker closed the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct UnderWay {
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
 }
 
-/// An output that may be the cause.
+/// An output that may have caused the close.
 #[derive(Debug)]
 struct Suspect {
     ticket: u64,
-    /// How often the connection was closed when it was the only one under way.
+    /// The number of closes while it was the only output in flight.
     closes: u32,
 }
 
-/// What was refused at a topic.
+/// A cached rejection for a topic.
 #[derive(Debug)]
 struct RefusedSize {
-    /// The smallest output.
+    /// The size of the smallest rejected output.
     bytes: usize,
     until: Instant,
 }
@@ -54,11 +57,11 @@ struct RefusedSize {
 pub(crate) struct CloseWatch {
     trials: u32,
     suspect: Option<Suspect>,
-    /// The newest output that was under way when the connection was closed, until it is answered.
+    /// The newest output in flight at a close. Cleared once it is acknowledged.
     last_accused: Option<u64>,
-    /// How many outputs may be under way.
+    /// The maximum number of outputs in flight.
     limit: usize,
-    /// Nothing is sent before this, while there is a trial.
+    /// The end of the pause before the last trial.
     quiet_until: Option<Instant>,
     refused: HashMap<Arc<str>, RefusedSize>,
 }
@@ -75,10 +78,10 @@ impl CloseWatch {
         }
     }
 
-    /// The broker closed the connection with these outputs under way. True if it was only one, and that is the cause.
+    /// Records a close with these outputs in flight. Returns `true` if a single output is now confirmed as the cause.
     pub(crate) fn closed(&mut self, under_way: Option<UnderWay>) -> bool {
         let Some(UnderWay { oldest, newest }) = under_way else {
-            // Closed without an output: whatever the cause is, it is none of them.
+            // Nothing was in flight, so no output caused the close.
             self.other_cause();
             return false;
         };
@@ -88,25 +91,25 @@ impl CloseWatch {
             return true;
         }
         self.suspect = Some(Suspect { ticket: oldest, closes });
-        // Once may be chance, and the others need not suffer from it.
+        // Throttle only from the second close on, because the first may be a coincidence.
         if self.last_accused.replace(newest.max(self.last_accused.unwrap_or(0))).is_some() {
             self.limit = 1;
         }
         false
     }
 
-    /// No output is the cause of how the connection ended, or was not made.
+    /// Resets the search after a connection failure that no output caused.
     pub(crate) fn other_cause(&mut self) {
         (self.suspect, self.last_accused, self.limit) = (None, None, usize::MAX);
     }
 
-    /// A new connection begins.
+    /// Records a new connection.
     pub(crate) fn connected(&mut self, now: Instant) {
         let is_last_trial = self.suspect.as_ref().is_some_and(|suspect| suspect.closes + 1 >= self.trials);
         self.quiet_until = is_last_trial.then(|| now + PAUSE);
     }
 
-    /// An output was answered, or is not sent any more.
+    /// Records that an output was acknowledged or abandoned.
     pub(crate) fn finished(&mut self, ticket: u64) {
         self.suspect.take_if(|suspect| suspect.ticket == ticket);
         self.limit = self.limit.saturating_add(1);
@@ -115,22 +118,22 @@ impl CloseWatch {
         }
     }
 
-    /// Do some outputs wait although the broker would take them?
+    /// Returns whether the search is limiting the outputs in flight.
     pub(crate) fn is_limited(&self) -> bool {
         self.limit < usize::MAX
     }
 
-    /// May another output be sent while so many are under way?
+    /// Returns whether another output may be sent, given the number in flight.
     pub(crate) fn has_room(&self, under_way: usize) -> bool {
         under_way < self.limit
     }
 
-    /// When the next output may be sent, if that is later than now.
+    /// Returns the end of the current pause, if any.
     pub(crate) fn quiet_until(&self, now: Instant) -> Option<Instant> {
         self.quiet_until.filter(|until| *until > now)
     }
 
-    /// Remembers what was refused.
+    /// Caches a rejection.
     pub(crate) fn remember(&mut self, topic: Arc<str>, bytes: usize, now: Instant) {
         self.refused.retain(|_, refused| refused.until > now);
         if self.refused.len() < TOPIC_LIMIT || self.refused.contains_key(&topic) {
@@ -140,7 +143,7 @@ impl CloseWatch {
         }
     }
 
-    /// Would the broker close the connection again for an output of this size to this topic?
+    /// Returns whether a cached rejection covers an output of this size to this topic.
     pub(crate) fn is_refused(&self, topic: &str, bytes: usize, now: Instant) -> bool {
         self.refused.get(topic).is_some_and(|refused| bytes >= refused.bytes && refused.until > now)
     }
@@ -178,7 +181,7 @@ mod tests {
         let mut oldest = 1;
         let mut closes = 0;
         loop {
-            // In each round trip as many are answered as may be under way, or the cause is among them.
+            // Each round trip acknowledges a full window, unless the window contains the poison output.
             let newest = |watch: &CloseWatch| oldest + (watch.limit.min(1024) as u64) - 1;
             let newest = newest(&watch);
             if newest < CAUSE {

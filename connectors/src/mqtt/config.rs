@@ -1,4 +1,4 @@
-//! What a source or a sink needs to know: broker addresses, identity, limits.
+//! MQTT source and sink configuration: broker addresses, identity and limits.
 //!
 //! Plain data with the documented defaults; nothing here opens a connection.
 
@@ -42,7 +42,7 @@ impl Address {
         Self { host: host.into(), port, secure: false, limit: AddressLimit::default() }
     }
 
-    /// What a connection to it uses.
+    /// Returns the resource to check against the access policy.
     fn resource(&mut self) -> Resource<'_> {
         Resource::Server { host: &self.host, port: self.port, limit: &mut self.limit }
     }
@@ -167,7 +167,7 @@ impl MqttConfig {
         }
     }
 
-    /// All that connections to the broker use.
+    /// Returns the resources to check against the access policy.
     pub(super) fn resources(&mut self) -> Vec<Resource<'_>> {
         self.addresses.iter_mut().map(Address::resource).chain(self.tls.resources()).collect()
     }

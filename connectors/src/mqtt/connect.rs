@@ -1,11 +1,11 @@
-//! Makes a connection to a broker, whichever of the addresses of its name answers.
+//! Connects to a broker at any reachable address of its host name.
 //!
 //! Connecting to an unresponsive address can take minutes to time out, so a slow attempt probes all addresses:
 //!
 //! ```text
 //!   CONNECT to the first ── CONNACK: done
-//!          └── nothing for a while: who takes a connection? ── nobody: lost
-//!                                                          ├── the first: it may take its time for the CONNACK
+//!          └── no response yet: which address accepts TCP? ─── none: fail
+//!                                                          ├── the first: keep waiting for its CONNACK
 //!                                                          └── another: CONNECT to that one
 //! ```
 
@@ -20,21 +20,22 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long one attempt waits for the addresses of a name.
+/// The DNS timeout per attempt.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
-/// How long a broker may be silent before it is looked whether it is there.
+/// How long to wait for CONNACK before probing whether the broker is reachable.
 const SILENCE: Duration = Duration::from_secs(3);
-/// The same if its name has other addresses.
+/// The probe delay if the host name has several addresses.
 const SILENCE_OF_ONE: Duration = Duration::from_secs(1);
-/// How long an address may take to take a connection.
+/// The TCP connect timeout of a probe.
 const REACH_LIMIT: Duration = Duration::from_secs(2);
-/// How long a broker that is there may take for its CONNACK: it may ask others who a user is.
+/// The CONNACK timeout for a reachable broker, which may be waiting for an external authentication service.
 const CONNACK_LIMIT: Duration = Duration::from_secs(60);
 
 /// A connection that the broker has accepted.
 type Connected = (Requests, Connection, Accepted);
 
-/// Makes a connection: the broker has accepted it, and nothing is queued so far, for its limits apply to all that follows.
+/// Connects and waits for CONNACK. Nothing is queued before then, because the broker's limits apply to all later
+/// packets.
 pub(crate) async fn connect(options: ClientOptions, queue: usize) -> Result<Connected, ConnectionLoss> {
     let host = options.address.host.as_str();
     match timeout(LOOKUP_LIMIT, name_lookup::addresses(host, options.address.port)).await {
@@ -82,7 +83,8 @@ async fn connect_to_any(
     ended.unwrap_or_else(|_| Err(ConnectionLoss::other(silent())))
 }
 
-/// The first in this order that takes a connection, which ends at once. All are asked at the same time.
+/// Probes all addresses concurrently, and returns the first in list order that accepts a TCP connection. Probe
+/// connections are closed immediately.
 async fn first_that_answers(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     let ask = |address: &SocketAddr| tokio::spawn(timeout(REACH_LIMIT, TcpStream::connect(*address)));
     let asked: Vec<_> = addresses.iter().map(ask).collect();
@@ -113,7 +115,7 @@ mod tests {
         let port = listener.local_addr().expect("it is bound").port();
         thread::spawn(move || {
             for mut client in listener.incoming().flatten() {
-                // Who only looks whether there is a broker sends nothing.
+                // A reachability probe sends nothing.
                 if client.read(&mut [0; 1000]).is_ok_and(|read| read > 0) {
                     client.write_all(&[0x20, 3, 0, 0, 0]).expect("the client waits for it");
                 }
@@ -142,6 +144,6 @@ mod tests {
             }
             Ok::<_, ([SocketAddr; 2], ConnectionLoss)>(())
         });
-        connected.expect("threads can be started").expect("the living one is found");
+        connected.expect("threads can be started").expect("connects to the live address");
     }
 }

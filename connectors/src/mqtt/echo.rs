@@ -1,14 +1,15 @@
-//! The second client of a sink whose outputs are to arrive once. It subscribes to them, and so learns which the broker has.
+//! The second client of an exactly-once sink. It subscribes to the sink's outputs to learn which ones the broker has
+//! received.
 //!
 //! ```text
 //!   publisher connected ─ permit ─ echo client connected ─ permit ─ subscribed ─ marker sent ─ marker back ─ the rest is published
 //! ```
-//! The new connection of the publisher cuts the one before off: what the broker has of it stands in the queue of the echo client,
-//! in front of the marker. That queue outlives connections, because echoes are acknowledged only when no later run will be given
-//! their outputs. A broker that limits unacknowledged messages sends the queue in parts: each part is confirmed, left out of the
-//! next checkpoint and then acknowledged, which makes room for the next.
+//! The publisher's new connection fences its previous one, so everything that the broker received on the old connection
+//! precedes the marker in the echo client's queue. That queue outlives connections, because an echo is acknowledged
+//! only when no later run can replay its output. A broker that limits unacknowledged messages sends the queue in parts.
+//! Each part is confirmed, omitted from the next checkpoint and then acknowledged, which makes room for the next.
 //!
-//! Invariant: nothing is acknowledged or published before the permit is given for both connections.
+//! Invariant: nothing is acknowledged or published until both connections have the permit.
 
 use super::client::{Connection, Requests};
 use super::config::EchoConfig;
@@ -33,31 +34,31 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Requests on their way to the connection (acknowledgements, mostly).
+/// The capacity of the request queue, which mostly holds acknowledgements.
 const REQUEST_QUEUE: usize = 256;
 /// Packet ids for our own requests: subscriptions, and one marker.
 const PACKET_IDS: u16 = 16;
-/// How long the broker may take from the subscription to the return of the marker. Up to 65 535 echoes come before it.
+/// The timeout from subscribing until the marker is echoed. Up to 65 535 echoes precede it.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// How often the echoes that have arrived before the marker are confirmed.
 const CATCH_UP_STEP: Duration = Duration::from_millis(10);
 /// A broker that sends nothing for this long, although the marker is due, is waiting for acknowledgements.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
-/// Time between two looks at whether outputs come back.
+/// The interval between checks for missing echoes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Markers go to this topic, with the client id of the publisher behind it.
+/// The prefix of the marker topic, followed by the publisher's client id.
 const MARKER_TOPIC: &str = "rarog/marker/";
 
-/// What the side that is polled tells the side that asks.
+/// Notifications from `EchoConnection` to `EchoRequests`.
 #[derive(Default)]
 struct EchoSignals {
     subscribed: Notify,
-    /// The marker is back.
+    /// Notified when the marker is echoed.
     marked: Notify,
     disconnected: Notify,
 }
 
-/// The side of the echo client that is polled.
+/// The receiving half of the echo client.
 pub(super) struct EchoConnection {
     connection: Connection,
     subscriptions: Subscriptions,
@@ -65,19 +66,19 @@ pub(super) struct EchoConnection {
     signals: Arc<EchoSignals>,
 }
 
-/// The side of the echo client that asks.
+/// The sending half of the echo client.
 pub(super) struct EchoRequests {
     client: Requests,
     marker: Output,
     signals: Arc<EchoSignals>,
-    /// Had the broker kept its session?
+    /// Whether the broker resumed the session.
     pub(super) session_present: bool,
 }
 
-/// Asks for the subscriptions.
+/// A future that sends the subscription requests.
 pub(super) type Subscribing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The options of the echo client of a publisher with these.
+/// Derives the echo client's options from the publisher's.
 pub(super) fn options(of_publisher: &ClientOptions, config: &EchoConfig) -> ClientOptions {
     let terms = SessionTerms {
         clean_start: false,
@@ -88,7 +89,7 @@ pub(super) fn options(of_publisher: &ClientOptions, config: &EchoConfig) -> Clie
     of_publisher.of_client(&config.client_id, terms)
 }
 
-/// Connects, once the publisher of this name is connected.
+/// Connects the echo client. The publisher must already be connected.
 pub(super) async fn open(
     config: &EchoConfig,
     publisher: &str,
@@ -133,7 +134,8 @@ pub(super) async fn open(
     ))
 }
 
-/// What is to be subscribed: the topics of all outputs, those included that a former program has left, and that of the marker.
+/// Returns the filters to subscribe to: the marker topic and all output topics, including those of outputs inherited
+/// from an earlier program.
 fn filters(shared: &SharedOutputQueue, config: &EchoConfig, marker: &str) -> Vec<(String, Qos)> {
     let is_covered = |topic: &str| config.filters.iter().any(|filter| topic::matches(filter, topic));
     let left: BTreeSet<String> = shared.inner.lock().topics(|topic| !is_covered(topic));
@@ -142,7 +144,7 @@ fn filters(shared: &SharedOutputQueue, config: &EchoConfig, marker: &str) -> Vec
 }
 
 impl EchoRequests {
-    /// Subscribes, and returns when everything has come back that the broker has of earlier connections.
+    /// Subscribes, and waits for the echoes of everything published on earlier connections.
     pub(super) async fn catch_up(&self, subscribing: Subscribing) -> Result<(), ConnectionLoss> {
         let EchoRequests { client, marker, signals, .. } = self;
         let caught_up = async {
@@ -161,7 +163,7 @@ impl EchoRequests {
         timeout(CATCH_UP_LIMIT, caught_up).await.map_err(late)
     }
 
-    /// Acknowledges echoes that nobody needs, until the sink is to disconnect.
+    /// Acknowledges echoes that are no longer needed, until the sink disconnects.
     pub(super) async fn acknowledge(&self, shared: &SharedOutputQueue) {
         loop {
             let (settled, is_last) = shared.inner.lock().settled_echoes();
@@ -176,7 +178,7 @@ impl EchoRequests {
         }
     }
 
-    /// Sees whether everything comes back that the broker confirms, and says so if not.
+    /// Checks that all confirmed outputs are echoed, and warns otherwise.
     pub(super) async fn watch(&self, shared: &SharedOutputQueue, status: &LinkWatch) {
         loop {
             shared.confirmed.notified().await;
@@ -196,7 +198,7 @@ impl EchoRequests {
         }
     }
 
-    /// Ends the connection when all that was asked for is on its way.
+    /// Disconnects after all queued requests are written.
     pub(super) async fn disconnect(&self) {
         if self.client.disconnect().await.is_ok() {
             self.signals.disconnected.notified().await;
@@ -227,7 +229,7 @@ pub(super) async fn confirm_early(shared: &SharedOutputQueue, status: &LinkWatch
     }
 }
 
-/// Publishes a marker, and returns when it is back.
+/// Publishes a marker and waits for its echo.
 async fn send_marker(client: &Requests, marker: &Output, signals: &EchoSignals) {
     // Fails only if the connection is gone, which ends the wait as well.
     drop(client.publish(marker.clone(), None).await);
@@ -235,7 +237,7 @@ async fn send_marker(client: &Requests, marker: &Output, signals: &EchoSignals) 
 }
 
 impl EchoConnection {
-    /// Takes what comes in until the connection is lost.
+    /// Processes incoming packets until the connection is lost.
     pub(super) async fn hold(mut self, shared: &SharedOutputQueue) -> ConnectionLoss {
         loop {
             let refusal = match self.connection.poll().await {
@@ -269,7 +271,7 @@ impl EchoConnection {
         }
     }
 
-    /// Some subscriptions were made; why that is not enough, if so.
+    /// Handles a SUBACK. Returns an error message if the broker downgraded the QoS.
     fn granted(&mut self, granted: &[Qos]) -> Option<String> {
         let less = self.subscriptions.granted(granted);
         if self.subscriptions.are_complete() {

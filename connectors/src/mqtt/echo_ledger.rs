@@ -1,47 +1,48 @@
-//! The outputs that a broker has, as it tells by sending them back: their *echoes*.
+//! Tracks *echoes*: outputs that the broker sends back, which proves that it received them.
 //!
 //! ```text
-//!   sent ──> needed ─────────────────── forgotten: no later run will be given the output
+//!   sent ──> needed ─────────────────── forgotten: no later run can replay the output
 //!   echo ──> unacknowledged, in order ── acknowledged from the front, up to the first that is needed
 //! ```
-//! A broker that confirms an output and does not send it back is found out: a marker that was published later overtakes none of them.
+//! A marker never overtakes earlier outputs, so it reveals outputs that were confirmed but not echoed.
 //!
-//! An echo that is not acknowledged comes again over the next connection. Acknowledgements go in the order of arrival, as the
-//! protocol asks. So the packet ids in use lie together, and a broker that counts them up gives none away twice.
+//! An unacknowledged echo is redelivered on the next connection. Acknowledgements are sent in arrival order, as the
+//! protocol requires. The packet ids in use are therefore contiguous, and a broker that assigns them sequentially never
+//! reuses a live one.
 //!
 //! Pure. Invariant: the echo of an output is acknowledged only when the output is forgotten.
 
 use std::collections::{HashSet, VecDeque};
 
-/// A message that came back, or that somebody else has published.
+/// An echo, or a message from another publisher.
 #[derive(Debug)]
 struct Echo {
     packet_id: u16,
-    /// The tag of the output; `None`: it is none of ours.
+    /// The output's tag, or `None` for another publisher's message.
     tag: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(crate) struct EchoLedger {
-    /// Who publishes: outputs of others have another name.
+    /// The publisher's name, which distinguishes its outputs from those of others.
     publisher: String,
     needed: HashSet<u64>,
     unacknowledged: VecDeque<Echo>,
-    /// Those that are needed and have come back over this connection.
+    /// The needed outputs that were echoed on this connection.
     returned: HashSet<u64>,
-    /// Those that were confirmed over this connection and have not come back so far.
+    /// The outputs that were confirmed on this connection but not yet echoed.
     missing: HashSet<u64>,
     /// Whether a message has arrived since [`EchoLedger::take_news`].
     has_news: bool,
 }
 
-/// What an output carries so that its echo is recognised.
+/// Returns the property value that identifies an output's echo.
 pub(crate) fn mark(publisher: &str, tag: u64) -> String {
     format!("{publisher} {tag}")
 }
 
 impl EchoLedger {
-    /// Nothing is sent so far by this client.
+    /// Creates an empty ledger.
     pub(crate) fn new(publisher: &str) -> EchoLedger {
         EchoLedger {
             publisher: publisher.to_owned(),
@@ -53,17 +54,17 @@ impl EchoLedger {
         }
     }
 
-    /// The tag of the output that carries this; `None`: it is none of ours.
+    /// Extracts the output tag from a mark. Returns `None` for another publisher's mark.
     pub(crate) fn tag(&self, mark: &str) -> Option<u64> {
         mark.strip_prefix(&*self.publisher)?.strip_prefix(' ')?.parse().ok()
     }
 
-    /// An output is to be sent.
+    /// Records an output that is about to be sent.
     pub(crate) fn sent(&mut self, tag: u64) {
         self.needed.insert(tag);
     }
 
-    /// No later run will be given these outputs.
+    /// Releases outputs that no later run can replay.
     pub(crate) fn forget(&mut self, tags: &[u64]) {
         for tag in tags {
             self.needed.remove(tag);
@@ -71,31 +72,32 @@ impl EchoLedger {
         }
     }
 
-    /// The broker has confirmed an output.
+    /// Records that the broker confirmed an output.
     pub(crate) fn confirmed(&mut self, tag: u64) {
         if !self.returned.contains(&tag) {
             self.missing.insert(tag);
         }
     }
 
-    /// The outputs that have to come back before a marker that is published now.
+    /// Returns the outputs whose echoes must precede a marker that is published now.
     pub(crate) fn missing(&self) -> HashSet<u64> {
         self.missing.clone()
     }
 
-    /// A marker is back that was published when these were missing: how many still are. They are not asked for again.
+    /// Called when a marker is echoed, with the outputs that were missing when it was published. Stops tracking those
+    /// that are still missing and returns their count.
     pub(crate) fn give_up(&mut self, missing: &HashSet<u64>) -> usize {
         missing.iter().filter(|tag| self.missing.remove(tag)).count()
     }
 
-    /// A new connection: what is not acknowledged comes again.
+    /// Resets the state for a new connection, on which unacknowledged echoes are redelivered.
     pub(crate) fn restart(&mut self) {
         self.unacknowledged.clear();
         self.returned.clear();
         self.missing.clear();
     }
 
-    /// A message has come that waits for its acknowledgement.
+    /// Records a message that needs an acknowledgement.
     pub(crate) fn arrived(&mut self, packet_id: u16, tag: Option<u64>) {
         self.unacknowledged.push_back(Echo { packet_id, tag });
         self.has_news = true;
@@ -112,19 +114,19 @@ impl EchoLedger {
         std::mem::take(&mut self.has_news)
     }
 
-    /// Forgets the outputs that have come back, although a later run may be given them. Returns whether there were any.
+    /// Releases the echoed outputs, although a later run may replay them. Returns whether there were any.
     pub(crate) fn forget_returned(&mut self) -> bool {
         let returned: Vec<u64> = self.returned.iter().copied().collect();
         self.forget(&returned);
         !returned.is_empty()
     }
 
-    /// Has the output come back over this connection?
+    /// Returns whether the output was echoed on this connection.
     pub(crate) fn is_present(&self, tag: u64) -> bool {
         self.returned.contains(&tag)
     }
 
-    /// The messages that are to be acknowledged now, once each.
+    /// Removes and returns the packet ids that can be acknowledged now.
     pub(crate) fn settle(&mut self) -> Vec<u16> {
         let is_needed = |echo: &Echo| echo.tag.is_some_and(|tag| self.needed.contains(&tag));
         let settled = self.unacknowledged.iter().position(is_needed).unwrap_or(self.unacknowledged.len());
@@ -150,11 +152,11 @@ mod tests {
         ledger.forget(&[6]);
         assert_eq!(ledger.settle(), [0; 0], "one before it is needed");
         ledger.forget(&[5]);
-        assert_eq!(ledger.settle(), [2, 3, 4, 5], "also what nobody has sent");
+        assert_eq!(ledger.settle(), [2, 3, 4, 5], "includes unknown tags");
         assert!(ledger.is_present(7) && !ledger.is_present(6));
         ledger.restart();
         ledger.forget(&[7]);
-        assert_eq!(ledger.settle(), [0; 0], "it comes again");
+        assert_eq!(ledger.settle(), [0; 0], "it will be redelivered");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What happens on a connection, for both versions of the protocol.
+//! Connection events, common to both protocol versions.
 
 use super::encoding::Qos;
 use super::loss::ConnectionLoss;
@@ -9,34 +9,34 @@ use std::time::Duration;
 
 const UNEXPECTED: &str = "the broker sent a packet that is only for servers or for QoS 2";
 
-/// What the broker said when it accepted a connection.
+/// The contents of a successful CONNACK.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) session_present: bool,
-    /// How long it keeps the session, if it names another time than the one asked for.
+    /// The session expiry, if the broker overrides it.
     pub(crate) session_expiry: Option<Duration>,
-    /// The time between pings, if it asks for another.
+    /// The keep-alive interval, if the broker overrides it.
     pub(crate) keep_alive: Option<Duration>,
     pub(crate) limits: PublishLimits,
-    /// Its limit on publishes in flight, if it names one.
+    /// The broker's limit on publishes in flight, if any.
     pub(crate) receive_maximum: Option<u16>,
-    /// Whether it supports shared subscriptions. MQTT 3.1.1 does not say.
+    /// Whether the broker supports shared subscriptions. Unknown with MQTT 3.1.1.
     pub(crate) shared_subscriptions: Option<bool>,
     pub(crate) has_subscription_ids: bool,
 }
 
-/// What a broker says that it does not take.
+/// The publish restrictions that a broker advertises.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PublishLimits {
-    /// Larger packets.
+    /// The maximum packet size.
     pub(crate) packet_bytes: Option<u32>,
-    /// QoS 1.
+    /// Whether QoS 1 is unsupported.
     pub(crate) only_qos_0: bool,
-    /// Retained messages.
+    /// Whether retained messages are unsupported.
     pub(crate) no_retain: bool,
 }
 
-/// A message as it came.
+/// An incoming PUBLISH.
 #[derive(Debug)]
 pub(crate) struct ReceivedMessage {
     pub(crate) topic: Bytes,
@@ -50,29 +50,29 @@ pub(crate) struct ReceivedMessage {
     pub(crate) user_properties: Vec<(String, String)>,
 }
 
-/// What happened on a connection.
+/// A connection event.
 #[derive(Debug)]
 pub(crate) enum LinkEvent {
     Accepted(Accepted),
     Arrived(ReceivedMessage),
-    /// The answer to a request for subscriptions: what each was granted. The error says why one was refused.
+    /// A SUBACK, with the granted QoS of each filter or the reason for a rejection.
     Subscribed(Result<Vec<Qos>, SubscriptionRefused>),
-    /// The answer to the end of a subscription.
+    /// An UNSUBACK.
     Unsubscribed,
-    /// The answer to a publish, and why it was refused, if it was.
+    /// A PUBACK, with the reason if the publish was rejected.
     Answered {
         packet_id: u16,
         refusal: Option<String>,
     },
-    /// Something of ours is on its way.
+    /// A packet was written to the socket.
     Written(SentPacket),
-    /// The answer to a ping.
+    /// A PINGRESP.
     Pong,
 }
 
 #[derive(Debug)]
 pub(crate) enum SentPacket {
-    /// With this packet id, which is 0 for QoS 0.
+    /// A PUBLISH with its packet id, which is 0 for QoS 0.
     Publish(u16),
     /// The number of PUBACK packets in the batch.
     Acknowledgements(u64),

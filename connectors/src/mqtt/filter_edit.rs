@@ -4,7 +4,8 @@
 //!   SUBSCRIBE new, tagged ──> UNSUBSCRIBE old ──> SUBSCRIBE new
 //! ```
 //! Between the first two requests, a broker may deliver a message once for each filter. The tag, a subscription
-//! identifier, tells such a pair from a payload that was published twice. It stays on messages that wait in the session.
+//! identifier, distinguishes such a pair from a payload that was published twice. Messages queued in the session keep
+//! their tag.
 
 use super::config::SourceConfig;
 use super::filter_tree::FilterTree;

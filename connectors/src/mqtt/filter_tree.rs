@@ -1,23 +1,22 @@
-//! Many topic filters at a time: which of them cover a given one, and which overlap it. The rules for two filters are those of
-//! [`super::topic`].
+//! An index that finds the topic filters that cover or overlap a given one, by the rules of [`super::topic`].
 //!
-//! A tree of the levels of all filters, so that only those are looked at that begin alike. Where a filter has a wildcard the tree
-//! branches, also against the filter that is looked for. Pure; no recursion, for a filter may have thousands of levels.
+//! It is a trie over topic levels, so a search visits only filters with a compatible prefix. The search branches at
+//! wildcards in the stored filters and in the query. It is iterative, because a filter may have thousands of levels.
 
 use super::topic::{SHARED, plain};
 use std::collections::BTreeMap;
 
-/// Filters are known by the numbers that they are inserted with.
+/// A trie of filters, identified by the numbers passed to `insert`.
 #[derive(Debug)]
 pub struct FilterTree<'f> {
     /// The first one is the root.
     nodes: Vec<FilterNode<'f>>,
 }
 
-/// What follows a beginning.
+/// The node for one filter prefix.
 #[derive(Debug, Default)]
 struct FilterNode<'f> {
-    /// By the next level.
+    /// The child nodes by topic level.
     below: BTreeMap<&'f str, usize>,
     /// Filters that end here, and whether each is shared.
     ends: Vec<(usize, bool)>,
@@ -44,7 +43,8 @@ impl<'f> FilterTree<'f> {
         self.nodes[at].ends.push((number, filter.starts_with(SHARED)));
     }
 
-    /// The filters that match every topic that this one matches, itself included if it is in the tree. None for a shared one.
+    /// Returns the filters that match every topic that `narrow` matches, including itself. Empty for a shared
+    /// subscription.
     pub fn covering(&self, narrow: &str) -> Vec<usize> {
         if narrow.starts_with(SHARED) {
             return Vec::new();
@@ -54,7 +54,7 @@ impl<'f> FilterTree<'f> {
         let mut open = vec![(0, 0)];
         while let Some((node, depth)) = open.pop() {
             let FilterNode { below, ends } = &self.nodes[node];
-            // Wildcards at the front do not reach topics that begin with `$`.
+            // Leading wildcards do not match topics that begin with `$`.
             let wildcard = |level| below.get(level).filter(|_| depth > 0 || !narrow.starts_with('$'));
             found.extend(wildcard("#").into_iter().flat_map(|rest| &self.nodes[*rest].ends));
             match levels.get(depth) {
@@ -69,13 +69,13 @@ impl<'f> FilterTree<'f> {
         found.into_iter().filter(|(_, shared)| !shared).map(|(number, _)| number).collect()
     }
 
-    /// The filters that match a topic that this one matches as well, in the order of their numbers. Each node that is visited takes one of
-    /// `visits`; when none is left, the rest is not looked for.
+    /// Returns the sorted numbers of the filters that overlap `filter`. Each visited node decrements `visits`, and the
+    /// search stops at zero.
     pub fn overlapping(&self, filter: &str, visits: &mut usize) -> Vec<usize> {
         let filter = plain(filter);
         let levels: Vec<&str> = filter.split('/').collect();
         let mut found = Vec::new();
-        // Behind `#` there are no levels: everything below a node fits.
+        // After `#` the depth is `None`, and the whole subtree matches.
         let mut open = vec![(0, Some(0))];
         while let Some((node, depth)) = open.pop().filter(|_| *visits > 0) {
             *visits -= 1;
@@ -116,7 +116,7 @@ mod tests {
     use super::super::topic::{covers, overlap};
     use super::*;
 
-    /// All filters of up to three levels, with and without what is special.
+    /// Returns all filters of up to three levels, including wildcards, empty levels and `$` prefixes.
     fn filters() -> Vec<String> {
         let levels = ["a", "b", "", "+", "$x"];
         let mut all = vec!["#".to_owned()];
@@ -152,6 +152,6 @@ mod tests {
                 assert_eq!(covering, those(&|other| covers(other, filter)), "{filter}");
             }
         }
-        assert!(tree.overlapping("#", &mut 5).len() < filters.len(), "it ends when it may visit no more");
+        assert!(tree.overlapping("#", &mut 5).len() < filters.len(), "stops at the visit limit");
     }
 }

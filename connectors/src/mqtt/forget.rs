@@ -1,7 +1,7 @@
-//! Removes a client id's session from the broker, with the messages that it kept.
+//! Removes a client id's session and queued messages from the broker.
 //!
-//! Connects once with clean start and no expiry and leaves again. Invariant: the answer is `Ok`
-//! only after the broker has accepted that connection, so the session is gone.
+//! Connects once with clean start and zero expiry, then disconnects. Invariant: the result is `Ok` only after the
+//! broker has accepted that connection, which discards the session.
 
 use super::config::Address;
 use super::loss::REFUSED;
@@ -69,11 +69,11 @@ pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// One connection with a clean session: in, accepted, out.
+/// Connects with a clean session and disconnects.
 async fn visit(config: &MqttConfig, address: &Address) -> Result<(), ConnectionLoss> {
     let terms = SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, in_flight: 1 };
     let (client, mut connection, _) = connect(ClientOptions::new(config, address, terms)?, 1).await?;
-    // The session went with the CONNACK; a failure from here on changes nothing.
+    // CONNACK means that the session is gone, so later failures do not matter.
     if client.disconnect().await.is_ok() {
         while let Ok(event) = connection.poll().await {
             if matches!(event, LinkEvent::Written(SentPacket::Disconnect)) {

@@ -29,7 +29,7 @@ pub(super) fn is_marker(topic: &str) -> bool {
     topic.starts_with(MARKER_TOPICS)
 }
 
-/// The part of one session in a handover.
+/// The role of one session in a handover.
 #[derive(Debug, Clone)]
 pub struct Handover {
     /// The filters of older sessions.
@@ -49,7 +49,7 @@ pub(super) struct HandoverMarker {
     undrained: Arc<AtomicUsize>,
 }
 
-/// How far a session has come in a handover.
+/// The progress of a session in a handover.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum HandoverStage {
     #[default]
@@ -148,7 +148,7 @@ fn join(handover: Handover, connection: &mut SubscribedConnection<'_>) {
     connection.config.handover = Some(handover);
 }
 
-/// Lets these connections stop at a new marker.
+/// Makes these connections stop at a new marker.
 pub(super) fn set_marker(connections: &mut [SubscribedConnection<'_>], members: &[usize], plan: &SessionPlan) {
     let prefix = format!("{MARKER_TOPICS}handover/{}", plan.client_ids[0]);
     let topic = format!("{prefix}/{:016x}", SplitMix64::from_process().next_u64());

@@ -1,12 +1,12 @@
-//! The kind `mqtt`: from the parameters of a program to connections, subscriptions and topics.
+//! The `mqtt` connector kind: plans connections, subscriptions and topics from a program's parameters.
 //!
 //! ```text
 //!  .from(C, topic: "a")  ─┐                    connection rarog-NAME-C-src: a, b
 //!  .from(C, topic: "b")  ─┴─> one source ─────>
 //!  .to(C) … .to(C)       ───> one sink, connection rarog-NAME-C-out
 //! ```
-//! Invariant: of the filters that a connection subscribes none covers another one, for a broker may send what both match
-//! twice; and what the session has from earlier and is not wanted is unsubscribed.
+//! Invariants: no filter of a connection covers another, because a broker may deliver a message once per matching
+//! filter; and stale filters of the session are unsubscribed.
 
 use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
@@ -31,13 +31,13 @@ use std::sync::Arc;
 /// The `mqtt` kind.
 pub struct MqttKind;
 
-/// The topic of a `.from` that names none.
+/// The default topic of a `.from`.
 const DEFAULT_TOPIC: &str = "varpulis/events/#";
 
-/// Pairs of overlapping filters that are named for a connection.
+/// The maximum number of overlap warnings per connection.
 const OVERLAPS: usize = 100;
 
-/// After so many steps overlapping filters are not looked for any more. Filters without wildcards in a program of 1 MiB take fewer.
+/// The step limit of the overlap search. It suffices for any 1 MiB program whose filters have no wildcards.
 const OVERLAP_VISITS: usize = 4 << 20;
 
 /// The values of `delivery`.
@@ -267,7 +267,7 @@ impl ConnectorKind for MqttKind {
     }
 }
 
-/// One connection to a broker with what is published over it.
+/// A broker connection with its destinations.
 struct PublishingConnection {
     connector: Arc<str>,
     config: SinkConfig,
@@ -278,20 +278,20 @@ struct PublishingConnection {
 /// One connection to a broker with its subscriptions.
 #[derive(Debug)]
 pub(super) struct SubscribedConnection<'s> {
-    /// Of the first `.from` that needs it.
+    /// The settings of the first `.from` that uses the connection.
     pub settings: &'s ConnectorSettings,
     pub config: SourceConfig,
     pub routes: Vec<Route>,
 }
 
-/// `.from` of one connector share a connection, and those of one filter a route, because they see the same records.
+/// Groups `.from` uses into connections. Uses with the same filter share a route, because they see the same records.
 fn subscribed_connections<'s>(
     subscriptions: &'s [ConnectorSettings],
     client: &ClientIdentity,
     warnings: &mut Warnings,
 ) -> Result<Vec<SubscribedConnection<'s>>, ConfigError> {
     let mut connections: Vec<SubscribedConnection<'s>> = Vec::new();
-    // By client id, and in each connection by filter.
+    // Connection indices by client id, and route indices by connection and filter.
     let mut known = HashMap::new();
     let mut known_routes = HashMap::new();
     let session_use =
@@ -331,7 +331,7 @@ fn subscribed_connections<'s>(
         config.session_expiry = expiry.map_or(config.session_expiry, |expiry| expiry.max(config.session_expiry));
         let index = *known_routes.entry((place, filter.clone())).or_insert(routes.len());
         if let Some(route) = routes.get_mut(index) {
-            // One filter has one quality of service at the broker: the better one.
+            // A filter has a single QoS at the broker, so use the higher one.
             let of_filter = &mut config.topics[index].1;
             *of_filter = qos.max(*of_filter);
             route.subscriptions.push(number);
@@ -394,7 +394,7 @@ fn mark_tables(config: &mut SourceConfig, routes: &[Route], uses: &[ConnectorSet
     }
 }
 
-/// What a `.from` subscribes to.
+/// Returns the topic filter of a `.from`.
 fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<String, ConfigError> {
     let filter = settings.text("topic")?.unwrap_or_else(|| DEFAULT_TOPIC.into());
     if !is_filter(&filter) {
@@ -412,7 +412,7 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
     })
 }
 
-/// Where a `.to` sends its records.
+/// Returns the destination of a `.to`.
 fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, ConfigError> {
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     if !is_filter(&topic) || topic.contains(['+', '#']) {
@@ -423,7 +423,7 @@ fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, Co
     Ok(Destination { topic: topic.into(), options: options.into() })
 }
 
-/// What is needed for a `.to` whose outputs are to arrive once: a client that subscribes to them.
+/// Returns the echo client's configuration if the `.to` delivers exactly once.
 fn echo(
     client: &ClientIdentity,
     settings: &ConnectorSettings,
@@ -456,7 +456,7 @@ fn echo(
     Ok(Some(EchoConfig { client_id, filters: vec![filter], unwanted, session_expiry }))
 }
 
-/// Those that no other one covers.
+/// Returns the filters that no other filter covers.
 pub(super) fn uncovered(mut filters: Vec<String>) -> Vec<String> {
     filters.sort();
     filters.dedup();
@@ -467,7 +467,7 @@ pub(super) fn uncovered(mut filters: Vec<String>) -> Vec<String> {
     filters.iter().filter(|filter| tree.covering(filter).len() <= 1).cloned().collect()
 }
 
-/// Leaves out filters that another one covers: a broker may send two copies of what both match.
+/// Removes filters that another one covers, because a broker may deliver a message once per matching filter.
 fn leave_out_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut Warnings) {
     let mut tree = FilterTree::default();
     for (number, route) in routes.iter().enumerate() {
@@ -506,7 +506,7 @@ fn warn_of_overlaps(topics: &[(String, Qos)], warnings: &mut Warnings) {
     }
 }
 
-/// The quality of service that is asked for; a warning says what less than the best costs.
+/// Returns the configured QoS. For QoS 0, warns with `cost`.
 fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Result<Qos, ConfigError> {
     Ok(match settings.integer("qos")? {
         Some(0) => {
@@ -525,7 +525,7 @@ fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Res
     })
 }
 
-/// The connection of one end of a connector.
+/// Builds the connection settings for one role of a connector.
 fn connection(
     client: &ClientIdentity,
     settings: &ConnectorSettings,
@@ -551,7 +551,7 @@ fn prefix(settings: &ConnectorSettings) -> Result<String, ConfigError> {
     Ok(if prefix.is_empty() { prefix } else { format!("{prefix}-") })
 }
 
-/// The brokers. One that is given as `mqtts://` speaks TLS, and so do all if the connector says so or names certificates.
+/// Returns the broker addresses. TLS applies to `mqtts://` addresses, or to all if `tls` or certificates are set.
 fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> {
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
     let given = DECLARATION.one_of.iter().map(|name| settings.list(name)).collect::<Result<Vec<_>, _>>()?;
@@ -573,7 +573,6 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> 
     Ok(addresses)
 }
 
-/// The version of the protocol.
 fn protocol(settings: &ConnectorSettings) -> Result<Protocol, ConfigError> {
     match settings.text("protocol")?.as_deref() {
         None | Some("5" | "5.0") => Ok(Protocol::V5),
@@ -682,7 +681,7 @@ mod tests {
             assert!(refused.contains("connector broker: delivery exactly_once") && refused.contains(why), "{refused}");
         }
         let refused =
-            sinks(&[settings(BROKER, &[("delivery", "twice")])]).expect_err("there is no such one").to_string();
+            sinks(&[settings(BROKER, &[("delivery", "twice")])]).expect_err("unknown delivery mode").to_string();
         assert!(refused.contains("use at_least_once or exactly_once"), "{refused}");
     }
 
@@ -735,12 +734,12 @@ mod tests {
         let uses = |filter: &dyn Fn(usize) -> String, count| -> Vec<ConnectorSettings> {
             (0..count).map(|n| settings(BROKER, &[("topic", &filter(n))])).collect()
         };
-        // In pairs they would take minutes.
+        // Pairwise comparison would take minutes.
         let many = uses(&|n| format!("hall/{n}/x"), 50_000);
         let (all, warnings) = connections(&many);
         assert_eq!((all[0].config.topics.len(), warnings.len()), (many.len(), 0));
         let crossing = uses(&|n| if n % 2 == 0 { format!("+/{n}") } else { format!("{n}/+") }, 100);
         let (_, warnings) = connections(&crossing);
-        assert_eq!(warnings.len(), OVERLAPS + 1, "the last one says that there are more");
+        assert_eq!(warnings.len(), OVERLAPS + 1, "includes the truncation notice");
     }
 }

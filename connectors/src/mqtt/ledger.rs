@@ -1,5 +1,4 @@
-//! The ledger of received messages: which acknowledgements are due, in which order, and which
-//! redelivered messages are already here.
+//! The ledger of received messages. It orders acknowledgements and detects duplicate deliveries.
 //!
 //! ```text
 //!   receive ──> order: [done][done][open][done][open]      acknowledge marks any of them
@@ -7,12 +6,12 @@
 //!                  due: they leave from the front only
 //! ```
 //!
-//! After a reconnect into the same session the broker sends every message again whose PUBACK it
-//! did not get, with DUP set. [`Redeliveries`] recognises such a message: still open here, it waits
-//! for the first delivery's effects; done here, it is acknowledged at once.
+//! When a session resumes, the broker redelivers every message whose PUBACK it did not get, with DUP set.
+//! [`Redeliveries`] recognises such a message. If the first delivery is still open, the duplicate waits for it;
+//! otherwise it is acknowledged immediately.
 //!
-//! Some brokers also send a message again over the same connection if its PUBACK takes long. It is answered once: the packet id
-//! is the next message's as soon as that PUBACK has arrived.
+//! Some brokers also redeliver on the same connection if a PUBACK is slow. Only one PUBACK is sent, because the broker
+//! may reuse the packet id as soon as it arrives.
 //!
 //! Pure: no I/O, no clock. Invariant: a receipt is acknowledged at most once per connection, and
 //! only after [`Ledger::acknowledge`] was called for it.
@@ -21,10 +20,10 @@ use super::redelivery::{DeliveryFlags, Received, Redeliveries, RedeliveryFault};
 use crate::message::Receipt;
 use std::collections::{HashMap, HashSet, VecDeque};
 
-/// How many acknowledged messages are remembered, for acknowledgements that died in a socket.
+/// How many acknowledged messages are remembered, in case their PUBACKs were lost in transit.
 const HISTORY_LIMIT: usize = 65_536;
 
-/// Packet id and fingerprint: how a redelivered message is recognised.
+/// The packet id and content hash that identify a redelivery.
 pub(crate) type DeliveryFingerprint = (u16, u64);
 
 #[derive(Debug)]
@@ -34,12 +33,12 @@ struct UnacknowledgedMessage {
     done: bool,
 }
 
-/// Where an open receipt stands.
+/// The location of an open receipt.
 #[derive(Debug, Clone, Copy)]
 enum AcknowledgementPlace {
-    /// In the present connection's order, at this position.
+    /// At this position in the current connection's `order`.
     Present(u64),
-    /// Received over a former connection, not sent again so far.
+    /// Received on an earlier connection and not yet redelivered.
     Former,
 }
 
@@ -51,16 +50,16 @@ pub(crate) struct Ledger {
     /// Position of the front of `order` since the connection began.
     first: u64,
     open: HashMap<Receipt, AcknowledgementPlace>,
-    /// What the former connections left.
+    /// The messages of earlier connections.
     former: Redeliveries,
     /// The messages whose PUBACKs were sent over the present connection.
     history: VecDeque<Received>,
-    /// By packet id, the last message of the present connection.
+    /// The fingerprint of the latest message with each packet id on the current connection.
     latest: HashMap<u16, u64>,
 }
 
 impl Ledger {
-    /// A ledger that recognises what an earlier process has taken in ([`Ledger::seen`]).
+    /// Creates a ledger that recognises the messages an earlier process consumed ([`Ledger::seen`]).
     pub(crate) fn recognising(seen: Vec<DeliveryFingerprint>) -> Ledger {
         let last_receipt = seen.len() as u64;
         Ledger { last_receipt, history: (1..).map(Receipt).zip(seen).collect(), ..Ledger::default() }
@@ -91,12 +90,12 @@ impl Ledger {
         self.open.len()
     }
 
-    /// How many messages of the present connection are done and wait for their turn to be acknowledged.
+    /// Returns the number of processed messages on this connection whose PUBACKs are still queued.
     pub(crate) fn done(&self) -> u64 {
         self.order.iter().filter(|entry| entry.done).count() as u64
     }
 
-    /// A new connection begins; without a session at the broker nothing comes again.
+    /// Starts a new connection. If the broker has no session, nothing is redelivered.
     pub(crate) fn begin(&mut self, session_present: bool) {
         self.generation += 1;
         self.first = 0;
@@ -109,7 +108,7 @@ impl Ledger {
             *place = AcknowledgementPlace::Former;
         }
         if !session_present {
-            // Nobody waits for these acknowledgements any more, and what comes from now on is something else.
+            // The broker no longer expects these acknowledgements, and all further messages are new.
             received.clear();
             self.open.clear();
         }
@@ -122,20 +121,20 @@ impl Ledger {
         self.former.renumbers = true;
     }
 
-    /// Returns what the broker did wrong in a redelivery since the last call.
+    /// Returns the broker's redelivery protocol violation since the last call, if any.
     pub(crate) fn take_fault(&mut self) -> Option<RedeliveryFault> {
         self.former.fault.take()
     }
 
-    /// A QoS 1 message arrived.
+    /// Records a QoS 1 message, and returns its receipt unless it is a duplicate.
     #[cfg(test)]
     fn receive(&mut self, pkid: u16, dup: bool, fingerprint: u64) -> Option<Receipt> {
         let known = self.recognise(pkid, DeliveryFlags { dup, retain: false }, fingerprint);
         (!known).then(|| self.admit(pkid, fingerprint))
     }
 
-    /// A QoS 1 message arrived: true if it was delivered before. Then it is not to be delivered again, and is acknowledged
-    /// when that delivery is.
+    /// Returns whether a QoS 1 message is a duplicate. A duplicate must not be delivered, and is acknowledged with the
+    /// original.
     pub(crate) fn recognise(&mut self, pkid: u16, flags: DeliveryFlags, fingerprint: u64) -> bool {
         let identity = (pkid, fingerprint);
         if flags.dup && self.latest.get(&pkid) == Some(&fingerprint) {
@@ -153,7 +152,7 @@ impl Ledger {
         true
     }
 
-    /// Enters a message that was not recognised; to be delivered under the receipt.
+    /// Records a new message and returns its receipt.
     pub(crate) fn admit(&mut self, pkid: u16, fingerprint: u64) -> Receipt {
         self.latest.insert(pkid, fingerprint);
         self.last_receipt += 1;
@@ -167,7 +166,7 @@ impl Ledger {
         self.first + self.order.len() as u64
     }
 
-    /// The effects of a message are safe. True if an acknowledgement became due.
+    /// Marks a message's effects as durable. Returns whether an acknowledgement became due.
     pub(crate) fn acknowledge(&mut self, receipt: Receipt) -> bool {
         match self.open.remove(&receipt) {
             Some(AcknowledgementPlace::Present(position)) => {
@@ -207,7 +206,7 @@ impl Ledger {
     }
 }
 
-/// 64 bits that stand for topic and payload, the same in every process and version: checkpoints have them (FNV-1a).
+/// Hashes topic and payload with 64-bit FNV-1a. Checkpoints store the hash, so it must never change.
 pub(crate) fn fingerprint(topic: &[u8], payload: &[u8]) -> u64 {
     let length = (topic.len() as u64).to_le_bytes();
     let bytes = length.iter().chain(topic).chain(payload);
@@ -270,8 +269,8 @@ mod tests {
         let b = deliver(&mut ledger, 2, false);
         let c = deliver(&mut ledger, 3, false);
         ledger.acknowledge(a);
-        assert_eq!(due(&mut ledger), [1]); // dies in the socket
-        ledger.acknowledge(c); // behind b: not due yet
+        assert_eq!(due(&mut ledger), [1]); // lost in transit
+        ledger.acknowledge(c); // after b: not due yet
         ledger.begin(true);
         ledger.acknowledge(b); // between the connections
         for id in [1, 2, 3] {
@@ -301,7 +300,7 @@ mod tests {
                 ledger.acknowledge(*receipt);
             }
             assert_eq!(due(&mut ledger), [1, 2]);
-            redeliver(&mut ledger, 1); // it was on its way before the acknowledgement had arrived
+            redeliver(&mut ledger, 1); // sent before the broker received the PUBACK
             assert!(due(&mut ledger).is_empty());
             let next = deliver(&mut ledger, 1, false);
             redeliver(&mut ledger, 1);
@@ -330,7 +329,7 @@ mod tests {
         ledger.begin(false);
         let b = deliver(&mut ledger, 1, true);
         assert_ne!(a, b);
-        assert!(!ledger.acknowledge(a), "of a former connection: discarded");
+        assert!(!ledger.acknowledge(a), "stale receipts are ignored");
         assert!(due(&mut ledger).is_empty());
         ledger.acknowledge(b);
         assert_eq!(due(&mut ledger), [1]);
@@ -364,8 +363,8 @@ mod tests {
         for id in 1..=4 {
             redeliver(&mut later, id);
         }
-        assert_eq!(due(&mut later), [1, 2, 3, 4], "they are in the state, so they are acknowledged at once");
-        assert!(later.receive(5, true, 5 * 31).is_some(), "it came behind the checkpoint");
+        assert_eq!(due(&mut later), [1, 2, 3, 4], "they are in the state, so they are acknowledged immediately");
+        assert!(later.receive(5, true, 5 * 31).is_some(), "received after the checkpoint");
         let mut other = Ledger::recognising(seen);
         other.begin(false);
         assert!(other.receive(1, true, 31).is_some(), "another session");

@@ -1,7 +1,7 @@
-//! The life of a connection: connect, hold, reconnect for ever, as one task.
+//! The connection lifecycle: one task that connects, runs a session and reconnects indefinitely.
 //!
-//! A [`Session`] does what its end is for during one connection; this file does the rest. Each
-//! connection gets a fresh client. A [`PermitCheck`] stands before each connection, and before its use.
+//! A [`Session`] implements the source or sink logic for one connection. Each connection gets a fresh client. A
+//! [`PermitCheck`] runs before connecting, and again before the connection is used.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::backoff::Backoff;
 use crate::io_threads::{ConnectionTask, may_block};
 use crate::random::SplitMix64;
 
-/// A connection that held this long ends the series of attempts.
+/// A connection that lasts this long resets the backoff.
 const HELD: Duration = Duration::from_secs(2);
 
-/// From one CONNECT to the next, once a broker has not accepted one: AWS IoT Core takes one a second from a client id.
+/// The minimum interval between CONNECTs after a rejection. AWS IoT Core allows one per second per client id.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(1100);
 
-/// What a connection asks of the broker's session.
+/// The session parameters that a connection requests.
 #[derive(Clone, Copy)]
 pub(crate) struct SessionTerms {
     pub(crate) clean_start: bool,
@@ -36,27 +36,27 @@ pub(crate) struct SessionTerms {
 
 /// How one connection ended.
 pub(crate) enum SessionEnd {
-    /// As asked for.
+    /// Closed on request.
     Closed,
-    /// It is to be made again at once: nothing is wrong.
+    /// A deliberate disconnect, to be followed by an immediate reconnect.
     Again,
-    /// The broker had accepted it, and the permit was denied.
+    /// The permit was denied after CONNACK.
     Superseded,
-    /// The broker had accepted it, and nobody could tell whether it may be used.
+    /// Ownership could not be confirmed after CONNACK.
     Unconfirmed,
-    /// The broker lacks something that this end cannot do without.
+    /// The broker lacks a required feature.
     Failed(MqttError),
-    /// Otherwise.
+    /// The connection failed or was lost.
     Lost(ConnectionLoss),
 }
 
-/// What is done during one connection.
+/// The source or sink logic that runs on a connection.
 pub(crate) trait Session: Send + 'static {
-    /// Connects with these options, passes the gate and holds the connection until it ends.
+    /// Connects, checks the permit and drives the connection until it ends.
     fn run(&mut self, options: ClientOptions, gate: &PermitCheck) -> impl Future<Output = SessionEnd> + Send;
-    /// The terms to connect under.
+    /// Returns the session parameters for the next connection.
     fn terms(&self) -> SessionTerms;
-    /// The connection ended for good; wakes whoever waits.
+    /// Wakes all waiters after the connection has ended permanently.
     fn ended(&mut self);
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Begins to connect.
+    /// Spawns the connection task.
     pub(crate) fn start(config: MqttConfig, status: Arc<LinkWatch>, session: impl Session) -> Result<Self, MqttError> {
         if config.addresses.is_empty() {
             return Err(MqttError::Config("no broker address; set host or url".into()));
@@ -76,7 +76,7 @@ impl Link {
             return Err(MqttError::Config("the client id is empty".into()));
         }
         if config.addresses.iter().any(|address| address.secure) {
-            // What cannot work now is said now; later it may be a renewal that is under way.
+            // Fail fast on bad certificates. Later failures are retried, because a renewal may be in progress.
             config.tls.client().map_err(|error| MqttError::Config(error.to_string()))?;
         }
         let connection = ConnectionLoop {
@@ -93,7 +93,7 @@ impl Link {
         Ok(Self { status, task: task.map_err(|error| MqttError::Thread(error.to_string()))? })
     }
 
-    /// Waits for the end that was asked for, then cuts the connection; returns when it is gone.
+    /// Waits until `deadline` for a graceful close, then aborts the task and waits for it to end.
     pub(crate) fn finish(&self, deadline: Instant) -> LinkState {
         self.status.wait(deadline, LinkState::is_final);
         self.task.cut();
@@ -108,7 +108,7 @@ impl Drop for Link {
     }
 }
 
-/// The addresses as one text.
+/// Formats the addresses as a comma-separated list.
 pub(crate) fn broker_text(addresses: &[Address]) -> String {
     addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -121,7 +121,7 @@ struct ConnectionLoop<S: Session> {
     backoff: Backoff,
     watch: TakeoverWatch,
     random: SplitMix64,
-    /// The broker has not accepted a connection since the last one that held.
+    /// Whether the broker has rejected a connection since the last stable one.
     is_paced: bool,
 }
 
@@ -131,7 +131,7 @@ impl<S: Session> ConnectionLoop<S> {
         let timeout = self.config.connect_timeout;
         let end = tokio::select! {
             end = self.reconnect_for_ever() => end,
-            // Cancels the poll, which is right here only: nothing of this connection goes on.
+            // Cancelling the poll is safe here, because the connection is discarded.
             () = first_connection_overdue(&status, timeout) => LinkState::Failed(self.connect_timed_out()),
         };
         status.set(end);
@@ -175,7 +175,7 @@ impl<S: Session> ConnectionLoop<S> {
             }
             let mut reason = format!("{address}: {}", loss.reason);
             if let Some(pause) = self.watch.pause() {
-                // The jitter keeps two clients from being back at the same time.
+                // Jitter keeps two clients from reconnecting at the same time.
                 delay = pause + delay;
                 reason = format!("{reason}, repeatedly: {}", self.advice());
             }
@@ -185,9 +185,9 @@ impl<S: Session> ConnectionLoop<S> {
         LinkState::Closed
     }
 
-    /// What says that the client id is another's now, after the end of a connection.
+    /// Returns evidence that the connection ended because another client took over the client id.
     fn taken_over(&mut self, kind: EndKind, lasted: Duration) -> Option<TakeoverEvidence> {
-        // It is the permit's to say, if there is one.
+        // If there is a permit, it alone decides ownership.
         if self.gate.has_permit() {
             return None;
         }
@@ -198,7 +198,7 @@ impl<S: Session> ConnectionLoop<S> {
         seen.map(TakeoverEvidence::Seen).or(is_told.then_some(TakeoverEvidence::Told))
     }
 
-    /// What may be behind connections that are closed without a reason.
+    /// Returns advice for connections that the broker closes without a reason.
     fn advice(&self) -> String {
         format!(
             "if another client uses the client id `{}`, such as a run of this name on another machine, stop one of \
@@ -207,7 +207,7 @@ impl<S: Session> ConnectionLoop<S> {
         )
     }
 
-    /// Asks until there is an answer.
+    /// Polls the permit until it is granted or denied.
     async fn is_permitted(&mut self) -> bool {
         loop {
             match self.gate.ask().await {
@@ -218,7 +218,7 @@ impl<S: Session> ConnectionLoop<S> {
         }
     }
 
-    /// Nobody could tell whose the client id is: a while until the next question.
+    /// Backs off after an inconclusive ownership check.
     async fn wait_for_owner(&mut self) {
         self.status.set(LinkState::Disconnected { reason: WAITING_FOR_OWNER.to_owned() });
         let delay = self.backoff.next_delay(self.random.next_u64());
@@ -244,7 +244,7 @@ impl<S: Session> ConnectionLoop<S> {
 
 impl<S: Session> Drop for ConnectionLoop<S> {
     fn drop(&mut self) {
-        // Without effect if the end was set. It was not if the connection was cut, or if something panicked.
+        // Set the final state after an abort or panic. This has no effect if it is already set.
         let end = if thread::panicking() {
             LinkState::Failed(MqttError::Thread("it panicked".into()))
         } else {
@@ -258,14 +258,15 @@ impl<S: Session> Drop for ConnectionLoop<S> {
     }
 }
 
-/// Holds a connection while its `requests` are made, by the same task: no callback comes after its end, or beside another.
+/// Drives a connection and its `requests` in one task, so that callbacks never run concurrently or after the connection
+/// ends.
 pub(crate) async fn hold_with(
     hold: impl Future<Output = SessionEnd>,
     requests: impl Future<Output = ()>,
 ) -> SessionEnd {
     let requests = async {
         requests.await;
-        // What was asked for last may still be on its way.
+        // The last requests may not be written yet.
         std::future::pending().await
     };
     tokio::select! {
@@ -275,7 +276,7 @@ pub(crate) async fn hold_with(
     }
 }
 
-/// Completes when the first connection is overdue, never once there was one.
+/// Completes if the first connection times out. Never completes once a connection has succeeded.
 async fn first_connection_overdue(status: &LinkWatch, timeout: Option<Duration>) {
     if let Some(timeout) = timeout {
         tokio::time::sleep(timeout).await;

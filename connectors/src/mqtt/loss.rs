@@ -1,4 +1,4 @@
-//! Why a connection was lost or not made, for people and for the watch over client ids.
+//! Classifies connection failures for error messages and takeover detection.
 
 use super::config::Protocol;
 use super::takeover::EndKind;
@@ -7,7 +7,7 @@ use rumqttc::v5::mqttbytes::v5::{ConnectReturnCode, Disconnect, DisconnectReason
 use std::error::Error;
 use std::io;
 
-/// How the parameters of connectors name certificates.
+/// The parameter names for TLS error messages.
 const NAMES: tls::TlsSettingNames = tls::TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 const CLOSED: &str = "the broker closed the connection";
 pub(super) const REFUSED: &str = "the broker refused the connection";
@@ -24,13 +24,14 @@ impl ConnectionLoss {
         Self { reason: reason.into(), kind: EndKind::Other }
     }
 
-    /// Of an error of the socket, or of its end. `established`: whether the broker had accepted the connection.
+    /// Classifies a socket error, or EOF if `error` is `None`. `established` is whether the broker had accepted the
+    /// connection.
     pub(crate) fn of_socket(error: Option<&io::Error>, protocol: Protocol, established: bool) -> Self {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         if let Some(reason) = error.and_then(|error| tls::failure(error, NAMES)) {
             return Self::other(reason);
         }
-        // A reset is the peer's close as well, and so is the end of a TLS connection without close_notify.
+        // A reset, or a TLS EOF without close_notify, also counts as a close by the peer.
         match error.filter(|error| !matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)) {
             Some(error) => Self::other(format!("I/O: {error}")),
             None => Self::closed(established).may_be_version(protocol == Protocol::V5 && !established),
@@ -61,7 +62,7 @@ impl ConnectionLoss {
         Self { reason: format!("{REFUSED}: {code:?}"), kind: EndKind::Refused }
     }
 
-    /// The broker ended it without a word.
+    /// Describes a close without a DISCONNECT packet.
     fn closed(established: bool) -> Self {
         if established {
             Self { reason: format!("{CLOSED} without a reason"), kind: EndKind::Silent }
@@ -77,7 +78,7 @@ impl ConnectionLoss {
     }
 }
 
-/// What the reason of a DISCONNECT means for an established connection.
+/// Classifies the DISCONNECT reason of an established connection.
 fn kind_of(reason: DisconnectReasonCode) -> EndKind {
     use DisconnectReasonCode::{
         ImplementationSpecificError, MalformedPacket, NotAuthorized, PacketTooLarge, PayloadFormatInvalid,

@@ -1,15 +1,15 @@
-//! The message by which replicas know where in their sessions others take over.
+//! Publishes the marker message at which new replicas take over from old ones.
 //!
-//! A pipeline may have several connections to one broker, and a marker reaches all of them. So each of them subscribes before the first
-//! marker is published: then all begin at the same message.
+//! A pipeline may have several connections to one broker, and a marker reaches all of them. The first marker is
+//! published only after all have subscribed, so that they start at the same message.
 //!
 //! ```text
 //!   broker   … a b [marker] c d …  [marker] …      the first one in a session counts
 //!            old replicas ─┘└─ new ones
 //! ```
-//! A session that a broker loses while replicas wait for each other has no marker any more, and whoever reads it would wait for ever. So it
-//! is published again and again until the new replicas begin: by the first of them, and by each whose session was lost. One that has begun
-//! and lacks it publishes it as well.
+//! If the broker loses a session during the handover, the marker is lost too, and its reader would wait forever. The
+//! marker is therefore republished until the new replicas start: by the first replica, and by any whose session was
+//! lost. A started replica that lacks the marker also publishes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const MARKED_AGAIN: Duration = Duration::from_secs(5);
 pub struct Marking {
     /// The topic of the marker.
     pub topic: String,
-    /// Its number among them.
+    /// The index of this connection in the pipeline.
     connection: usize,
     all: usize,
     state: Arc<watch::Sender<MarkingState>>,
@@ -35,13 +35,13 @@ pub struct Marking {
 struct MarkingState {
     /// Connections that have subscribed.
     subscribed: BTreeSet<usize>,
-    /// Does it publish markers? Else another replica does, as long as no session is lost.
+    /// Whether this replica publishes markers. Otherwise another one does, unless a session is lost.
     marks: bool,
-    /// Has a marker come? Then all replicas had subscribed.
+    /// Whether a marker has arrived, which implies that all replicas had subscribed.
     is_marked: bool,
-    /// Does nobody else wait for it?
+    /// Whether only this replica waits for the marker.
     is_own: bool,
-    /// Was a session lost? Others may have lost theirs, too.
+    /// Whether a session was lost. Other replicas may have lost theirs, too.
     is_lost: bool,
 }
 
@@ -66,19 +66,19 @@ impl Marking {
         Marking { topic: topic.to_owned(), connection: 0, all: 1, state: Arc::new(watch::Sender::new(state)) }
     }
 
-    /// The broker has confirmed the subscriptions of this connection.
+    /// Records that the broker confirmed this connection's subscriptions.
     pub(super) fn subscribed(&self) {
         self.state.send_if_modified(|state| state.subscribed.insert(self.connection));
     }
 
-    /// A message has come, which may be a marker.
+    /// Records a received message if it is the marker.
     pub(super) fn arrived(&self, topic: &[u8]) {
         if topic == self.topic.as_bytes() {
             self.state.send_if_modified(|state| !std::mem::replace(&mut state.is_marked, true));
         }
     }
 
-    /// The session of this connection is new.
+    /// Records that this connection started a new session.
     pub(super) fn has_new_session(&self) {
         self.state.send_if_modified(|state| {
             let is_lost = state.subscribed.remove(&self.connection);
@@ -88,12 +88,12 @@ impl Marking {
         });
     }
 
-    /// Waits until a marker is to be published. The first one is at once; others, of which there was one `before`, leave all the time to
-    /// subscribe again.
+    /// Waits until a marker should be published. The first is due immediately. Later ones (`before` is true) are
+    /// delayed so that all replicas can resubscribe.
     pub(super) async fn is_due(&self, before: bool) {
         loop {
             let mut state = self.state.subscribe();
-            // The sender is here.
+            // This cannot fail, because `self` holds the sender.
             let due = state.wait_for(|state| state.is_due(self.all)).await;
             if due.is_ok_and(|state| !state.is_lost || state.is_own) && !before {
                 return;
@@ -123,7 +123,7 @@ mod tests {
         second.subscribed();
         assert!(is_due(false) && !is_due(true));
         first.has_new_session();
-        assert!(!is_due(false), "its session is gone, and with it what would have come behind the marker");
+        assert!(!is_due(false), "the new session has not subscribed yet");
         first.subscribed();
         assert!(!is_due(false), "others get the time to subscribe again");
     }

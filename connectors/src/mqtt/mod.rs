@@ -1,9 +1,9 @@
-//! MQTT, version 5 or 3.1.1, also over TLS: a source that acknowledges late and a sink that forgets nothing.
+//! The MQTT connector (5 and 3.1.1, with optional TLS): a source with deferred acknowledgements, and a sink that keeps
+//! outputs until they are confirmed.
 //!
-//! Each end has a connection, a client id and a task of its own: acknowledgements would
-//! otherwise queue behind publishes. Both reconnect for ever, except when another client is known
-//! to have taken their client id away ([`MqttError::TakenOver`]), or when a [`Permit`] says that
-//! it is another's now ([`MqttError::Superseded`]).
+//! Sources and sinks have separate connections, client ids and tasks, so that publishes do not delay acknowledgements.
+//! Both reconnect indefinitely, unless another client takes over their client id ([`MqttError::TakenOver`]) or a
+//! [`Permit`] reports a new owner ([`MqttError::Superseded`]).
 //!
 //! ```text
 //!  broker ─PUBLISH─> poll ──> Ledger ──> inbox (bounded) ──> MqttSource::receive

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
-/// The shortest keep-alive; below it a busy machine looks like a dead broker.
+/// The minimum keep-alive. With less, a busy host would be mistaken for a dead broker.
 const SHORTEST_KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// The longest keep-alive that the protocol can name.
+/// The maximum keep-alive that the protocol can encode.
 const LONGEST_KEEP_ALIVE: Duration = Duration::from_secs(u16::MAX as u64);
 
-/// What is needed for connections to one of the brokers.
+/// The options for connecting to one broker.
 pub(crate) struct ClientOptions {
     pub(super) config: MqttConfig,
     pub(super) address: Address,
@@ -22,7 +22,7 @@ pub(crate) struct ClientOptions {
 }
 
 impl ClientOptions {
-    /// Options for one of the brokers; the error says what is wrong with its certificates.
+    /// Creates the options for one broker. Fails if the TLS configuration is invalid.
     pub(crate) fn new(
         config: &MqttConfig,
         address: &Address,
@@ -37,13 +37,13 @@ impl ClientOptions {
         Ok(ClientOptions { config: config.clone(), address: address.clone(), terms, tls: tls.transpose()? })
     }
 
-    /// The same for another client of the same broker.
+    /// Returns a copy for another client of the same broker.
     pub(super) fn of_client(&self, client_id: &str, terms: SessionTerms) -> ClientOptions {
         let config = MqttConfig { client_id: client_id.to_owned(), ..self.config.clone() };
         ClientOptions { config, address: self.address.clone(), terms, tls: self.tls.clone() }
     }
 
-    /// The time between pings that is asked for.
+    /// Returns the keep-alive interval to request.
     pub(super) fn keep_alive(&self) -> Duration {
         self.config.keep_alive.clamp(SHORTEST_KEEP_ALIVE, LONGEST_KEEP_ALIVE)
     }

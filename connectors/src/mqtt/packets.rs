@@ -1,7 +1,7 @@
 //! Serializes and parses the packets of MQTT 5 and 3.1.1.
 //!
-//! rumqttc has every type twice; only this file, `events.rs` and `loss.rs` know them. What only version 5 can say is left out with 3.1.1:
-//! ids of outputs, limits, expiry, refusals.
+//! rumqttc has separate types for each version; only this file, `events.rs` and `loss.rs` use them. With 3.1.1, the
+//! features of version 5 are omitted: output ids, limits, expiry and reason codes.
 
 use super::config::Protocol;
 use super::encoding::{PublishOptions, Qos};
@@ -14,17 +14,17 @@ use bytes::{BufMut, BytesMut};
 use rumqttc::v5::mqttbytes::{self as bytes5, v5 as wire5};
 use std::io;
 
-/// The largest packet that the protocol can name. With 3.1.1 nobody can ask a broker for less, and one that is not read comes
-/// again for ever.
+/// The protocol's maximum packet size. With 3.1.1 a client cannot request a lower limit, and an unread packet is
+/// redelivered forever.
 const LARGEST_PACKET_BYTES: usize = 268_435_455 + 5;
 pub(super) const PING: [u8; 2] = [0xC0, 0];
 const USER_PROPERTY: u8 = 0x26;
 
-/// Are the messages that a broker keeps for later subscribers wanted?
+/// Whether a subscription requests retained messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retained {
     Wanted,
-    /// Even if the session has had them.
+    /// Request them even if the session has already received them.
     Again,
     Unwanted,
 }
@@ -49,7 +49,7 @@ pub(super) enum Request {
 
 pub(super) struct PacketCodec {
     protocol: Protocol,
-    /// The largest packet that the broker takes.
+    /// The broker's maximum packet size.
     limit: u32,
     is_accepted: bool,
 }
@@ -59,7 +59,7 @@ impl PacketCodec {
         PacketCodec { protocol, limit: MAX_PACKET_BYTES, is_accepted: false }
     }
 
-    /// Explains an error of the socket, or its end.
+    /// Classifies a socket error or EOF.
     pub(super) fn loss(&self, error: Option<&io::Error>) -> ConnectionLoss {
         ConnectionLoss::of_socket(error, self.protocol, self.is_accepted)
     }
@@ -139,7 +139,7 @@ impl PacketCodec {
         Ok(())
     }
 
-    /// rumqttc's type for this packet would take four allocations.
+    /// Encodes a PUBLISH by hand, because rumqttc's packet type needs four allocations.
     fn publish(&self, message: &Output, mark: Option<&str>, id: u16, out: &mut BytesMut) -> Result<(), ConnectionLoss> {
         let PublishOptions { qos, retain } = message.options.into();
         let has_id = qos == Qos::AtLeastOnce;

@@ -5,16 +5,15 @@
 //!    ^ └── Denied ───> the end                 ├──── Denied ───> the end
 //!    └──── Unknown, back-off <─────────────────┴──── Unknown: disconnect
 //! ```
-//! A client that loses its id to another one sees only that the connection ends, as if the broker had gone away. With a
-//! permit it asks instead of guessing. Invariant: after a CONNACK nothing is sent before the permit was asked once more
-//! and granted.
+//! To a client, losing its id to another client looks like a broker failure. A permit lets it check ownership instead
+//! of guessing. Invariant: after a CONNACK, nothing is sent until the permit is granted again.
 
 use super::link::SessionEnd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one answer may take, ms. The connection is not read meanwhile: much less than the shortest keep-alive.
+/// The timeout of a permit request. The connection is not read meanwhile, so this is far below the minimum keep-alive.
 const ASK_LIMIT_MS: u64 = 1500;
 
 /// The reason reported for a connection that is waiting for its permit.
@@ -40,7 +39,7 @@ pub trait Permit: Send + Sync {
     fn ask(&self) -> PermissionRequest;
 }
 
-/// What stands before the use of a connection: a permit, or nothing.
+/// An optional permit that guards a connection.
 #[derive(Clone, Default)]
 pub(crate) struct PermitCheck(Option<Arc<dyn Permit>>);
 
@@ -49,12 +48,11 @@ impl PermitCheck {
         Self(permit)
     }
 
-    /// Is there somebody who decides?
     pub(crate) fn has_permit(&self) -> bool {
         self.0.is_some()
     }
 
-    /// What ends a connection that the broker has just accepted, if anything does.
+    /// Rechecks the permit after CONNACK. Returns how the session ends if it is not granted.
     pub(crate) async fn bars(&self) -> Option<SessionEnd> {
         match self.ask().await {
             Permission::Granted => None,
@@ -63,7 +61,7 @@ impl PermitCheck {
         }
     }
 
-    /// May the connection be made, or used?
+    /// Returns whether the connection may be opened or used.
     pub(crate) async fn ask(&self) -> Permission {
         let Some(permit) = &self.0 else { return Permission::Granted };
         let answer = tokio::time::timeout(Duration::from_millis(ASK_LIMIT_MS), permit.ask());

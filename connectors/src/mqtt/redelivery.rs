@@ -95,7 +95,7 @@ impl Redeliveries {
         self.earlier[index..].iter().filter(|(_, is_matched)| !is_matched).map(|(message, _)| *message)
     }
 
-    /// Takes note of a message, and returns its original receipt if it was received before.
+    /// Records a message, and returns its original receipt if it was received before.
     pub(super) fn arrived(&mut self, identity: DeliveryFingerprint, flags: DeliveryFlags) -> Option<Receipt> {
         let (packet_id, content) = identity;
         let wraps_around = || self.earlier.last().is_some_and(|((_, (last, _)), _)| *last == u16::MAX);
@@ -150,7 +150,8 @@ impl Redeliveries {
         Some(index)
     }
 
-    /// The message whose PUBACK was probably lost. In doubt there is none: a duplicate is better than a lost event.
+    /// Finds the message whose PUBACK was probably lost. Returns `None` if in doubt, because a duplicate is better than
+    /// a lost event.
     fn find_acknowledged(&self, content: u64) -> Option<usize> {
         let mut candidates = self.with_content(content, 0..self.unacknowledged);
         let index = candidates.next_back()?;

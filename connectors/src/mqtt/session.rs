@@ -1,4 +1,4 @@
-//! The two ends of a broker as pipelines open them, and the removal of sessions that are left.
+//! Implements the connector traits for MQTT, and removes abandoned sessions.
 
 use super::encoding::{deserialize_seen, serialize_seen};
 use super::handover::GENERATION_TOPICS;
@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-/// How long a pipeline may take to come back for a session that was taken from it.
+/// How long to wait for a pipeline to reclaim its session.
 const CLAIM: Duration = Duration::from_secs(3);
 
-/// A source that is to be opened.
+/// A planned source.
 #[derive(Debug)]
 pub(super) struct MqttSourceEnd(pub(super) SourceConfig);
 
-/// A sink that is to be opened.
+/// A planned sink.
 #[derive(Debug)]
 pub(super) struct MqttSinkEnd(pub(super) SinkConfig);
 
@@ -155,7 +155,7 @@ impl SourceSetup for MqttSourceEnd {
 
 impl MessageSource for MqttSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        // An error means that the connection has ended for good; its hook has said so.
+        // An error means that the connection has ended permanently, which the state hook has already reported.
         MqttSource::receive(self, limit, Duration::ZERO).unwrap_or_default()
     }
 
@@ -271,7 +271,7 @@ impl SinkSetup for MqttSinkEnd {
     }
 }
 
-/// An open sink, which also tells of outputs that it does not take.
+/// An open sink that also reports outputs rejected at enqueue time as failed.
 struct OpenMqttSink {
     sink: MqttSink,
     outcomes: OutcomeHook,
@@ -281,7 +281,7 @@ impl Sink for OpenMqttSink {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
         for (output, error) in self.sink.send_over(outputs) {
             match error {
-                // The pipeline ends with this. Who takes over gets the messages that caused the outputs.
+                // The pipeline is stopping. Its successor replays the inputs that caused these outputs.
                 SendError::Closed | SendError::Ended(_) => {}
                 refused => {
                     let output = output.clone();
@@ -330,8 +330,8 @@ impl Sink for OpenMqttSink {
     }
 }
 
-/// Removes a session that a pipeline has left. One whose pipeline has moved to another broker is removed only if that is
-/// another one indeed, and not the same under another name; false then.
+/// Removes an abandoned session. Keeps it and returns `false` if its pipeline has only moved to another address of the
+/// same broker.
 pub(super) fn remove(config: &MqttConfig, session: &LeftSession<'_>) -> Result<bool, MqttError> {
     if !session.moved.is_empty() && is_claimed(config, session)? {
         return Ok(false);
@@ -339,7 +339,7 @@ pub(super) fn remove(config: &MqttConfig, session: &LeftSession<'_>) -> Result<b
     forget(config, session.patience).map(|()| true)
 }
 
-/// Does somebody come back for a session when another connection takes it? Its messages stay in it meanwhile.
+/// Takes over a session and returns whether another client reclaims it. Its messages stay queued.
 fn is_claimed(config: &MqttConfig, session: &LeftSession<'_>) -> Result<bool, MqttError> {
     let (state, states) = channel();
     let hook = move |new: &LinkState| _ = state.send(new.clone());

@@ -1,4 +1,4 @@
-//! Finds out whether a broker supports shared subscriptions over MQTT 3.1.1, whose CONNACK does not say.
+//! Probes whether a broker supports shared subscriptions over MQTT 3.1.1, whose CONNACK does not advertise them.
 //!
 //! A broker without them grants `$share/GROUP/TOPIC` as an ordinary filter, which then matches no input. A temporary client
 //! subscribes to such a filter and publishes both to `TOPIC` and to the literal filter. The message that comes back is the answer.

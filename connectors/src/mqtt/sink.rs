@@ -1,13 +1,14 @@
 //! The MQTT sink: publishes outputs in order and holds each until the broker has confirmed it.
 //!
-//! One task polls the connection and feeds it from the [`OutputWindow`]. Each
-//! connection starts with a clean session without expiry, which cuts off whatever a former owner
-//! of the client id left, and publishes all unconfirmed outputs again with the same ids.
+//! One task polls the connection and feeds it from the [`OutputWindow`]. Each connection starts a clean session with
+//! zero expiry, which fences any former owner of the client id, and republishes all unconfirmed outputs with the same
+//! ids.
 //!
-//! A sink whose outputs are to arrive once has a second client (`echo.rs`), and publishes again only what the broker does not have.
+//! An exactly-once sink has a second client (`echo.rs`), and republishes only the outputs that the broker has not
+//! received.
 //!
-//! Invariant: every taken output is reported exactly once by `on_outcomes`, unless the sink is
-//! closed or ends before; then [`CloseReport::unconfirmed`] names it.
+//! Invariant: every accepted output is reported exactly once to `on_outcomes`, or listed in
+//! [`CloseReport::unconfirmed`] if the sink ends first.
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeSet, HashSet};
@@ -34,13 +35,13 @@ use super::window::{NothingSent, OutputWindow, SendError};
 use crate::io_threads::{is_current, latest, may_block};
 use crate::message::{Outcome, Output, Ticket};
 
-/// Requests on their way to the connection; more would only wait there.
+/// The capacity of the request queue. A larger queue would only add waiting.
 const REQUEST_QUEUE: usize = 64;
 /// QoS 1 publishes in flight, if the broker's Receive Maximum allows as many. More do not raise the rate.
 const IN_FLIGHT: u16 = 1024;
-/// Outcomes reported in one call, at most.
+/// The maximum number of outcomes per callback.
 const OUTCOME_BATCH: usize = 1024;
-/// What a packet is longer by at the most if its echo is to be recognised: client id, number, lengths.
+/// The maximum size of the echo property: client id, tag and length fields.
 const MARK_BYTES: u32 = 128;
 
 /// Called with confirmed and failed outputs.
@@ -224,22 +225,22 @@ impl MqttSink {
 
 pub(super) struct SharedOutputQueue {
     pub(super) inner: Mutex<OutputQueue>,
-    /// Outputs left the list, or the sink has ended.
+    /// Signalled when outputs complete or the sink ends.
     moved: Condvar,
-    /// Outputs wait to be published, or the sink is to disconnect.
+    /// Notified when outputs are ready to publish, or on disconnect.
     feed: Notify,
-    /// Echoes may wait to be acknowledged, or the sink is to disconnect.
+    /// Notified when echoes may be ready to acknowledge, or on disconnect.
     pub(super) echoes_settled: Notify,
-    /// Outputs were confirmed that are to come back.
+    /// Notified when outputs that expect an echo are confirmed.
     pub(super) confirmed: Notify,
     on_outcomes: Mutex<MqttOutcomeHook>,
 }
 
 pub(super) struct OutputQueue {
     window: OutputWindow,
-    /// If its outputs are to arrive once.
+    /// Present only with exactly-once delivery.
     echoes: Option<EchoLedger>,
-    /// No further checkpoint will let it forget outputs.
+    /// Whether the final checkpoint was taken, so that `forget` will not be called again.
     has_last_checkpoint: bool,
     closing: bool,
     disconnect: bool,
@@ -252,7 +253,7 @@ impl OutputQueue {
         self.window.take_over(output, maybe_sent);
     }
 
-    /// An output is in the window, or will be.
+    /// Records an accepted output.
     fn taken(&mut self, output: &Output) {
         self.counters.taken += 1;
         if let Some(echoes) = &mut self.echoes {
@@ -260,20 +261,20 @@ impl OutputQueue {
         }
     }
 
-    /// Those topics of unconfirmed outputs that are to be named.
+    /// Returns the topics of unconfirmed outputs that satisfy the predicate.
     pub(super) fn topics(&self, is_named: impl Fn(&str) -> bool) -> BTreeSet<String> {
         let topics: BTreeSet<&str> = self.window.outputs().map(|output| &*output.topic).collect();
         topics.into_iter().filter(|topic| is_named(topic)).map(str::to_owned).collect()
     }
 
-    /// A new connection of the echo client.
+    /// Resets the echo ledger for a new connection of the echo client.
     pub(super) fn restart_echoes(&mut self) {
         if let Some(echo) = &mut self.echoes {
             echo.restart();
         }
     }
 
-    /// A message came over it, with this mark if it has one.
+    /// Records a message that the echo client received, with its mark, if any.
     pub(super) fn echoed(&mut self, packet_id: u16, mark: Option<&str>) {
         if let Some(echoes) = &mut self.echoes {
             let tag = mark.and_then(|mark| echoes.tag(mark));
@@ -281,22 +282,22 @@ impl OutputQueue {
         }
     }
 
-    /// What is to be acknowledged there now, and whether nothing follows.
+    /// Returns the echoes to acknowledge now, and whether the sink is disconnecting.
     pub(super) fn settled_echoes(&mut self) -> (Vec<u16>, bool) {
         (self.echoes.as_mut().map(EchoLedger::settle).unwrap_or_default(), self.disconnect)
     }
 
-    /// Outputs that have to come back before a marker that is published now.
+    /// Returns the outputs whose echoes must precede a marker that is published now.
     pub(super) fn missing_echoes(&self) -> HashSet<u64> {
         self.echoes.as_ref().map(EchoLedger::missing).unwrap_or_default()
     }
 
-    /// A marker is back that was published when these were missing: how many still are.
+    /// Returns how many of these echoes are still missing after the marker, and stops tracking them.
     pub(super) fn give_up_echoes(&mut self, missing: &HashSet<u64>) -> usize {
         self.echoes.as_mut().map_or(0, |echoes| echoes.give_up(missing))
     }
 
-    /// Confirms the outputs that have come back, unless nothing has arrived since the last call.
+    /// Confirms the echoed outputs. Returns `None` if nothing has arrived since the last call.
     pub(super) fn confirm_new_echoes(&mut self) -> Option<Vec<Outcome>> {
         self.echoes.as_mut().is_some_and(EchoLedger::take_news).then(|| self.confirm_echoed())
     }
@@ -311,7 +312,7 @@ impl OutputQueue {
         self.has_last_checkpoint && self.echoes.as_mut().is_some_and(EchoLedger::forget_returned)
     }
 
-    /// Everything that the broker has of earlier connections has come back: that is confirmed, and all else waits again.
+    /// Called once all echoes from earlier connections have arrived. Confirms those outputs and requeues the rest.
     fn caught_up(&mut self, session_present: bool, packet_limit: Option<u32>) -> Vec<Outcome> {
         self.window.restart(packet_limit, Instant::now());
         let confirmed = self.confirm_echoed();
@@ -335,7 +336,7 @@ impl SharedOutputQueue {
             may_block(|| on_outcomes(outcomes))
         }
         drop(on_outcomes);
-        // After the call: who waits for the last outcome is to find it told.
+        // Update the counters after the callback, so that `flush` returns only after all outcomes are reported.
         let mut inner = self.inner.lock();
         inner.counters.confirmed += confirmed as u64;
         inner.counters.failed += (outcomes.len() - confirmed) as u64;
@@ -344,7 +345,7 @@ impl SharedOutputQueue {
         self.moved.notify_all();
     }
 
-    /// What an event of the connection means for the outputs.
+    /// Applies a connection event to the window, and returns the resulting outcome, if any.
     fn outcome_of(&self, event: &mut LinkEvent) -> Option<Outcome> {
         match event {
             LinkEvent::Written(SentPacket::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
@@ -352,7 +353,7 @@ impl SharedOutputQueue {
                 let refusal = refusal.take();
                 let mut inner = self.inner.lock();
                 if refusal.is_some() || inner.window.is_limited() {
-                    // Whoever feeds the connection is to look at when the next output is due.
+                    // Wake the feed task so that it recomputes when the next output is due.
                     self.feed.notify_one();
                 }
                 let outcome = inner.window.answered(*packet_id, refusal, Instant::now());
@@ -418,7 +419,7 @@ impl Session for SinkSession {
                 let packet = |output| (permitted(output, accepted.limits, &self.status), None);
                 let requests = async {
                     feed(&self.shared, &client, packet).await;
-                    // Fails only if the connection is gone, which ends it as well.
+                    // This fails only if the connection is already closed.
                     drop(client.disconnect().await);
                 };
                 hold_with(self.hold(&mut connection, &mut outcomes), requests).await
@@ -429,14 +430,14 @@ impl Session for SinkSession {
     }
 
     fn ended(&mut self) {
-        // Under the lock, so that a sender between its check and its wait is not missed.
+        // Take the lock to avoid a lost wakeup.
         drop(self.shared.inner.lock());
         self.shared.moved.notify_all();
     }
 }
 
 impl SinkSession {
-    /// Looks whether an output is why the broker has closed the connection.
+    /// Checks whether an output caused the broker to close the connection.
     fn explained(&self, loss: ConnectionLoss, outcomes: &mut Vec<Outcome>) -> ConnectionLoss {
         if !matches!(loss.kind, EndKind::Silent | EndKind::Objection) {
             self.shared.inner.lock().window.other_cause();
@@ -451,7 +452,7 @@ impl SinkSession {
         }
     }
 
-    /// Publishes what the broker does not have, once it is known what that is.
+    /// Catches up on echoes, then publishes the outputs that the broker has not received.
     async fn run_with_echo(
         &self,
         session: ConnectedSession<'_>,
@@ -518,13 +519,13 @@ impl SinkSession {
                 () = echo.watch(shared, &self.status) => {}
             }
             echo.disconnect().await;
-            // Fails only if the connection is gone, which ends it as well.
+            // This fails only if the connection is already closed.
             drop(client.disconnect().await);
         };
         hold_with(held, requests).await
     }
 
-    /// Holds the connection of the publisher. `outcomes` are those that are not reported so far.
+    /// Drives the publisher's connection. `outcomes` buffers unreported outcomes.
     async fn hold(&self, connection: &mut Connection, outcomes: &mut Vec<Outcome>) -> SessionEnd {
         loop {
             let mut event = match connection.poll().await {
@@ -540,8 +541,7 @@ impl SinkSession {
     }
 }
 
-/// The output as the broker takes it: one that says that it does not take QoS 1 or retained messages ends the connection with
-/// the first of them.
+/// Downgrades an output to the broker's limits. A broker without QoS 1 or retained messages would otherwise disconnect.
 fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Output {
     let mut options = PublishOptions::from(output.options);
     if limits.only_qos_0 && options.qos != Qos::AtMostOnce {
@@ -555,8 +555,8 @@ fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Outpu
     Output { options: options.into(), ..output }
 }
 
-/// Publishes waiting outputs, in order, as fast as the broker's window lets it, until the sink is to disconnect. `packet`: what is
-/// published for one, and the mark of its echo.
+/// Publishes queued outputs in order, as fast as the broker's window allows, until the sink disconnects. `packet` maps
+/// an output to the message to publish and its echo mark.
 async fn feed(shared: &SharedOutputQueue, client: &Requests, packet: impl Fn(Output) -> (Output, Option<String>)) {
     loop {
         let (next, due, disconnect) = {
@@ -577,7 +577,7 @@ async fn feed(shared: &SharedOutputQueue, client: &Requests, packet: impl Fn(Out
             None => match due {
                 Some(due) => {
                     let wait = due.saturating_duration_since(Instant::now());
-                    // Elapsed or notified: either way the list is looked at again.
+                    // Recheck the window on timeout or notification.
                     drop(tokio::time::timeout(wait, shared.feed.notified()).await);
                 }
                 None => shared.feed.notified().await,

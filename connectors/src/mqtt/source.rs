@@ -1,15 +1,14 @@
-//! The MQTT source: messages out of a persistent session, acknowledged when the caller says so.
+//! The MQTT source: reads a persistent session, and acknowledges messages when the caller does.
 //!
-//! One task polls the connection, fills the inbox, and sends acknowledgements
-//! in the order in which the messages came. When the inbox is full, the connection is read no
-//! further, and TCP holds the broker back. Pings are still written, since a broker cuts a
-//! connection that is silent. After each, one more message is taken, into a
-//! reserve. Beyond that, messages of QoS 1 are passed over: they stay with the broker and are
-//! fetched by a new connection when there is room. Those of QoS 0 are lost, counted and reported.
+//! One task polls the connection, fills the inbox and sends acknowledgements in arrival order. When the inbox is full,
+//! it stops reading, and TCP applies backpressure. It still sends pings, because brokers close idle connections, and
+//! after each it reads one more message into a reserve. Once the reserve is full, QoS 1 messages are skipped: they stay
+//! at the broker, and a new connection fetches them when there is room. QoS 0 messages are dropped, counted and
+//! reported.
 //!
-//! Invariant: a message of QoS 1 is in the inbox, or with the caller and open in the [`Ledger`], or
-//! due to be acknowledged, or passed over; the broker keeps it until the acknowledgement has reached
-//! it. After one that was passed over none is taken in before the next connection: order holds.
+//! Invariant: a QoS 1 message is in the inbox, with the caller and open in the [`Ledger`], due to be acknowledged, or
+//! skipped. The broker keeps it until it receives the acknowledgement. To preserve order, after one is skipped, all
+//! further ones on that connection are skipped too.
 
 use crate::message::{Message, Output, Receipt, SendOptions};
 use bytes::Bytes;
@@ -44,21 +43,21 @@ use super::tables::{self, QUEUE_ADVICE};
 use super::topic::{self, SHARED};
 use crate::io_threads::{latest, may_block};
 
-/// Requests on their way to the connection (acknowledgements, mostly).
+/// The capacity of the request queue, which mostly holds acknowledgements.
 const REQUEST_QUEUE: usize = 256;
-/// A source publishes little.
+/// The limit on publishes in flight. A source rarely publishes.
 const IN_FLIGHT: u16 = 16;
-/// Part of the inbox's limit that may be taken in beyond it after pings.
+/// The reserve for messages read after pings is the inbox limit divided by this.
 const RESERVE_DIVISOR: usize = 4;
 /// The shortest time between two reports of lost messages.
 const LOSS_REPORT_PAUSE: Duration = Duration::from_secs(10);
-/// A broker that has sent nothing for so long may be waiting for acknowledgements.
+/// A broker that is idle for this long may be waiting for acknowledgements.
 const STILL: Duration = Duration::from_millis(100);
-/// So many connections may end while markers are asked for before the source does without.
+/// The number of disconnects during marker requests after which the source disables markers.
 const MARKER_LOSSES: u32 = 3;
 /// Replies that may wait for a connection. Older ones are dropped.
 const REPLIES_LIMIT: usize = 4096;
-/// What a waiting message costs beside its payload, for the bound in bytes.
+/// The per-message overhead counted against the byte limit.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
 /// Returns whether the text is a valid topic filter.
@@ -130,7 +129,7 @@ impl MqttSource {
     /// Sets the rate-limited callback for QoS 0 messages dropped because the buffer was full. It receives the total so
     /// far and may block. Only the first call has an effect.
     pub fn on_loss(&self, hook: impl Fn(u64) + Send + Sync + 'static) {
-        // A second hook has no meaning: the first goes on.
+        // Keep the first hook.
         _ = self.shared.on_loss.set(Box::new(hook));
     }
 
@@ -271,18 +270,18 @@ fn cost(message: &Message) -> usize {
 struct SharedInbox {
     inner: Mutex<Inbox>,
     arrived: Condvar,
-    /// The inbox has room again, or intake has stopped.
+    /// Notified when the inbox has room again or intake stops.
     room: Notify,
-    /// Acknowledgements are due, or the connection is to end.
+    /// Notified when acknowledgements are due or the connection should close.
     acks: Notify,
-    /// There are replies to publish.
+    /// Notified when there are replies to publish.
     replies: Notify,
     backlog_begun: Notify,
     wake: Box<dyn Fn() + Send + Sync>,
     on_loss: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
     handover: Option<HandoverMarker>,
     inbox_limit_bytes: usize,
-    /// So many messages are sent at the most before one is acknowledged.
+    /// The maximum number of unacknowledged messages that the broker may send.
     receive_maximum: usize,
 }
 
@@ -296,16 +295,16 @@ struct Inbox {
     stage: HandoverStage,
     intake: bool,
     closing: bool,
-    /// A message was left with the broker for lack of room: so are all that follow over this connection.
+    /// Whether a message was skipped because the inbox was full. All later ones on this connection are then skipped
+    /// too.
     passed_over: bool,
-    /// This connection is to end, so that the next one fetches them.
+    /// Whether to reconnect in order to fetch the skipped messages.
     fetching: bool,
     loss_said: Option<Instant>,
-    /// Acknowledgements that were taken to be sent over the present connection and are not written yet.
+    /// The number of acknowledgements queued on the current connection but not yet written.
     taken: u64,
-    /// How many messages the broker seems to send before it waits for acknowledgements.
+    /// The estimated size of the broker's in-flight window.
     window: Option<usize>,
-    /// When the last message came.
     last_arrival: Option<Instant>,
     backlog: BacklogWatch,
     /// At most [`REPLIES_LIMIT`].
@@ -314,19 +313,19 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// Messages are about to be acknowledged. If none has come for a while, the broker may have been waiting for that.
+    /// Updates the window estimate before acknowledging. An idle broker has probably filled its window.
     fn look_at_window(&mut self) {
         if self.is_still() {
             self.window = Some(self.ledger.open());
         }
     }
 
-    /// Has nothing come for a while, and are so many open that this may be the reason?
+    /// Returns whether the broker is idle with enough unacknowledged messages to have filled its window.
     fn is_still(&self) -> bool {
         self.ledger.open() >= LEAST_WINDOW && self.last_arrival.is_some_and(|at| at.elapsed() >= STILL)
     }
 
-    /// A message has come: a broker that sends beyond its window has a larger one.
+    /// Records an arrival, and discards the window estimate if the broker has exceeded it.
     fn arrived(&mut self) {
         self.last_arrival = Some(Instant::now());
         if self.window.is_some_and(|window| self.ledger.open() > window) {
@@ -334,7 +333,7 @@ impl Inbox {
         }
     }
 
-    /// An acknowledgement was written.
+    /// Records that `count` acknowledgements were written.
     fn acknowledged(&mut self, count: u64) {
         self.taken = self.taken.saturating_sub(count);
         self.counters.acknowledged += count;
@@ -357,7 +356,7 @@ impl SharedInbox {
         inner.inbox_bytes < self.inbox_limit_bytes || !inner.intake
     }
 
-    /// Takes a message in; true if the connection may be read on.
+    /// Handles an incoming message. Returns whether reading may continue.
     fn take_in(&self, arrival: ReceivedMessage, topic: Arc<str>, config: &SourceConfig) -> bool {
         let mut inner = self.inner.lock();
         let ReceivedMessage { packet_id, dup, retain, qos, payload, is_tagged, topic: _, user_properties: _ } = arrival;
@@ -422,7 +421,7 @@ impl SharedInbox {
 }
 
 impl SharedInbox {
-    /// The reserve is used up: a message is left with the broker, or lost.
+    /// Handles a message when the reserve is full: QoS 1 is left at the broker, and QoS 0 is dropped.
     fn leave(&self, mut inner: MutexGuard<'_, Inbox>, acknowledged: bool) {
         if acknowledged {
             inner.passed_over = true;
@@ -442,13 +441,13 @@ impl SharedInbox {
         }
     }
 
-    /// Has the connection ended so that the next one fetches what was passed over?
+    /// Returns whether the disconnect was made in order to fetch skipped messages.
     fn is_fetching(&self) -> bool {
         let inner = self.inner.lock();
         inner.fetching && !inner.closing
     }
 
-    /// How many messages of the average size so far fit into the inbox.
+    /// Returns how many messages of average size fit into the inbox.
     fn fitting(&self) -> u16 {
         let counters = self.inner.lock().counters;
         let average = counters.received_bytes / counters.received.max(1) + MESSAGE_OVERHEAD_BYTES as u64;
@@ -461,19 +460,19 @@ struct SourceSession {
     status: Arc<LinkWatch>,
     config: SourceConfig,
     filter_file: Option<FilterFile>,
-    /// What the next connection announces: less than configured once messages were passed over for lack of room.
+    /// The Receive Maximum of the next connection. It is lowered after messages were skipped.
     receive_maximum: u16,
     /// Most messages have the topic of their predecessor.
     last_topic: Arc<str>,
     /// When the connection writes its next ping, if it is polled then.
     ping_due: Instant,
-    /// The inbox is full, and the connection is read all the same until that ping is written.
+    /// Whether reading continues despite a full inbox, until the ping is written.
     stalled: bool,
-    /// The broker has confirmed the subscriptions to this very process, in a session that it kept since.
+    /// Whether the broker has confirmed this process's subscriptions and kept the session since.
     subscribed: bool,
-    /// Connections that ended while markers were asked for.
+    /// The number of disconnects during marker requests.
     marker_losses: u32,
-    /// Retained messages that came over the present connection.
+    /// The number of retained messages received on the current connection.
     retained: u64,
 }
 
@@ -501,7 +500,8 @@ impl Session for SourceSession {
             if inner.stage == HandoverStage::Confirming {
                 inner.stage = HandoverStage::AtMarker;
             }
-            // RabbitMQ says this. Identical payloads would never prove that it renumbers, nor would a run without checkpoints.
+            // This suggests RabbitMQ. Its renumbering cannot be detected from identical payloads, or in a run without
+            // checkpoints.
             if accepted.shared_subscriptions == Some(false) {
                 inner.ledger.expect_renumbering();
             }
@@ -518,7 +518,7 @@ impl Session for SourceSession {
         if !session_present {
             self.begin_behind_marker();
         }
-        // With 3.1.1 a repeated subscription brings all retained messages again.
+        // With 3.1.1, resubscribing redelivers all retained messages.
         let is_subscribed = self.subscribed && self.config.mqtt.protocol == Protocol::V311;
         if is_subscribed {
             self.status.set(LinkState::Connected { session_present });
@@ -566,7 +566,7 @@ impl Session for SourceSession {
     }
 
     fn ended(&mut self) {
-        // Under the lock, so that a receiver between its check and its wait is not missed.
+        // Take the lock to avoid a lost wakeup.
         drop(self.shared.inner.lock());
         self.shared.arrived.notify_all();
         (self.shared.wake)();
@@ -614,7 +614,7 @@ impl SourceSession {
         Ok(())
     }
 
-    /// The session is new. If this pipeline was to begin behind a marker in the session before, that never comes.
+    /// Handles a new session. The start marker was lost with the old session, so a synthetic one is injected.
     fn begin_behind_marker(&mut self) {
         for marking in self.config.marks.iter().chain(self.handover_marking()) {
             marking.has_new_session();
@@ -653,7 +653,7 @@ impl SourceSession {
         }
     }
 
-    /// Some subscriptions were made.
+    /// Handles a SUBACK.
     fn granted(&mut self, wanted: &mut Subscriptions, granted: &[Qos], session_present: bool) {
         for filter in wanted.granted(granted) {
             self.status.note(format!(
@@ -666,7 +666,7 @@ impl SourceSession {
         }
     }
 
-    /// A filter was removed.
+    /// Handles an UNSUBACK.
     fn removed(&mut self, wanted: &mut Subscriptions, session_present: bool) {
         let was_complete = wanted.are_complete();
         wanted.removed();
@@ -692,7 +692,7 @@ impl SourceSession {
         self.status.set(LinkState::Connected { session_present });
     }
 
-    /// Says what the pipeline cannot do without markers.
+    /// Warns about the consequences of missing markers.
     fn note_missing_markers(&self, missing: &str, why: &str) {
         let effect = match self.shared.handover {
             Some(_) => "warning: topics cannot move between sessions, which their order may need,",
@@ -701,7 +701,7 @@ impl SourceSession {
         self.status.note(format!("{effect} without {missing}: {why}"));
     }
 
-    /// The broker refuses the topics of markers. Whoever waits for one waits on.
+    /// Disables markers after the broker rejects their topics. A replica that waits for one keeps waiting.
     fn do_without_markers(&mut self, why: &str) {
         let markers = std::mem::take(&mut self.config.markers).join(" and ");
         self.note_missing_markers(&format!("reading {markers}"), why);
@@ -714,7 +714,7 @@ impl SourceSession {
         mut wanted: Subscriptions,
     ) -> SessionEnd {
         let mut disconnecting = false;
-        // Whether the marker of a handover is unanswered.
+        // Whether a handover marker awaits its PUBACK.
         let mut is_marking = false;
         self.ping_due = Instant::now() + connection.keep_alive();
         (self.stalled, self.retained) = (false, 0);
@@ -747,7 +747,7 @@ impl SourceSession {
                 Ok(LinkEvent::Answered { .. }) => is_marking = false,
                 Ok(LinkEvent::Written(SentPacket::Publish(1..))) => is_marking = self.shared.handover.is_some(),
                 Ok(LinkEvent::Written(SentPacket::Ping)) => {
-                    // mosquitto drops its answers, too, while the queue is full.
+                    // mosquitto also drops SUBACKs while its queue is full.
                     if !wanted.are_complete() && !self.stalled {
                         self.doubt_rows("the broker has not confirmed all subscriptions");
                     }
@@ -757,8 +757,8 @@ impl SourceSession {
                 Ok(LinkEvent::Written(SentPacket::Acknowledgements(count))) => {
                     self.shared.inner.lock().acknowledged(count)
                 }
-                // The broker closes now. To close first, with messages unread, would reset the connection and could cost
-                // the acknowledgements that it has not read yet.
+                // Let the broker close the socket. Closing first with unread data would reset the connection and could
+                // lose acknowledgements that the broker has not read yet.
                 Ok(LinkEvent::Written(SentPacket::Disconnect)) => disconnecting = true,
                 Ok(_) => {}
                 Err(_) if disconnecting && self.shared.is_fetching() => {
@@ -767,7 +767,8 @@ impl SourceSession {
                 }
                 Err(_) if disconnecting => return SessionEnd::Closed,
                 Err(loss) if (wanted.is_optional() || is_marking) && self.config.are_markers_optional => {
-                    // Some brokers refuse by closing the connection, each time; others may just have been gone.
+                    // Some brokers reject a topic by disconnecting every time, but a single disconnect may be an
+                    // outage.
                     self.marker_losses += 1;
                     if self.marker_losses >= MARKER_LOSSES {
                         self.do_without_markers("the connection closed on every attempt");
@@ -779,14 +780,14 @@ impl SourceSession {
         }
     }
 
-    /// There is a sign that the broker has dropped retained messages, which it never says.
+    /// Warns that the broker may have silently dropped retained messages.
     fn doubt_rows(&self, sign: &str) {
         if !self.config.table_filters.is_empty() {
             self.status.note(format!("{sign}: {QUEUE_ADVICE}"));
         }
     }
 
-    /// Lets TCP hold the broker back until there is room, or a ping is due; false then.
+    /// Stops reading until the inbox has room. Returns `false` if a ping is due first.
     async fn wait_for_room(&mut self) -> bool {
         self.shared.announce();
         let room = async {
@@ -836,7 +837,8 @@ async fn send_markers(marking: Option<Marking>, client: &Requests) {
     }
 }
 
-/// Sends a request after the last acknowledgement before the marker of a handover. Its answer proves that the broker has them.
+/// Sends a request once all messages before the handover marker are acknowledged. Its response proves that the broker
+/// received those acknowledgements.
 async fn confirm_drained(shared: &SharedInbox, status: &LinkWatch, client: &Requests) {
     let Some(marker) = &shared.handover else { return std::future::pending().await };
     let is_due = || {
@@ -865,7 +867,7 @@ async fn send_replies(shared: &SharedInbox, client: &Requests) {
     }
 }
 
-/// The message that separates what replicas take from what others do. It has nothing in it, for whoever reads all topics.
+/// Builds a marker message. The payload is an empty event list, so subscribers to all topics ignore it.
 fn marker(topic: String) -> Output {
     let topic = topic.into();
     let payload = Bytes::from_static(b"[]");
@@ -893,8 +895,8 @@ async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatch>, session
     }
 }
 
-/// Sends what is due, in order; disconnects when the source is closing, or when a new connection is to fetch what this one
-/// has passed over.
+/// Sends due acknowledgements in order. Disconnects when the source closes or needs a new connection to fetch skipped
+/// messages.
 async fn send_acks(shared: &SharedInbox, client: &Requests) {
     let mut due = Vec::with_capacity(REQUEST_QUEUE);
     loop {
@@ -906,7 +908,7 @@ async fn send_acks(shared: &SharedInbox, client: &Requests) {
         };
         if due.is_empty() {
             if ending {
-                // Fails only if the connection is gone, which ends it as well.
+                // This fails only if the connection is already closed.
                 drop(client.disconnect().await);
                 return;
             }

@@ -12,7 +12,7 @@ use crate::settings::ConnectorSettings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A cluster records no more sessions of a pipeline.
+/// The maximum number of sessions that a cluster records per pipeline.
 const MAX_SESSIONS: usize = 1024;
 
 /// A `.from`, with its filter and the prefix of its client id.

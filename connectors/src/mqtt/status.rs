@@ -1,7 +1,7 @@
-//! What a connection reports: its state, the end of it, counters.
+//! Connection state, errors and counters.
 //!
-//! The state has one writer (the connection's task) and any number of readers, who may wait for
-//! it to change. Invariant: `Closed` and `Failed` are final.
+//! The state has one writer (the connection task) and any number of readers, which can wait for changes. Invariant:
+//! `Closed` and `Failed` are final.
 
 use crate::connector::NoticeHook;
 use parking_lot::{Condvar, Mutex};
@@ -148,7 +148,7 @@ impl LinkWatch {
         Self { state: Mutex::new(inner), changed: Condvar::new(), hook, notice, noted: Mutex::default() }
     }
 
-    /// Says what the broker does not do, unless that was said before.
+    /// Reports a notice, unless the same text was already reported.
     pub(crate) fn note(&self, text: String) {
         let is_new = self.noted.lock().insert(text.clone());
         if is_new {
@@ -156,7 +156,7 @@ impl LinkWatch {
         }
     }
 
-    /// Says what has happened.
+    /// Reports a notice.
     pub(crate) fn say(&self, text: &str) {
         if let Some(notice) = &self.notice {
             may_block(|| notice(text));
@@ -188,7 +188,8 @@ impl LinkWatch {
         }
     }
 
-    /// Waits until `done` accepts the state or the deadline passes; the state then. Callbacks do not wait.
+    /// Waits until `done` accepts the state or the deadline passes, and returns the state. Does not wait within a
+    /// callback.
     pub(crate) fn wait(&self, deadline: Instant, done: impl Fn(&LinkState) -> bool) -> LinkState {
         let deadline = latest(deadline);
         let mut inner = self.state.lock();
@@ -201,7 +202,7 @@ impl LinkWatch {
         }
     }
 
-    /// Waits until connected; the error says why not.
+    /// Waits until connected, or returns the reason for the failure.
     pub(crate) fn wait_connected(&self, timeout: Duration, broker: &str) -> Result<(), MqttError> {
         let connected = |state: &LinkState| matches!(state, LinkState::Connected { .. });
         let state = self.wait(Instant::now() + timeout, |s| connected(s) || s.is_final());

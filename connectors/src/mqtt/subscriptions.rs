@@ -1,7 +1,7 @@
-//! The subscriptions of one connection: asked for in requests that every broker takes, and what it grants.
+//! Batches the subscription requests of a connection and tracks the responses.
 //!
-//! Brokers limit the filters of a request (AWS IoT Core: 8), and the requests under way.
-//! Invariant: a request is sent only while fewer than [`REQUESTS`] wait for their answers.
+//! Brokers limit the filters per request (AWS IoT Core: 8) and the requests in flight. Invariant: at most [`REQUESTS`]
+//! requests are in flight.
 
 use super::client::{ConnectionClosed, Requests};
 use super::config::SourceConfig;
@@ -11,15 +11,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Filters in one request.
+/// The maximum number of filters per request.
 const FILTERS: usize = 8;
-/// Requests under way.
+/// The maximum number of requests in flight.
 const REQUESTS: usize = 8;
 
-/// A topic filter, with the quality of service that is asked for.
+/// A topic filter with its requested QoS.
 type WantedTopic = (String, Qos);
 
-/// What is still to be answered.
+/// The pending subscription requests.
 #[derive(Clone)]
 pub(crate) struct Subscriptions {
     unanswered: VecDeque<SubscribeRequest>,
@@ -27,13 +27,13 @@ pub(crate) struct Subscriptions {
     replaced: Vec<String>,
     /// The number of unanswered removals, if filters are replaced.
     removals: usize,
-    /// Is the last request one that may be refused?
+    /// Whether the last request is optional.
     ends_with_optional: bool,
     room: Arc<Semaphore>,
 }
 
 impl Subscriptions {
-    /// None is asked for so far.
+    /// Prepares the requests for these filters without sending them.
     pub(crate) fn new(wanted: &[WantedTopic], retained: Retained) -> Subscriptions {
         let room = Arc::new(Semaphore::new(REQUESTS));
         Subscriptions {
@@ -46,7 +46,7 @@ impl Subscriptions {
         .then(wanted, retained)
     }
 
-    /// The same and, in later requests, more.
+    /// Appends more filters in separate requests.
     pub(crate) fn then(mut self, wanted: &[WantedTopic], retained: Retained) -> Subscriptions {
         self.unanswered.extend(requests(wanted, retained, false));
         self
@@ -65,7 +65,7 @@ impl Subscriptions {
         }
     }
 
-    /// The same and, behind all others, a few that the connection does without if the broker refuses them.
+    /// Appends a final request for optional topics, whose rejection is not an error.
     pub(crate) fn with_optional(mut self, topics: &[String]) -> Subscriptions {
         if !topics.is_empty() {
             let filters = topics.iter().map(|topic| (topic.clone(), Qos::AtLeastOnce)).collect();
@@ -75,21 +75,21 @@ impl Subscriptions {
         self
     }
 
-    /// Is the next answer to a request that may be refused?
+    /// Returns whether the next SUBACK is for the optional request.
     pub(crate) fn is_optional(&self) -> bool {
         self.ends_with_optional && self.unanswered.len() == 1
     }
 
-    /// Asks for all of them, and for the end of the unwanted ones. The connection is to be polled meanwhile.
+    /// Sends all requests and unsubscribes from `unwanted`. The connection must be polled concurrently.
     pub(crate) fn ask(&self, client: Requests, unwanted: Vec<String>) -> impl Future<Output = ()> + Send + use<> {
         let wanted = self.clone();
         async move {
-            // Fails only if the connection is gone, which ends it as well.
+            // This fails only if the connection is already closed.
             drop(ask_all(&client, &unwanted, wanted).await);
         }
     }
 
-    /// A request was answered; gives the filters that are granted less than was asked for.
+    /// Handles a SUBACK, and returns the filters whose QoS was downgraded.
     pub(crate) fn granted(&mut self, granted: &[Qos]) -> Vec<String> {
         self.room.add_permits(1);
         let asked = self.unanswered.pop_front().map(|request| request.filters).unwrap_or_default();
@@ -98,13 +98,13 @@ impl Subscriptions {
         asked.into_iter().zip(granted).filter(is_less).map(|((filter, _), _)| filter).collect()
     }
 
-    /// The removal of a filter was answered.
+    /// Handles an UNSUBACK.
     pub(crate) fn removed(&mut self) {
         self.removals = self.removals.saturating_sub(1);
         self.room.add_permits(1);
     }
 
-    /// Is every subscription made?
+    /// Returns whether all requests are acknowledged.
     pub(crate) fn are_complete(&self) -> bool {
         self.unanswered.is_empty() && self.removals == 0
     }

@@ -1,24 +1,24 @@
-//! Tells a client id that is used twice from a broker that went away.
+//! Distinguishes a client id conflict from a broker outage.
 //!
-//! Two clients with one id push each other out for ever. Most brokers say so to clients of version 5, with DISCONNECT 0x8E; that
-//! ends this one when it happens twice. With protocol 3.1.1, and with mosquitto before 2.0.15, they just close the connection,
-//! which can have many reasons. Then there is only one proof: a process of this machine that began later under the same id
-//! ([`crate::client_identity::SuccessorCheck`]). Without it the connection is made again for ever, after longer and longer pauses, and the reason says
-//! what may be wrong: whoever else has the id gets his work done in the pauses.
+//! Two clients with the same id disconnect each other indefinitely. Most brokers report this to MQTT 5 clients with
+//! DISCONNECT 0x8E, and the second such report is fatal. With 3.1.1, or mosquitto before 2.0.15, the broker just closes
+//! the connection, which is ambiguous. The only proof then is a local process that started later with the same id
+//! ([`crate::client_identity::SuccessorCheck`]). Without proof, the client keeps reconnecting with growing pauses,
+//! which let the other client make progress, and reports the possible conflict.
 //!
-//! Pure: time is an argument. Invariant: one single take-over is never terminal, because a
-//! predecessor that is still dying looks the same.
+//! Pure: time is an argument. Invariant: a single takeover is never fatal, because a predecessor that is shutting down
+//! looks the same.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The time within which the ends of connections are counted together.
+/// The sliding window in which disconnects are counted.
 const SPAN: Duration = Duration::from_secs(5);
-/// How many told take-overs within [`SPAN`] are terminal.
+/// The number of reported takeovers within [`SPAN`] that is fatal.
 const TOLD_LIMIT: usize = 2;
-/// How many silent closes within [`SPAN`], with no failed attempt in between, are more than bad luck.
+/// The number of silent closes within [`SPAN`], without a failed attempt between them, that starts the backoff.
 const SILENT_LIMIT: usize = 4;
-/// The pause after those, and the longest one.
+/// The initial and maximum backoff.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(16)];
 
 /// The evidence that a client id was taken over.
@@ -30,32 +30,32 @@ pub enum TakeoverEvidence {
     Seen(u32),
 }
 
-/// How an attempt or a connection ended, as far as its cause can be told from it.
+/// How a connection or connection attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndKind {
     /// DISCONNECT 0x8E.
     TakenOver,
     /// An established connection was closed by the peer without a DISCONNECT.
     Silent,
-    /// An established connection was closed by the peer, and what was sent over it may be the cause.
+    /// The peer closed an established connection, possibly because of a packet that it received.
     Objection,
-    /// The broker is there and did not accept the connection.
+    /// The broker is reachable but rejected the connection.
     Refused,
-    /// Anything else: unreachable, another reason.
+    /// Any other cause, such as an unreachable broker.
     Other,
 }
 
-/// Counts the ends of connections.
+/// Counts recent disconnects.
 #[derive(Debug, Default)]
 pub(crate) struct TakeoverWatch {
     told: VecDeque<Instant>,
     silent: VecDeque<Instant>,
-    /// The next pause, while connections are closed again and again.
+    /// The next backoff during repeated silent closes.
     pause: Option<Duration>,
 }
 
 impl TakeoverWatch {
-    /// Notes the end of a connection that lasted so long. True if the broker has said often enough that another client has the id.
+    /// Records a disconnect. Returns `true` if the broker has reported enough takeovers to give up.
     pub(crate) fn ended(&mut self, kind: EndKind, lasted: Duration, now: Instant) -> bool {
         if lasted > PAUSES[1] * 2 {
             self.pause = None;
@@ -85,7 +85,7 @@ impl TakeoverWatch {
         false
     }
 
-    /// How long the next attempt waits, if connections are closed again and again and nobody says why.
+    /// Returns the delay before the next attempt during repeated silent closes.
     pub(crate) fn pause(&self) -> Option<Duration> {
         self.pause
     }

@@ -1,9 +1,9 @@
-//! MQTT topic filters: which subscription a message came for, and which filters overlap.
+//! MQTT topic filter matching and overlap.
 //!
-//! A connection has one queue for all its subscriptions, and nothing on a message says for which of them it came; of a
-//! message that two of them match a broker may send one copy or two. Pure.
+//! All subscriptions of a connection share one queue, and a message does not identify the subscription that it matched.
+//! If it matches two, a broker may send one copy or two.
 
-/// What shared subscriptions begin with: `$share/GROUP/FILTER`.
+/// The prefix of shared subscriptions: `$share/GROUP/FILTER`.
 pub(super) const SHARED: &str = "$share/";
 
 /// Returns whether a topic matches a filter.
@@ -28,8 +28,8 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     }
 }
 
-/// Does the first filter match every topic that the second one matches? Shared subscriptions cover and are covered by nothing:
-/// they get a part of the messages. [`super::filter_tree`] goes by this rule.
+/// Returns whether `wide` matches every topic that `narrow` matches. Shared subscriptions neither cover nor are
+/// covered, because they receive only some messages. [`super::filter_tree`] implements the same rule.
 #[cfg(test)]
 pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     if wide == narrow {
@@ -74,8 +74,7 @@ pub fn overlap(a: &str, b: &str) -> bool {
     }
 }
 
-/// A filter that matches all topics of a template, in which names of fields in braces stand for values. The value of `{name...}` may
-/// have several levels.
+/// Returns a filter that matches all expansions of a topic template. `{name...}` may expand to several levels.
 pub(super) fn covering(template: &str) -> String {
     let mut levels = Vec::new();
     for level in template.split('/') {
@@ -88,7 +87,7 @@ pub(super) fn covering(template: &str) -> String {
     levels.join("/")
 }
 
-/// A filter without the first two levels of a shared subscription.
+/// Strips the `$share/GROUP/` prefix.
 pub(super) fn plain(filter: &str) -> &str {
     let shared = filter.strip_prefix(SHARED).and_then(|rest| rest.split_once('/'));
     shared.map_or(filter, |(_, filter)| filter)
@@ -146,7 +145,7 @@ mod tests {
             for b in filters {
                 let both = topics.iter().filter(|topic| matches(a, topic) && matches(b, topic)).count();
                 let of_b = topics.iter().filter(|topic| matches(b, topic)).count();
-                // The topics tell all these filters apart. That every topic has a first level is not made use of.
+                // The topics distinguish all these filters. `covers` does not exploit that `+/#` is equivalent to `#`.
                 assert_eq!(covers(a, b), both == of_b && (a, b) != ("+/#", "#"), "{a} covers {b}");
                 assert_eq!(overlap(a, b), both > 0, "{a} and {b}");
             }

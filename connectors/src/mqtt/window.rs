@@ -5,9 +5,8 @@
 //!    │ confirmed │ requested ... │ waiting ...      tickets rise by one; index = ticket - base
 //! ```
 //!
-//! A slot leaves the front once it is confirmed or failed. A new connection starts with all
-//! others waiting again, in their order and with the same ids. What a broker answers by closing the connection fails in the end
-//! as well (see `closes.rs`).
+//! A slot is removed from the front once it is confirmed or has failed. A new connection resends all others, in order
+//! and with the same ids. An output that makes the broker disconnect eventually fails too (see `closes.rs`).
 //!
 //! Pure: no I/O; time is an argument. Invariant: the list holds every output that was taken and
 //! neither confirmed nor reported as failed.
@@ -22,9 +21,9 @@ use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 
 /// How long an output that the broker refused waits before it is published again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// What a slot costs beside its payload and topic, for the bound in bytes.
+/// The per-slot overhead counted against the byte limit.
 const SLOT_OVERHEAD_BYTES: usize = 256;
-/// Most bytes of a PUBLISH beside topic, payload and id: header, lengths, packet id, property key.
+/// The maximum PUBLISH overhead: header, lengths, packet id and property key.
 const PACKET_OVERHEAD_BYTES: usize = 32 + ID_PROPERTY.len();
 
 impl Output {
@@ -77,7 +76,7 @@ pub enum SendError {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NothingSent;
 
-/// An output that the broker refused with its last answer: topic and size.
+/// The output that the broker's latest PUBACK rejected.
 #[derive(Debug)]
 struct LastRefusal {
     ticket: u64,
@@ -98,7 +97,7 @@ struct WindowEntry {
     output: Option<Output>,
     state: OutputState,
     refusals: u32,
-    /// Handed to a client, of this process or of an earlier one.
+    /// Whether this or an earlier process passed the output to a client.
     maybe_sent: bool,
 }
 
@@ -109,7 +108,7 @@ pub(crate) struct OutputWindow {
     cursor: u64,
     bytes: usize,
     retries: VecDeque<(Instant, u64)>,
-    /// Handed to the client, in order; the event that it was written comes in the same order.
+    /// The tickets passed to the client but not yet written. Write events arrive in the same order.
     requested: VecDeque<u64>,
     in_flight: HashMap<u16, u64>,
     /// The broker's Maximum Packet Size.
@@ -118,7 +117,7 @@ pub(crate) struct OutputWindow {
     limit_bytes: usize,
     attempts: u32,
     closes: CloseWatch,
-    /// Was anything sent over this connection?
+    /// Whether anything was sent on this connection.
     has_sent: bool,
     last_refusal: Option<LastRefusal>,
 }
@@ -155,12 +154,12 @@ impl OutputWindow {
         open.filter(|(slot, _)| slot.state != OutputState::Finished).map(|(_, t)| Ticket(t)).collect()
     }
 
-    /// Is the list below its limits?
+    /// Returns whether the window is below its limits.
     pub(crate) fn has_room(&self) -> bool {
         self.slots.len() < self.limit && self.bytes < self.limit_bytes
     }
 
-    /// Takes an output, or refuses it. One output is always taken by an empty list.
+    /// Appends an output if there is room. An empty window accepts an output of any size.
     pub(crate) fn push(&mut self, output: &Output) -> Result<Ticket, SendError> {
         output.check()?;
         let full = self.slots.len() >= self.limit || self.bytes + output.cost() > self.limit_bytes;
@@ -170,7 +169,7 @@ impl OutputWindow {
         self.push_over(output)
     }
 
-    /// Takes an output whether there is room or not.
+    /// Appends an output, ignoring the limits.
     pub(crate) fn push_over(&mut self, output: &Output) -> Result<Ticket, SendError> {
         output.check()?;
         Ok(self.append(output.clone(), false))
@@ -200,7 +199,7 @@ impl OutputWindow {
         self.slots.iter().filter(|slot| slot.maybe_sent && slot.output.is_some()).count()
     }
 
-    /// Confirms the outputs of which it is known, without an answer to them, that the broker has them.
+    /// Confirms the outputs that the broker is known to have, without a PUBACK.
     pub(crate) fn confirm_present(&mut self, is_present: impl Fn(&Output) -> bool) -> Vec<Outcome> {
         let is_there = |slot: &WindowEntry| slot.output.as_ref().is_some_and(&is_present);
         let slots = self.slots.iter().zip(self.base..).filter(|(slot, _)| is_there(slot));
@@ -208,7 +207,7 @@ impl OutputWindow {
         tickets.into_iter().filter_map(|ticket| self.confirm(ticket)).collect()
     }
 
-    /// A new connection: all unconfirmed outputs wait again.
+    /// Requeues all unconfirmed outputs for a new connection.
     pub(crate) fn restart(&mut self, packet_limit: Option<u32>, now: Instant) {
         self.closes.connected(now);
         (self.has_sent, self.last_refusal) = (false, None);
@@ -222,9 +221,9 @@ impl OutputWindow {
         }
     }
 
-    /// The broker closed the connection, for this reason; the failure of the output that is the cause, if one is.
+    /// Records that the broker closed the connection. Returns a failure if an output is identified as the cause.
     pub(crate) fn closed(&mut self, why: &str, now: Instant) -> Result<Option<Outcome>, NothingSent> {
-        // Some brokers refuse an output and close the connection on top of it.
+        // Some brokers reject an output and then also disconnect.
         if let Some(LastRefusal { ticket, topic, bytes }) = self.last_refusal.take()
             && self.slot(ticket).is_none_or(|slot| slot.state == OutputState::Finished)
         {
@@ -245,12 +244,12 @@ impl OutputWindow {
         Ok(Some(Outcome::Failed(Box::new(RefusedOutput { ticket: Ticket(ticket), output, reason }))))
     }
 
-    /// No output is the cause of how the connection ended, or was not made.
+    /// Records a connection failure that no output caused.
     pub(crate) fn other_cause(&mut self) {
         self.closes.other_cause();
     }
 
-    /// The next output to hand to the client, or the failure of one that the broker cannot take.
+    /// Returns the next output to publish, or an error if the broker cannot accept it.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Result<Output, RefusedOutput>> {
         let under_way = self.requested.len() + self.in_flight.len();
         if !self.closes.has_room(under_way) || self.closes.quiet_until(now).is_some() {
@@ -277,17 +276,17 @@ impl OutputWindow {
         Some(Ok(output))
     }
 
-    /// When the next output is due, if none is at once and not only after an answer.
+    /// Returns when the current pause or retry delay ends, if any.
     pub(crate) fn next_due(&self, now: Instant) -> Option<Instant> {
         self.closes.quiet_until(now).or_else(|| self.retries.front().map(|(due, _)| *due).filter(|due| *due > now))
     }
 
-    /// Do outputs wait for the answers to those before, although the broker would take them?
+    /// Returns whether the search for a poison output limits the outputs in flight.
     pub(crate) fn is_limited(&self) -> bool {
         self.closes.is_limited()
     }
 
-    /// The oldest requested output was written under this packet id (0 for QoS 0).
+    /// Records that the oldest requested output was written with this packet id (0 for QoS 0).
     pub(crate) fn written(&mut self, pkid: u16) -> Option<Outcome> {
         let ticket = self.requested.pop_front()?;
         if pkid == 0 {
@@ -297,7 +296,7 @@ impl OutputWindow {
         None
     }
 
-    /// The broker answered a publish; `refusal` is the reason of a negative answer.
+    /// Handles a PUBACK. `refusal` is the reason if it is negative.
     pub(crate) fn answered(&mut self, pkid: u16, refusal: Option<String>, now: Instant) -> Option<Outcome> {
         let ticket = self.in_flight.remove(&pkid)?;
         self.last_refusal = None;
@@ -406,7 +405,7 @@ mod tests {
         assert_eq!(window.answered(2, None, now), confirmed(2));
         window.push(&output("d")).expect("there is room");
         window.restart(None, now);
-        assert_eq!(window.answered(1, None, now), None, "of the former connection");
+        assert_eq!(window.answered(1, None, now), None, "stale PUBACK");
         assert_eq!(ids(&mut window, now), ["a", "c", "d"]);
         assert_eq!(window.unconfirmed(), [Ticket(1), Ticket(3), Ticket(4)]);
     }

@@ -25,9 +25,9 @@ use tokio::sync::watch;
 
 const DEFAULT_PORT: u16 = 4222;
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// How long one server is tried.
+/// The connect timeout per server.
 const SERVER_LIMIT: Duration = Duration::from_secs(3);
-/// The messages that may wait for a task. It takes them at once, so they are only those of one read.
+/// The capacity of a subscription's queue. It is drained immediately, so it holds only the messages of one read.
 const SUBSCRIPTION_CAPACITY: usize = 65_536;
 
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub(super) struct NatsConfig {
 
 pub(super) struct NatsConnection {
     pub client: Client,
-    /// Why it is of no more use.
+    /// The failure that ended the connection.
     ended: watch::Receiver<Option<StepFailure>>,
     /// The messages that the library has dropped.
     pub dropped: Arc<AtomicU64>,
@@ -115,7 +115,8 @@ impl NatsConfig {
             .collect()
     }
 
-    /// Connects to the first server that accepts. The error is that of the configured server that has come furthest.
+    /// Connects to the first server that accepts. If all fail, returns the error of the configured server that reached
+    /// the latest step.
     pub async fn connect(&self) -> Result<NatsConnection, StepFailure> {
         let mut failures = Vec::new();
         for (host, port, limit) in &self.servers {
@@ -134,7 +135,7 @@ impl NatsConfig {
         }
         let advertised = self.advertised.lock().clone();
         for address in advertised.iter().filter_map(|address| address.parse::<SocketAddr>().ok()) {
-            // They are advertised by address, and their certificates are expected to have the cluster's name.
+            // Servers are advertised by address, so verify their certificates against the cluster's name.
             if self.policy.check_address(&address.ip().to_string(), address).is_ok()
                 && let Ok(connection) = self.connect_to(&self.servers[0].0, vec![address]).await
             {
@@ -164,7 +165,7 @@ impl NatsConfig {
         match self.tls.pinning_client(true) {
             Ok(config) => options = options.tls_client_config(config),
             Err(error) if self.requires_tls => return Err(TransportError::from(error).into()),
-            // A machine without trusted certificates can still connect without TLS.
+            // A host without trusted certificates can still connect without TLS.
             Err(_) => {}
         }
         let urls: Vec<String> = addresses.iter().map(|address| format!("nats://{address}")).collect();
@@ -241,9 +242,9 @@ impl NatsConnection {
         }
     }
 
-    /// Waits until the server has processed all that was sent, and reports what it has denied.
+    /// Waits until the server has processed everything sent, and returns any permission error.
     pub async fn settle(&self) -> Result<(), StepFailure> {
-        // The library has no round trip that needs no permission; a denial arrives at once.
+        // The library has no round trip that works without permissions, so wait briefly for a denial.
         const DENIAL_WAIT: Duration = Duration::from_millis(100);
         self.guard(async { self.client.flush().await.map_err(|error| ProbeStep::Connection.fails(error)) }).await?;
         tokio::time::timeout(DENIAL_WAIT, self.ended()).await.map_or(Ok(()), Err)

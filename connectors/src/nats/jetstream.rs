@@ -23,7 +23,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the server keeps a consumer that nobody reads.
+/// How long the server keeps an inactive consumer.
 const DURABLE_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
 const TEMPORARY_EXPIRY: Duration = Duration::from_secs(60);
 /// Messages are read again from a position, so redelivery would only repeat them.
@@ -96,7 +96,7 @@ pub(super) struct JetStreamLog {
     wake: Wake,
 }
 
-/// The common start of the names of a group's consumers for a filter.
+/// Returns the name prefix of a group's consumers for a filter.
 fn consumer_prefix(group: &str, filter: &str) -> String {
     let plain = group.chars().take(100).map(|char| if char.is_ascii_alphanumeric() { char } else { '-' });
     format!("{}-{}-", plain.collect::<String>(), fingerprint(&format!("{group} {filter}")))

@@ -1,4 +1,4 @@
-//! The kind `nats`.
+//! The `nats` connector kind.
 
 use super::config::NatsConfig;
 use super::jetstream::{JetStreamServer, stream_of};

@@ -23,7 +23,7 @@ const BUFFER_LIMIT_BYTES: usize = 8 << 20;
 const PULL_MESSAGES: usize = 4096;
 /// More than the largest payload that a server should be configured for.
 const PULL_BYTES: usize = 16 << 20;
-/// A pull that a new leader does not know is repeated after this time.
+/// A pull request that was lost in a leader change is repeated after this time.
 const PULL_EXPIRY: Duration = Duration::from_secs(2);
 /// How long messages may be pending without arriving.
 const STALL_LIMIT: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ struct PullState {
     pending: u64,
     /// The sequences and reply subjects of the messages that are not acknowledged.
     unacknowledged: VecDeque<(u64, Subject)>,
-    /// When it last had nothing to wait for.
+    /// When it last made progress or had nothing pending.
     progressed: Instant,
     fault: Option<String>,
 }
@@ -52,7 +52,8 @@ pub(super) struct Puller {
     wake: Wake,
 }
 
-/// What the reply subject of a message says: `$JS.ACK.[domain.account.]stream.consumer.count.sequence.delivery.time.pending`.
+/// The metadata in a message's reply subject:
+/// `$JS.ACK.[domain.account.]stream.consumer.count.sequence.delivery.time.pending`.
 struct DeliveryInfo {
     sequence: u64,
     delivery: u64,
@@ -84,12 +85,12 @@ impl Puller {
         unacknowledged.drain(..count).next_back().map(|(_, reply)| reply)
     }
 
-    /// Takes note of the server's view of the consumer.
+    /// Updates the state from the server's consumer info.
     pub fn refresh(&self, info: &Info) -> Result<(), StepFailure> {
         let mut state = self.state.lock();
         if let Some(in_transit) = info.delivered.consumer_sequence.checked_sub(state.delivered) {
             if in_transit == 0 && info.num_pending == 0 && state.pending == 0 {
-                // The server has moved on over messages of other subjects.
+                // The server has skipped messages of other subjects.
                 state.next = state.next.max(info.delivered.stream_sequence + 1);
             } else if in_transit == 0 && info.num_pending == 0 && !state.is_full() {
                 return Err(ProbeStep::Connection.fails("pending messages have been deleted"));
@@ -136,8 +137,8 @@ impl Puller {
         Err("the consumer has ended".into())
     }
 
-    /// Returns the first sequence that is passed over while messages were pending, if fewer are pending afterwards than
-    /// expected, or if `is_due`.
+    /// Returns the first sequence that was skipped while messages were pending, if the pending count dropped
+    /// unexpectedly or `is_due` is set.
     fn first_jump<'i>(&self, mut infos: impl Iterator<Item = &'i DeliveryInfo>, is_due: bool) -> Option<u64> {
         let state = self.state.lock();
         let mut next = state.next;

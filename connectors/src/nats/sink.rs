@@ -1,4 +1,4 @@
-//! Publishes outputs to core subjects, or to streams with a `Nats-Msg-Id` by which the server drops repetitions.
+//! Publishes outputs to core subjects, or to streams with a `Nats-Msg-Id` for deduplication.
 
 use super::config::{NatsConfig, NatsConnection};
 use super::jetstream::{context, stream_of};
@@ -21,7 +21,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Fewer than the acknowledgements that the library lets be outstanding.
+/// Below the library's limit on outstanding acknowledgements.
 const BATCH_MESSAGES: usize = 4000;
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -85,7 +85,7 @@ impl fmt::Display for NatsSinkSetup {
     }
 }
 
-/// What has become of an output.
+/// The result of publishing an output.
 enum Published {
     Confirmed,
     Refused(String),

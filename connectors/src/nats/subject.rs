@@ -34,7 +34,7 @@ pub(super) struct Converter {
     /// The filters of earlier subscriptions, which deliver the messages that they match.
     earlier: Vec<String>,
     reads_headers: bool,
-    /// By subject, its shared name, or `None` if an earlier subscription has it.
+    /// Interned subject names. `None` if an earlier subscription delivers the subject.
     subjects: HashMap<Box<str>, Option<Arc<str>>>,
 }
 

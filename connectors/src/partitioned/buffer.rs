@@ -103,7 +103,7 @@ impl Partition {
         PartitionStatus { id, offset: self.position(), lag, skipped: self.skipped }
     }
 
-    /// `confirmed` is when the server last told where it ends.
+    /// `confirmed` is when the server last reported the end offsets.
     pub fn state(&self, confirmed: Option<Instant>) -> PartitionState {
         let next = self.records.get(self.offered);
         let rest = match confirmed {
@@ -126,11 +126,11 @@ pub(super) struct PartitionBuffers {
     /// Partitions are only appended, in step with the ledger.
     pub partitions: Vec<Partition>,
     pub transcoder: Option<Transcoder>,
-    /// When the server last told where all partitions end; `None` while it cannot.
+    /// When the server last reported all end offsets. `None` while it is unavailable.
     pub confirmed: Option<Instant>,
     /// Whether a position has changed without a record.
     pub has_advanced: bool,
-    /// The partition that was last in turn.
+    /// The round-robin cursor.
     turn: usize,
 }
 

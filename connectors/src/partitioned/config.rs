@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// An observer sees something even if a topic is quiet.
+/// How many records before the end an observer starts, so that idle topics still show data.
 const OBSERVED_TAIL: u64 = 100;
 
 pub(crate) const GROUP_ID: Parameter = Parameter::text(
@@ -105,7 +105,7 @@ pub(crate) struct ReaderConfig {
     worker: PartitionShare,
     pub stands_by: bool,
     pub handover: Option<ReplicaHandover>,
-    /// How often new partitions are looked for.
+    /// The interval of partition discovery.
     pub discovery: Duration,
     pub stored: Vec<PartitionPosition>,
     pub connect_timeout: Option<Duration>,
@@ -183,7 +183,7 @@ pub(crate) fn plan_sources<S: LogServer>(
             planned.push((settings, PartitionedSetup { config, server, name, registry }, Vec::new()));
         }
         let (_, setup, routes) = &mut planned[place];
-        // The start of the connector is meant for its streams.
+        // The connector's `start` applies only to streams, not to tables.
         let own = ConnectorSettings { of_connector: Vec::new(), ..settings.clone() };
         let start = StartPosition::of(if is_for_table { &own } else { settings })?;
         let filters = &mut setup.config.filters;

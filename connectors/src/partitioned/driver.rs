@@ -115,7 +115,7 @@ impl<S: LogServer> Driver<S> {
         missing.map_or(Ok(()), Err)
     }
 
-    /// Updates the partitions and their ends. Returns the complaint about a missing topic, if any.
+    /// Updates the partitions and their end offsets. Returns the error for a missing topic, if any.
     async fn refresh(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<Option<Interruption>, Interruption> {
         let mut complaint = None;
         if self.listed_at.is_none_or(|at| at.elapsed() >= self.shared.config.discovery) {
@@ -155,7 +155,8 @@ impl<S: LogServer> Driver<S> {
             known.extend(new.iter().zip(&offsets).filter(|(_, offset)| offset.is_some()).map(|(id, _)| id.clone()));
             let unplaced = new.iter().zip(&offsets).filter(|(_, offset)| offset.is_none()).map(|(id, _)| id.clone());
             let starts = self.starts(log, unplaced.collect(), &known).await?;
-            // For all replicas at once: one that found only some partitions committed would take its own for new.
+            // Commit for all replicas together. A replica that found only some partitions committed would treat its own
+            // as new.
             if config.commits && !starts.is_empty() {
                 log.commit(&config.group, &starts).await?;
             }
@@ -203,7 +204,7 @@ impl<S: LogServer> Driver<S> {
         Ok(starts)
     }
 
-    /// Gives readers to the partitions that have none, after checking that their positions still exist.
+    /// Assigns readers to the partitions that have none, after checking that their positions still exist.
     async fn assign(&self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
         let (indices, ids): (Vec<usize>, Vec<PartitionId>) = {
             let partitions = &self.shared.buffers.lock().partitions;

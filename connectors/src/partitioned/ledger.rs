@@ -10,7 +10,7 @@ pub(super) type Mark = (u64, i64);
 
 struct LedgerEntry {
     partition: u32,
-    /// Otherwise the partition has only advanced over offsets without records.
+    /// `false` if the partition only advanced over offsets without records.
     is_record: bool,
     is_acknowledged: bool,
     mark: Mark,

@@ -76,13 +76,13 @@ pub struct PartitionShare {
     pub pinned: Vec<(String, u32)>,
 }
 
-/// The partitions of an open source, between which its user chooses the order. A partition keeps its index.
+/// The partitions of an open source. The caller chooses how to interleave them. Partition indices are stable.
 pub trait Partitions {
     /// Returns the key of its positions in checkpoints.
     fn name(&self) -> &str;
 
-    /// Returns the state of each partition. For each that has released all records that it offered before, it calls
-    /// `offer` with its index and its next records, if it has any.
+    /// Returns the state of each partition. Calls `offer` with the index and next records, if any, of each partition
+    /// whose earlier records have all been released.
     fn poll(&self, offer: &mut dyn FnMut(usize, &[Message])) -> Vec<PartitionState>;
 
     /// Takes the next offered record of each of these partitions. Receipts increase in this order.
@@ -115,7 +115,7 @@ pub struct PartitionState {
 /// What follows the records that a partition has offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionRest {
-    /// Its server cannot be asked.
+    /// The server is unavailable.
     Unknown,
     Records,
     /// The server has confirmed for this long that there is nothing to read.
@@ -171,7 +171,7 @@ pub(crate) trait PartitionLog: Send + Sync + 'static {
 
     fn assign(&mut self, assignment: Assignment) -> impl LogReply<Box<dyn PartitionReader>>;
 
-    /// Asks the server where the assigned partitions end, and tells their readers.
+    /// Fetches the end offsets of the assigned partitions and updates their readers.
     fn refresh(&mut self) -> impl LogReply<()>;
 }
 
@@ -200,6 +200,6 @@ pub(crate) struct ReadProgress {
     pub next: u64,
     /// The number of offsets from there to the end, including those of open transactions.
     pub lag: u64,
-    /// Whether more records are known to be on their way.
+    /// Whether more records are known to be pending.
     pub is_behind: bool,
 }

@@ -17,14 +17,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// What a source and its driver share. `buffers` is locked before `ledger`.
+/// The state shared by a source and its driver. `buffers` is locked before `ledger`.
 pub(super) struct SharedPartitions {
     pub config: ReaderConfig,
     pub buffers: Mutex<PartitionBuffers>,
     pub ledger: Mutex<OffsetLedger>,
     pub schemas: Option<Arc<SchemaCache>>,
     pub state: StateCell,
-    /// Makes the driver start its next round at once.
+    /// Makes the driver start its next round immediately.
     pub urgent: Arc<Notify>,
     pub is_closing: AtomicBool,
     /// Whether the replicas of a handover have agreed on the limits of the partitions.

@@ -1,4 +1,4 @@
-//! Fetches again and again: after the refresh, or sooner after a failure.
+//! The polling loop: fetches at the refresh interval, and retries sooner after a failure.
 //!
 //! Invariant: when the state becomes `Connected`, the text of that fetch can be taken.
 
@@ -12,24 +12,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The pause between two fetches from a server, and the time for one, if nothing else is said.
+/// The default refresh interval and fetch timeout for servers.
 pub(crate) const SERVER_REFRESH: Duration = Duration::from_secs(60);
 pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// The shortest pause between two fetches, whatever is asked for.
+/// The minimum refresh interval.
 const SHORTEST_REFRESH: Duration = Duration::from_millis(10);
-/// First and longest pause after a fetch that has failed.
+/// The initial and maximum retry delays.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
-/// The longest pause that a server can ask for.
+/// The maximum `Retry-After` delay that is honoured.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Where the content of a table is.
+/// A source of table contents.
 pub(crate) trait TableOrigin: Send + 'static {
-    /// All of it; `None`: there is nothing new.
+    /// Fetches the whole table. Returns `None` if it is unchanged.
     fn fetch(&mut self) -> impl Future<Output = Result<Option<PolledText>, TransportError>> + Send;
 }
 
-/// Starts to fetch.
+/// Spawns the polling task.
 pub(crate) fn start(
     origin: impl TableOrigin,
     refresh: Duration,

@@ -1,4 +1,4 @@
-//! What a connection needs to know. Plain data; nothing here connects.
+//! PostgreSQL connection settings.
 
 use crate::error::{ConfigError, ServerUrlError};
 use crate::server_login::ServerLogin;
@@ -13,11 +13,11 @@ const DEFAULT_USER: &str = "postgres";
 const KNOWN_OPTIONS: &str = "the url supports only the query parameters sslmode, sslrootcert, application_name, options, connect_timeout, \
      target_session_attrs and channel_binding";
 
-/// Whether TLS is spoken. If it is, the certificate is verified.
+/// Whether to use TLS. With TLS, the certificate is always verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SslMode {
     Disable,
-    /// If the server offers it with a certificate that is trusted.
+    /// Use TLS if the server offers it with a trusted certificate.
     Prefer,
     Require,
 }
@@ -30,7 +30,7 @@ pub(super) struct PostgresConfig {
     pub(super) connect_timeout: Option<Duration>,
     /// The SQL condition for `target_session_attrs`.
     pub(super) session_condition: Option<&'static str>,
-    /// Empty: the one that is named as the user is.
+    /// If empty, the server defaults to the user name.
     database: String,
     application_name: String,
     /// Settings of the server for this connection, as `-c name=value`.
@@ -89,7 +89,7 @@ impl PostgresConfig {
         })
     }
 
-    /// Can the certificates be used, as far as they are needed?
+    /// Checks that the certificates can be loaded, if TLS is required.
     pub(super) fn check(&self) -> Result<(), TlsError> {
         if self.ssl_mode == SslMode::Require { self.login.tls_client().map(drop) } else { Ok(()) }
     }
@@ -98,7 +98,7 @@ impl PostgresConfig {
         self.login.username.as_deref().unwrap_or(DEFAULT_USER)
     }
 
-    /// What the server is told first. The last three make it write values as [`super::json`] reads them.
+    /// Returns the startup parameters. The last three select the value formats that [`super::json`] parses.
     pub(super) fn startup(&self) -> impl Iterator<Item = (&str, &str)> {
         let all = [
             ("user", self.user()),
@@ -132,7 +132,7 @@ fn condition(session_attributes: &str) -> Result<Option<&'static str>, &'static 
 }
 
 fn postgres_url(text: &str) -> Result<ServerUrl, ServerUrlError> {
-    // These have no host, which is not what is wrong with them.
+    // Report SQLite URLs as unsupported, rather than as missing a host.
     if text.starts_with("sqlite:") {
         return Err(ServerUrlError::UnsupportedDatabase);
     }

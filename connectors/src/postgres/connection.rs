@@ -1,7 +1,7 @@
-//! A connection: messages in both directions, and a query in one round trip.
+//! A PostgreSQL wire protocol connection that runs each query in one round trip.
 //!
-//! No statement is kept at the server, so columns may change between two queries. Invariant: a query that nobody waits for any more
-//! is cancelled; otherwise each timeout behind a lock would leave a process there, until the server takes no more connections.
+//! Statements are not cached on the server, so columns may change between queries. Invariant: an abandoned query is
+//! cancelled. Otherwise each timeout on a lock would leak a backend process, until the server ran out of connections.
 
 use super::json::RowWriter;
 use crate::error::TransportError;
@@ -19,11 +19,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-/// Room for one read.
+/// The buffer space reserved per read.
 const READ_BYTES: usize = 16 * 1024;
 /// The data in one message of a `COPY`.
 const COPY_BYTES: usize = 64 * 1024;
-/// How long it is tried to cancel a query.
+/// The timeout of a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server's reason for rejecting a query. The connection remains usable.
@@ -34,7 +34,7 @@ pub(super) struct QueryRejected {
     pub(super) statement: usize,
 }
 
-/// Statements that are sent together and commit together. No round trip lies between them.
+/// Statements that are pipelined in one round trip and commit together.
 #[derive(Default)]
 pub(super) struct Transaction(BytesMut);
 
@@ -72,9 +72,9 @@ pub(super) struct PostgresConnection {
     stream: Box<dyn ServerStream>,
     address: SocketAddr,
     received: BytesMut,
-    /// Of a message, and of all rows of an answer.
+    /// The maximum size of a message, and of all rows of a result.
     limit_bytes: usize,
-    /// The process at the server, and its secret.
+    /// The backend's process id and secret key.
     pub(super) cancel_key: Option<(i32, i32)>,
     is_busy: bool,
 }
@@ -90,7 +90,7 @@ impl PostgresConnection {
         self.send_bytes(&messages).await
     }
 
-    /// Buffers what the server says meanwhile, because it stops reading while it cannot write.
+    /// Reads while it writes, because the server stops reading when its own writes block.
     async fn send_bytes(&mut self, messages: &[u8]) -> io::Result<()> {
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
         let mut writing = std::pin::pin!(async {
@@ -123,7 +123,7 @@ impl PostgresConnection {
         self.run(transaction, |_| Ok(())).await
     }
 
-    /// Sends a transaction and passes on the server's answers.
+    /// Sends a transaction and passes the server's responses to the callback.
     async fn run(
         &mut self,
         Transaction(mut messages): Transaction,
@@ -150,7 +150,7 @@ impl PostgresConnection {
         Ok(rejected.map_or(Ok(()), Err))
     }
 
-    /// The next message that answers something.
+    /// Returns the next message, skipping asynchronous ones.
     pub(super) async fn receive(&mut self) -> io::Result<Message> {
         loop {
             if Header::parse(&self.received)?.is_some_and(|header| header.len() as usize > self.limit_bytes) {
@@ -169,13 +169,14 @@ impl PostgresConnection {
         }
     }
 
-    /// All rows as JSON lines, with a key only the first; or why the server refuses, after which the connection goes on.
+    /// Returns all rows as JSON lines, or only the first if `key` is set. The connection remains usable after a
+    /// rejected query.
     pub(super) async fn query(&mut self, sql: &str, key: Option<&str>) -> io::Result<Result<Bytes, QueryRejected>> {
         let mut transaction = Transaction::default();
         transaction.prepare(sql)?;
         transaction.bind(key.map(|key| Some(key.into())))?;
         frontend::describe(b'P', "", &mut transaction.0)?;
-        // At most so many rows; 0: all.
+        // The row limit, where 0 means unlimited.
         frontend::execute("", key.map_or(0, |_| 1), &mut transaction.0)?;
         let mut writer = RowWriter::default();
         let mut lines = Vec::new();
@@ -200,7 +201,7 @@ impl PostgresConnection {
         Ok(result.and(has_rows.then(|| lines.into()).ok_or(no_rows)))
     }
 
-    /// Leaves in the way that the server does not log as a fault.
+    /// Sends Terminate, so that the server does not log an unexpected disconnect.
     pub(super) async fn close(mut self) {
         let terminate = |out: &mut BytesMut| {
             frontend::terminate(out);

@@ -1,6 +1,7 @@
-//! Rows, whose values the server writes as text, as lines of JSON.
+//! Converts text-format rows to JSON lines.
 //!
-//! Pure. Invariant: a row is one valid object on one line; a value that does not have the form of its type is a text.
+//! Pure. Invariant: each row becomes one valid object on one line. A value that does not parse as its type becomes a
+//! string.
 
 use super::connection::not_postgres;
 use fallible_iterator::FallibleIterator;
@@ -10,7 +11,7 @@ use serde_json::value::RawValue;
 use std::io;
 use std::str::Chars;
 
-/// What a value becomes.
+/// The JSON representation of a column type.
 #[derive(Clone, Copy)]
 enum JsonForm {
     Bool,
@@ -22,7 +23,7 @@ enum JsonForm {
 }
 
 impl JsonForm {
-    /// By the numbers that built-in types have in `pg_type`. For a domain the server names the type below it.
+    /// Maps the OID of a built-in type in `pg_type`. For a domain, the server reports the base type.
     fn of(oid: Oid) -> JsonForm {
         match oid {
             16 => JsonForm::Bool,
@@ -48,7 +49,7 @@ impl JsonForm {
         match self {
             JsonForm::Bool => out.extend(if text == "t" { "true" } else { "false" }.bytes()),
             JsonForm::Number | JsonForm::Json if is_json(text.as_bytes()) => {
-                // Within its texts JSON has line breaks only as escapes.
+                // JSON strings escape line breaks, so literal ones are only whitespace.
                 out.extend(text.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
             }
             // NaN and the infinities.
@@ -66,10 +67,10 @@ impl JsonForm {
     }
 }
 
-/// Writes the rows of one answer.
+/// Writes the rows of one result.
 #[derive(Default)]
 pub(super) struct RowWriter {
-    /// By column, what stands before its value, and its form.
+    /// The serialized key prefix and the JSON form of each column.
     columns: Vec<(Vec<u8>, JsonForm)>,
     /// Whether each row is wrapped in an envelope, so that none of its columns is mistaken for one.
     is_wrapped: bool,
@@ -114,10 +115,11 @@ fn is_json(text: &[u8]) -> bool {
 }
 
 fn write_text(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("memory takes it");
+    serde_json::to_writer(out, text).expect("writing to a Vec cannot fail");
 }
 
-/// Of `2026-01-02 03:04:05.6`, perhaps with `+00`; `None` for the infinities, and outside of the years 1 to 9999.
+/// Converts `2026-01-02 03:04:05.6`, with an optional offset such as `+00`. Returns `None` for infinities and years
+/// outside 1 to 9999.
 fn rfc3339(text: &str) -> Option<String> {
     let (date, time) = text.split_once(' ').filter(|(date, time)| date.len() == 10 && !time.ends_with("BC"))?;
     Some(match time.split_at(time.find(['+', '-']).unwrap_or(time.len())) {
@@ -127,7 +129,7 @@ fn rfc3339(text: &str) -> Option<String> {
     })
 }
 
-/// Of `{{1,NULL},{"a \"b\"",c}}`; bounds may stand before it, as in `[0:1]={1,2}`.
+/// Converts an array such as `{{1,NULL},{"a \"b\"",c}}`, with optional bounds as in `[0:1]={1,2}`.
 fn array(item: JsonForm, text: &str) -> Option<Vec<u8>> {
     let mut rest = text[text.find('{')?..].chars();
     let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! The kind `postgres`, which Varpulis calls `database`.
+//! The `postgres` connector kind, which Varpulis calls `database`.
 
 use super::config::PostgresConfig;
 use super::queries::{KeyQuery, TableQuery};

@@ -1,6 +1,6 @@
-//! From nothing to a connection that takes queries: TLS, then SCRAM, MD5 or a plain password.
+//! Connection startup: TLS negotiation, then SCRAM, MD5 or cleartext authentication.
 //!
-//! Invariant: a password is sent as it is only over TLS, or if the URL says `sslmode=disable`.
+//! Invariant: a cleartext password is sent only over TLS, or with an explicit `sslmode=disable`.
 
 use super::config::{PostgresConfig, SslMode};
 use super::connection::{PostgresConnection, not_postgres, refusal};
@@ -17,7 +17,7 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Connects and logs in. `limit_bytes`: the largest answer.
+/// Connects and logs in. `limit_bytes` is the maximum result size.
 pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresConnection, TransportError> {
     let opening = open(config, limit_bytes);
     let mut connection = match config.connect_timeout {
@@ -69,7 +69,7 @@ async fn offers_tls(stream: &mut TcpStream) -> io::Result<bool> {
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
     stream.write_all(&request).await?;
-    // One byte and no more: nothing that came before TLS may be taken for a part of it.
+    // Read exactly one byte, so that injected plaintext is never treated as TLS data.
     match stream.read_u8().await? {
         b'S' => Ok(true),
         b'N' => Ok(false),
@@ -119,14 +119,14 @@ async fn log_in(
     }
 }
 
-/// Both sides prove that they know the password.
+/// Performs SCRAM mutual authentication.
 async fn scram(connection: &mut PostgresConnection, password: &[u8], binding: Option<Vec<u8>>) -> io::Result<()> {
     let mechanism = if binding.is_some() { SCRAM_SHA_256_PLUS } else { SCRAM_SHA_256 };
     let binding = binding.map_or_else(ChannelBinding::unsupported, ChannelBinding::tls_server_end_point);
     let mut scram = ScramSha256::new(password, binding);
     connection.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out)).await?;
     let Message::AuthenticationSaslContinue(challenge) = next(connection).await? else { return Err(not_postgres()) };
-    // Thousands of hashes, on purpose.
+    // Key derivation is deliberately slow.
     may_block(|| scram.update(challenge.data()))?;
     connection.send(|out| frontend::sasl_response(scram.message(), out)).await?;
     let Message::AuthenticationSaslFinal(proof) = next(connection).await? else { return Err(not_postgres()) };

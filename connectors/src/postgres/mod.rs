@@ -1,10 +1,11 @@
-//! PostgreSQL: asked for the first row that a key gives or for all rows of a table, or written to.
+//! The PostgreSQL connector: key lookups, table fetches and a sink.
 //!
 //! ```text
 //!   kind ──> config ──> login ──> connection ── rows as text ──> json
 //!            sink ──> rows ───> transaction
 //! ```
-//! Keys and values travel as text, which the server reads and writes for every type. Invariant: a key is never a part of SQL.
+//! Keys and values use the text format, which the server supports for every type. Invariant: keys are never
+//! interpolated into SQL.
 
 mod config;
 mod connection;

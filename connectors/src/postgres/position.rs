@@ -18,7 +18,7 @@ const DEFINITION: &str = "CREATE TABLE IF NOT EXISTS rarog_positions \
 const ADVANCE: &str = "INSERT INTO rarog_positions AS p (writer, position) VALUES ($1, $2) ON CONFLICT (writer) \
     DO UPDATE SET position = CASE p.position WHEN $3 THEN excluded.position END, updated_at = now()";
 
-/// Reads the position. It ends a transaction that a predecessor has left open, which would hold its lock for ever.
+/// Reads the position. Terminates any transaction that a predecessor left open, which would hold the row lock forever.
 pub(super) async fn load(
     written: &mut WrittenPosition,
     connection: &mut PostgresConnection,

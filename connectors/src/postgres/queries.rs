@@ -1,4 +1,4 @@
-//! The two uses of a database: a query for each key, over connections that are kept, and one for all rows, over a new one each time.
+//! Read queries: key lookups on pooled connections, and full table fetches on a new connection each time.
 
 use super::config::PostgresConfig;
 use super::connection::PostgresConnection;

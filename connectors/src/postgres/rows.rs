@@ -1,6 +1,6 @@
 //! Converts outputs, which are JSON objects, to the statements of a transaction.
 //!
-//! Invariant: values travel as `COPY` data or as parameters, and are never a part of SQL.
+//! Invariant: values are sent as `COPY` data or parameters, never interpolated into SQL.
 
 use super::connection::Transaction;
 use super::target::{ColumnKind, ENVELOPE, OpenTable};
@@ -14,7 +14,7 @@ type Cells<'o> = Vec<Option<&'o str>>;
 
 const NULL: &str = "null";
 
-/// What one output does to its table.
+/// The effect of one output on its table.
 pub(super) struct RowChange<'o> {
     /// The values of the key to delete first.
     deleted: Option<Vec<&'o str>>,
@@ -73,7 +73,7 @@ fn cells<'o>(table: &OpenTable, object: &'o str) -> Result<Cells<'o>, String> {
 }
 
 impl<'o> RowChange<'o> {
-    /// The error says why the output is a dead letter.
+    /// Parses an output. The error is the dead letter reason.
     pub(super) fn parse(table: &OpenTable, payload: &'o [u8]) -> Result<RowChange<'o>, String> {
         let object = str::from_utf8(payload).map_err(|error| error.to_string())?;
         let key = |cells: &Cells<'o>| {

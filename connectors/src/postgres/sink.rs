@@ -133,7 +133,7 @@ impl OutputWriter for TableWriter {
         let mut tables = Vec::new();
         for target in &self.setup.targets {
             tables.push(target.open(&mut connection).await.map_err(|interruption| match interruption {
-                // The table has fitted before, so it is probably being migrated.
+                // The schema matched before, so the table is probably being migrated.
                 Interruption::Permanent(why) if self.has_connected => Interruption::Retry(why.to_string()),
                 other => other,
             })?);
@@ -226,7 +226,7 @@ impl TableWriter {
     }
 }
 
-/// Adds the rows to a transaction. Also returns the outputs that fit no row, by index and with the reason.
+/// Adds the rows to a transaction. Also returns the index and error of each output that cannot be converted.
 fn statements(
     transaction: Transaction,
     tables: &[OpenTable],
@@ -235,7 +235,8 @@ fn statements(
     let mut rows = RowBatch::new(transaction);
     let mut unfit = Vec::new();
     for (index, output) in batch.iter().enumerate() {
-        // Several `.to` can write different fields to one table. The options say which, unless the program has changed.
+        // Several `.to` can write different fields to one table. The options identify the `.to`, unless the program has
+        // changed.
         let numbered = tables.get(usize::from(u16::from_le_bytes(output.options.to_bytes())));
         let table = numbered.into_iter().chain(tables).find(|table| table.target.topic == output.topic);
         let table = table.expect("outputs are made for targets, or taken over for them");

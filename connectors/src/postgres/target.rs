@@ -1,4 +1,4 @@
-//! The table that a `.to` writes to: what the program says about it, and its columns in the database.
+//! The target table of a `.to`: its configuration, and its columns in the database.
 
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use crate::connector::ConnectionError;
@@ -18,13 +18,13 @@ const NO_UNIQUE_INDEX: &str = "42P10";
 
 #[derive(Debug)]
 pub(super) struct TableTarget {
-    /// Identifies it in outputs, which checkpoints store.
+    /// Identifies the target in outputs, which checkpoints store.
     pub(super) topic: Arc<str>,
     name: String,
     pub(super) key: Vec<String>,
     /// The fields that every record has, even if it omits them as null.
     fields: Vec<(String, FieldType)>,
-    /// Whether records are `{key, before, after}`, and the fields those of the rows.
+    /// Whether records are `{key, before, after}` changes. `fields` then describes the rows.
     pub(super) is_changes: bool,
     creates: bool,
 }
@@ -103,7 +103,7 @@ impl TableTarget {
         Ok(TableTarget { topic: topic.into(), name, key, fields, is_changes, creates })
     }
 
-    /// Reads the columns, and creates the table first if it is to. A table that does not fit is a permanent failure.
+    /// Reads the columns, creating the table first if configured. A schema mismatch is a permanent failure.
     pub(super) async fn open(self: &Arc<Self>, connection: &mut PostgresConnection) -> Result<OpenTable, Interruption> {
         let unfit =
             |why: String| Interruption::Permanent(ConnectionError::Unusable(format!("table {}: {why}", self.name)));

@@ -1,6 +1,6 @@
-//! As much of the protocol (RESP 2) as `AUTH`, `SELECT`, `PING`, `HGETALL` and `GET` need.
+//! The subset of RESP 2 that `AUTH`, `SELECT`, `PING`, `HGETALL` and `GET` need.
 //!
-//! Invariant: no more than [`ANSWER_LIMIT_BYTES`] are read for one answer, whatever lengths it announces.
+//! Invariant: at most [`ANSWER_LIMIT_BYTES`] are read per reply, regardless of its declared lengths.
 
 use crate::error::TransportError;
 use crate::request::ANSWER_LIMIT_BYTES;
@@ -23,7 +23,7 @@ impl RedisConnection {
         RedisConnection(BufReader::new(stream).take(0))
     }
 
-    /// Sends a command and reads its answer. After an error the connection is of no use.
+    /// Sends a command and reads its reply. After an error the connection must be discarded.
     pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisAnswer, TransportError> {
         let mut command = format!("*{}\r\n", words.len());
         command.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
@@ -58,7 +58,7 @@ impl RedisConnection {
         })
     }
 
-    /// The text that a line `$LENGTH` announces.
+    /// Reads the bulk string that follows a `$LENGTH` line.
     async fn text(&mut self, head: &str) -> io::Result<Vec<u8>> {
         let length = head.strip_prefix('$').and_then(|length| length.parse().ok()).ok_or_else(not_redis)?;
         let mut text = Vec::new();

@@ -1,4 +1,4 @@
-//! What Redis has under a key, as a JSON object: the fields of a hash as texts, or a string that is such an object.
+//! Looks up a Redis key as a JSON object: either a hash with string fields, or a string that contains JSON.
 
 use super::connection::{RedisAnswer, RedisConnection};
 use crate::access::Resource;
@@ -54,7 +54,7 @@ impl KeyServer for RedisKeys {
         if !greeting.is_empty()
             && let RedisAnswer::Refusal(why) = connection.call(&greeting).await?
         {
-            // A server that does not know a command repeats its arguments, in quotes.
+            // An unknown-command error quotes the arguments, so strip them to hide the password.
             return Err(TransportError::Rejected(format!(
                 "the server refuses the login: {}",
                 why.split(['\'', '`']).next().unwrap_or_default()
@@ -66,7 +66,8 @@ impl KeyServer for RedisKeys {
             let why = explained(&why);
             return Err(TransportError::Rejected(format!("the server refuses database {}: {why}", self.database)));
         }
-        // A full server accepts the connection and sends an error, which must not be taken for the response to a key.
+        // A server at its client limit accepts the connection and sends an error, which must not be mistaken for a
+        // lookup reply.
         if greeting.is_empty()
             && let RedisAnswer::Refusal(why) = connection.call(&["PING"]).await?
             && !why.starts_with("NOPERM")
@@ -103,7 +104,7 @@ fn explained(refusal: &str) -> String {
     format!("{refusal}{}", if refusal.starts_with("NOPERM") { rights } else { "" })
 }
 
-/// Names and values come in turn.
+/// Converts alternating field names and values to a JSON object.
 fn object_of_hash(texts: &[Vec<u8>]) -> Bytes {
     let (pairs, _) = texts.as_chunks();
     let fields = pairs.iter().map(|[name, value]| (String::from_utf8_lossy(name), String::from_utf8_lossy(value)));

@@ -1,4 +1,4 @@
-//! The kind `redis`.
+//! The `redis` connector kind.
 
 use super::keys::RedisKeys;
 use crate::connector::ConnectorKind;

@@ -1,6 +1,6 @@
-//! Redis, and servers that speak its protocol: asked for the hash or the JSON under a key.
+//! Key lookups of hashes and JSON strings in Redis and compatible servers.
 //!
-//! One server, no cluster and no sentinels. Invariant: nothing is written there.
+//! Cluster and Sentinel are not supported. Invariant: the connector never writes.
 
 mod connection;
 mod keys;

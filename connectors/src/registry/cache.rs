@@ -1,4 +1,4 @@
-//! The schemas that a source's payloads name. Each payload is decoded with the schema that it was written with.
+//! Caches the schemas that a source's payloads reference. Each payload is decoded with its writer schema.
 
 use super::{CompiledSchema, RegisteredSchema, RegistryConfig};
 use crate::message::Message;
@@ -15,7 +15,7 @@ pub(crate) struct SchemaCache {
     registry: RegistryConfig,
     known: Mutex<HashMap<u32, CompiledSchema>>,
     wanted: Mutex<BTreeSet<u32>>,
-    /// Notified when a schema is wanted.
+    /// Notified when a schema needs to be fetched.
     demand: Arc<Notify>,
 }
 

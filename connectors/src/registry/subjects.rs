@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const SUBJECT_TTL: Duration = Duration::from_secs(60);
 const SUBJECT_LIMIT: usize = 1000;
 
-/// What a `.to` says about the schema of its outputs.
+/// The schema settings of a `.to`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OutputFraming {
     /// With `None`, the subject decides, and outputs are plain JSON if there is none.

@@ -1,4 +1,4 @@
-//! One request from leaving the queue to its end, and what a kind of connector has to do for it.
+//! A single lookup attempt, and the trait that connectors implement for it.
 
 use super::RequestError;
 use crate::error::TransportError;
@@ -7,10 +7,10 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a server has said of a key.
+/// The server's result for a key.
 pub(crate) type KeyAnswer = Result<Bytes, RequestError>;
 
-/// A server that has something under keys.
+/// A server that supports key lookups.
 pub(crate) trait KeyServer: Send + Sync + 'static {
     /// Carries one request at a time.
     type Connection: Send + 'static;
@@ -18,7 +18,7 @@ pub(crate) trait KeyServer: Send + Sync + 'static {
     /// Connects and logs in.
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, TransportError>> + Send;
 
-    /// Asks for a key. After an error the connection is not used again.
+    /// Looks up a key. After an error the connection is discarded.
     fn ask(
         &self,
         connection: &mut Self::Connection,
@@ -30,7 +30,7 @@ pub(super) enum AttemptEnd<C> {
     Answered(C, KeyAnswer),
     /// No connection could be made.
     Unconnected(TransportError),
-    /// No complete answer came over a new connection.
+    /// A new connection failed before the response was complete.
     Broken(TransportError),
     Late,
 }
@@ -42,7 +42,7 @@ pub(super) async fn attempt<S: KeyServer>(
     timeout: Duration,
 ) -> AttemptEnd<S::Connection> {
     let exchange = async {
-        // A server may have closed an idle connection: that is nobody's failure.
+        // The server may have closed an idle connection. Reconnect without counting a failure.
         if let Some(mut connection) = kept
             && let Ok(answer) = server.ask(&mut connection, &key).await
         {
@@ -60,11 +60,11 @@ pub(super) async fn attempt<S: KeyServer>(
     tokio::time::timeout(timeout, exchange).await.unwrap_or(AttemptEnd::Late)
 }
 
-/// The JSON object in an answer, without what is blank around it.
+/// Validates that a response is a JSON object, and trims surrounding whitespace.
 pub(crate) fn json_object(answer: &[u8]) -> KeyAnswer {
     let text = answer.strip_prefix("\u{feff}".as_bytes()).unwrap_or(answer);
     match serde_json::from_slice::<&RawValue>(text).map(RawValue::get) {
-        // A copy, so that an answer in a cache does not hold on to the buffer of a connection.
+        // Copy, so that a cached response does not keep the connection's buffer alive.
         Ok(json) if json.starts_with('{') => Ok(Bytes::copy_from_slice(json.as_bytes())),
         Ok("null") => Err(RequestError::NotFound),
         Ok(_) => Err(RequestError::Failed("the response is not a JSON object".into())),

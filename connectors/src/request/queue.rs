@@ -1,9 +1,10 @@
-//! The queue of a client, and the connections that work it off.
+//! The request queue and connection pool of a lookup client.
 //!
 //! ```text
-//!   ask ──> queue ──> at most `concurrency` attempts, a connection each ──> reply
+//!   look_up ──> queue ──> at most `concurrency` attempts, a connection each ──> reply
 //! ```
-//! Connections are made when all that are kept are busy. Invariant: a connection is used again only after a complete answer.
+//! A connection is opened when all pooled ones are busy. Invariant: a connection is reused only after a complete
+//! response.
 
 use super::attempt::{AttemptEnd, KeyServer, attempt};
 use super::{Reply, RequestClient, RequestError};
@@ -17,9 +18,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{Id, JoinSet};
 
-/// After a connection was refused no other is tried for so long: a wrong password must not cost a login for each key.
+/// The delay after a failed connect, so that a wrong password does not cause a login attempt per key.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// A connection that was idle for so long is not used again: a router may have forgotten it without a word.
+/// The idle time after which a connection is discarded, because a router may have silently dropped it.
 const LONGEST_IDLE: Duration = Duration::from_secs(60);
 
 /// Starts a client of a server.
@@ -64,7 +65,7 @@ struct OpenRequest {
     reply: Box<dyn FnOnce(Reply) + Send>,
     /// When it entered the queue, or left it.
     since: Instant,
-    /// It got no connection of its own, and waits for that of another request.
+    /// Whether it was requeued after a failed connect, to wait for an existing connection.
     was_put_back: bool,
 }
 
@@ -76,10 +77,10 @@ struct RequestQueue<S: KeyServer> {
     waiting: VecDeque<OpenRequest>,
     attempts: JoinSet<AttemptEnd<S::Connection>>,
     under_way: HashMap<Id, OpenRequest>,
-    /// With the time of their last answer, the newest last.
+    /// The idle connections with the time of their last response, newest last.
     idle: Vec<(S::Connection, Instant)>,
     last_answer: Option<Instant>,
-    /// When the last connection could not be made, and why.
+    /// The time and reason of the last failed connect.
     refusal: Option<(Instant, String)>,
 }
 
@@ -135,7 +136,7 @@ impl<S: KeyServer> RequestQueue<S> {
                 if request.was_put_back {
                     self.reply(request, Err(RequestError::Failed(why)));
                 } else {
-                    // A server that takes no further connection may well answer over those that it has.
+                    // A server at its connection limit may still serve the existing connections.
                     self.waiting.push_front(OpenRequest { was_put_back: true, ..request });
                 }
             }
@@ -150,7 +151,7 @@ impl<S: KeyServer> RequestQueue<S> {
         }
     }
 
-    /// The server is silent: those that have waited for the length of a timeout do not wait for another one.
+    /// Fails the requests that have been queued for a full timeout. Called when the server is unresponsive.
     fn give_up_overdue(&mut self) {
         let now = Instant::now();
         for request in std::mem::take(&mut self.waiting) {

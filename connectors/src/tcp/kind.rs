@@ -1,4 +1,4 @@
-//! The kind `tcp`.
+//! The `tcp` connector kind.
 
 use super::source::TcpSource;
 use crate::access::{AddressLimit, Resource};
@@ -17,7 +17,7 @@ use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where rarog listens unless it is told: nobody else's machine can reach it.
+/// The default listen address, which other hosts cannot reach.
 const DEFAULT_HOST: &str = "127.0.0.1";
 
 /// The `tcp` kind: JSON lines over TCP.
@@ -140,7 +140,7 @@ impl ConnectorKind for TcpKind {
 pub(super) struct TcpAddress {
     pub(super) host: String,
     pub(super) port: u16,
-    /// The addresses that the host of a server may stand for.
+    /// The addresses that the host may resolve to.
     pub(super) limit: AddressLimit,
 }
 

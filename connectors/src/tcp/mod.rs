@@ -1,7 +1,7 @@
-//! JSON lines over plain TCP: rarog listens for those who send, and connects to those who take.
+//! JSON lines over plain TCP. The source listens for clients, and the sink connects to a server.
 //!
-//! Nothing on such a connection confirms a line, so it can be lost with the connection; MQTT and HTTP lose none. Invariants: no
-//! queue without a bound, who sends faster than the pipeline reads is held back by TCP.
+//! Lines are not acknowledged, so unlike with MQTT or HTTP they can be lost when a connection breaks. Invariants: all
+//! queues are bounded, and TCP applies backpressure to fast senders.
 
 mod kind;
 mod sink;

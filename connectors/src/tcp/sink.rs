@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Bytes that are written at once.
+/// The maximum size of a write batch.
 const WRITE_BYTES: usize = 64 * 1024;
 /// How long to wait for the reset with which a closed socket answers a probe.
 const RESET_WAIT: Duration = Duration::from_secs(1);
@@ -32,12 +32,12 @@ impl OutputWriter for TcpAddress {
     }
 }
 
-/// Writes until the connection breaks: why.
+/// Writes until the connection breaks, and returns the error.
 async fn write_lines(queue: &SinkQueue, stream: &TcpStream) -> TransportError {
     let mut is_half_closed = false;
     loop {
         let mut outputs = tokio::select! {
-            // The end of the connection goes first, so that no line is written to a socket that is known to be closed.
+            // Check for a close first, so that no line is written to a socket that is known to be closed.
             biased;
             ended = wait_for_end(stream), if !is_half_closed => {
                 is_half_closed = matches!(ended, TransportError::Closed) && is_still_reading(stream).await;
@@ -57,7 +57,7 @@ async fn write_lines(queue: &SinkQueue, stream: &TcpStream) -> TransportError {
             ends.push(bytes.len());
         }
         let (written, result) = write_all(stream, &bytes).await;
-        // Whole lines that the network has taken before an error are not written again.
+        // Lines that were fully written before an error are not resent.
         queue.put_back(outputs.split_off(ends.partition_point(|end| *end <= written)));
         queue.confirm(&outputs);
         if let Err(error) = result {
@@ -73,7 +73,7 @@ async fn is_still_reading(stream: &TcpStream) -> bool {
         && tokio::time::timeout(RESET_WAIT, stream.ready(Interest::ERROR)).await.is_err()
 }
 
-/// How many bytes the network has taken, and why not all of them.
+/// Returns the number of bytes written, and the error that stopped the write, if any.
 async fn write_all(stream: &TcpStream, bytes: &[u8]) -> (usize, io::Result<()>) {
     let mut written = 0;
     while written < bytes.len() {
@@ -90,7 +90,7 @@ async fn write_all(stream: &TcpStream, bytes: &[u8]) -> (usize, io::Result<()>) 
     (written, Ok(()))
 }
 
-/// Returns when the server has closed the connection; what it says until then means nothing.
+/// Discards incoming data until the server closes the connection.
 async fn wait_for_end(stream: &TcpStream) -> TransportError {
     let mut buffer = [0; 256];
     loop {

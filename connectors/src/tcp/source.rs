@@ -1,4 +1,4 @@
-//! Listens, and takes a message out of every line that somebody sends.
+//! Accepts TCP connections and turns each received line into a message.
 
 use super::keep_alive;
 use super::kind::TcpAddress;
@@ -18,17 +18,17 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// Connections at a time; further ones wait to be accepted.
+/// The maximum number of concurrent connections. Further ones wait in the accept queue.
 const CONNECTION_LIMIT: usize = 1024;
 /// The shortest time between two warnings about that limit.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Bytes of lines that may wait to be received; whoever sends is held back then.
+/// The buffered bytes at which backpressure starts.
 const INBOX_LIMIT_BYTES: usize = 16 * 1024 * 1024;
-/// What a waiting message costs beside its payload, for that limit.
+/// The per-message overhead counted against that limit.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 /// Bytes per read.
 const READ_BYTES: usize = 16 * 1024;
-/// How long nothing is accepted after that has failed, for example for lack of file descriptors.
+/// The delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A source that listens. Dropping it closes its connections.
@@ -40,7 +40,7 @@ pub(super) struct TcpSource {
 
 struct LineInbox {
     waiting: Mutex<WaitingLines>,
-    /// There is room again, or nothing is taken in any more.
+    /// Notified when the inbox has room again or is closed.
     room: Notify,
     wake: Arc<dyn Fn() + Send + Sync>,
     topic: Arc<str>,
@@ -110,7 +110,7 @@ fn cost(line: &Bytes) -> usize {
 }
 
 impl LineInbox {
-    /// Adds lines; false: nothing is taken in any more.
+    /// Appends lines. Returns `false` if the inbox is closed.
     fn add(&self, lines: Vec<Bytes>) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.is_closed {
@@ -132,7 +132,7 @@ impl LineInbox {
     async fn wait_for_room(&self) {
         loop {
             let mut room = std::pin::pin!(self.room.notified());
-            // Before the look, so that no notice is missed between the two.
+            // Register before checking, to avoid a lost wakeup.
             room.as_mut().enable();
             {
                 let waiting = self.waiting.lock();
@@ -146,7 +146,7 @@ impl LineInbox {
 }
 
 async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook, guard: TaskGuard) {
-    // Fails only outside of a runtime; without a listener nobody can connect.
+    // This fails only outside a runtime.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
     let mut warned = None::<Instant>;
@@ -179,7 +179,7 @@ async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook
     }
 }
 
-/// Reads until the other side has ended, or nothing is taken in any more.
+/// Reads until the peer disconnects or the inbox is closed.
 async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
     let mut cutter = LineCutter::default();
     let mut buffer = vec![0; READ_BYTES];
@@ -199,12 +199,12 @@ async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
             Err(_) => break,
         }
     }
-    // The last line may lack its end.
+    // The last line may lack a newline.
     _ = inbox.add(cutter.cut(b"\n"));
 }
 
-/// Cuts what comes into lines. Of a line over the limit it keeps a little more than the limit: the decoder refuses that as too
-/// large, so that it becomes a dead letter.
+/// Splits a byte stream into lines. An oversized line is truncated to just over the limit, so that the decoder rejects
+/// it as a dead letter.
 #[derive(Default)]
 struct LineCutter {
     begun: Vec<u8>,

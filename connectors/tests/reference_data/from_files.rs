@@ -1,4 +1,4 @@
-//! Files of tables.
+//! Tables loaded from files.
 
 use crate::reference_data::uses::{Table, hooks, polled};
 use rarog_connectors::connector::ConnectionState;

@@ -1,4 +1,4 @@
-//! Web servers, and with them the queue that all kinds share.
+//! HTTP lookups and tables, and the request queue that all connector kinds share.
 
 use crate::reference_data::uses::{Client, LIMIT, Table, wait_for};
 use flate2::Compression;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The URL of a server with a thread for each connection, which answers the heads of requests.
+/// Starts a thread-per-connection server that maps request heads to responses, and returns its URL.
 fn serve(answer: impl Fn(&str) -> String + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there is a port");
     let answer = Arc::new(answer);

@@ -1,4 +1,4 @@
-//! Retained messages of mosquitto as rows.
+//! Table rows from retained messages in mosquitto.
 
 use crate::reference_data::ports::free_port;
 use crate::reference_data::uses::{LIMIT, hooks, settings, wait_for};
@@ -41,7 +41,7 @@ impl Broker {
         assert!(sink.flush(LIMIT));
     }
 
-    /// Of these streams, and of a table of `rows/+` behind them.
+    /// Opens a source for these streams, followed by a table on `rows/+`.
     fn source(&self, streams: &[&str]) -> Arc<dyn MessageSource> {
         let url = format!("127.0.0.1:{}", self.port);
         let mut uses: Vec<_> =

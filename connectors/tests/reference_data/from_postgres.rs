@@ -1,10 +1,10 @@
-//! PostgreSQL. A new database takes a second, so each test has several parts.
+//! PostgreSQL lookups and tables. Starting a database takes a second, so each test has several parts.
 
 use crate::reference_data::postgres::Postgres;
 use crate::reference_data::uses::{Client, TLS, Table, wait_for};
 use rarog_connectors::request::RequestError;
 
-/// Expressions, and what they become.
+/// SQL expressions and their expected JSON.
 const VALUES: &[(&str, &str)] = &[
     ("9223372036854775807", "9223372036854775807"),
     ("-0.50::numeric", "-0.50"),
@@ -82,7 +82,7 @@ fn tables_and_requests_outlast_a_restart() {
     server.sql("CREATE TABLE \"Rows\" AS SELECT generate_series(1, 2) AS id");
     let broken = Table::new("postgres", &[("url", &server.url()), ("query", "SELECT 1 / (2 - id) FROM \"Rows\"")]);
     broken.wait_for_failure("division by zero");
-    assert_eq!(broken.source.take(), None, "its first row is no table");
+    assert_eq!(broken.source.take(), None, "partial results are discarded");
     drop(broken);
     let table = Table::new("postgres", &[("url", &server.url()), ("table", "public.Rows")]);
     table.wait_for_text("{\"id\":1}\n{\"id\":2}\n");

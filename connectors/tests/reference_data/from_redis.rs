@@ -1,4 +1,4 @@
-//! Redis.
+//! Redis lookups.
 
 use crate::reference_data::ports::free_port;
 use crate::reference_data::redis::Redis;

@@ -1,4 +1,4 @@
-//! Requests and the sources of tables, against servers that the tests start.
+//! Tests key lookups and table sources against local servers.
 
 mod from_files;
 mod from_http;

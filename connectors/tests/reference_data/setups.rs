@@ -1,4 +1,4 @@
-//! What is decided before anything is opened.
+//! Planning and validation of lookups and table sources.
 
 use crate::reference_data::uses::{Client, LIMIT, polled, requests};
 use rarog_connectors::access::AccessPolicy;

@@ -1,4 +1,4 @@
-//! Connectors as a pipeline uses them.
+//! Test helpers that use connectors as a pipeline does.
 
 use rarog_connectors::connector::{ConnectionState, SourceHooks};
 use rarog_connectors::error::ConfigError;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-/// For a machine that is busy with other things.
+/// A generous timeout for loaded hosts.
 pub const LIMIT: Duration = Duration::from_secs(30);
 /// Certificates: `server.pem` is for 127.0.0.1, and signed by `ca.pem`.
 pub const TLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/mqtt/tls");
@@ -39,7 +39,7 @@ pub fn hooks() -> SourceHooks {
 pub fn wait_for(what: &str, mut is_done: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_done() {
-        assert!(began.elapsed() < LIMIT, "waited in vain for {what}");
+        assert!(began.elapsed() < LIMIT, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -66,7 +66,7 @@ impl Client {
         self.begin(key).recv_timeout(LIMIT).expect("there is a reply")
     }
 
-    /// Asks for the numbers below this one, all at once.
+    /// Looks up the keys `0..count` concurrently.
     pub fn ask_all(&self, count: usize) -> Vec<Answer> {
         let open: Vec<_> = (0..count).map(|key| self.begin(&key.to_string())).collect();
         open.iter().map(|answer| answer.recv_timeout(LIMIT).expect("there is a reply")).collect()

@@ -1,4 +1,4 @@
-//! A "broker" that reads and writes MQTT 5 packets on a socket and does nothing by itself, and what tests do with both ends.
+//! A scripted MQTT 5 broker on a raw socket, and helpers for source and sink tests.
 
 use bytes::Bytes;
 use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
@@ -59,7 +59,7 @@ pub struct Wire(pub TcpStream);
 impl Wire {
     /// Accepts a connection and answers CONNECT, and SUBSCRIBE if it is a source's.
     pub fn accept(listener: &TcpListener, session_present: bool, receive_maximum: u16, source: bool) -> Wire {
-        let (stream, _) = listener.accept().expect("somebody connects");
+        let (stream, _) = listener.accept().expect("the client connects");
         stream.set_nodelay(true).expect("it is a TCP socket");
         let mut wire = Wire(stream);
         assert_eq!(wire.read().kind, CONNECT);
@@ -77,20 +77,20 @@ impl Wire {
         self.read_within(PATIENCE).expect("a packet comes")
     }
 
-    /// The next packet, unless none begins in time.
+    /// Reads the next packet. Returns `None` on timeout.
     pub fn read_within(&mut self, time: Duration) -> Option<Packet> {
         let mut byte = [0];
         self.0.set_read_timeout(Some(time)).expect("the time is not zero");
         match self.0.read_exact(&mut byte) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return None,
-            read => read.expect("the connection stands"),
+            read => read.expect("the connection is open"),
         }
         let first = byte[0];
         self.0.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
         let mut length = 0_usize;
         let mut shift = 0;
         loop {
-            self.0.read_exact(&mut byte).expect("the packet goes on");
+            self.0.read_exact(&mut byte).expect("complete packet");
             length |= usize::from(byte[0] & 0x7F) << shift;
             shift += 7;
             if byte[0] & 0x80 == 0 {
@@ -98,11 +98,11 @@ impl Wire {
             }
         }
         let mut body = vec![0; length];
-        self.0.read_exact(&mut body).expect("the packet goes on");
+        self.0.read_exact(&mut body).expect("complete packet");
         Some(Packet { kind: first >> 4, flags: first & 15, body })
     }
 
-    /// The next packet; none if the other side has gone.
+    /// Reads the next packet. Returns `None` if the client has disconnected.
     pub fn read_unless_closed(&mut self) -> Option<Packet> {
         self.0.set_read_timeout(None).expect("it is a TCP socket");
         self.0.peek(&mut [0]).is_ok_and(|count| count > 0).then(|| self.read())
@@ -139,7 +139,7 @@ pub fn listen() -> (TcpListener, MqttConfig) {
     (listener, MqttConfig::new(Address::new("127.0.0.1", port), "client"))
 }
 
-/// A configuration that tells of notices.
+/// Adds a hook that sends notices to the returned receiver.
 pub fn noting(config: MqttConfig) -> (MqttConfig, Receiver<String>) {
     let (sender, notices) = channel();
     let notice = move |text: &str| _ = sender.send(text.to_owned());

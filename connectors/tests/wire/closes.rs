@@ -1,4 +1,4 @@
-//! Brokers that close connections without a word, or with one.
+//! Brokers that close connections, with or without DISCONNECT.
 
 use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, RefusedOutput};
@@ -12,18 +12,18 @@ use std::time::Duration;
 
 const PACKET_TOO_LARGE: u8 = 0x95;
 
-/// What a broker does with a publish.
+/// The broker's response to a publish.
 #[derive(Clone, Copy)]
 enum Answer {
     Acknowledge,
     Close,
     /// DISCONNECT with this reason.
     Disconnect(u8),
-    /// A refusal, and then the end of the connection.
+    /// A negative PUBACK, followed by a close.
     RefuseAndClose,
 }
 
-/// A broker that confirms publishes or ends the connection, for ever; tells what it has got, by connection.
+/// Runs a broker that responds to each publish with `answer`, and reports each payload with its connection number.
 fn serve(listener: TcpListener, answer: impl Fn(&str) -> Answer + Send + 'static) -> Receiver<(usize, String)> {
     let (sender, got) = channel();
     thread::spawn(move || {
@@ -76,7 +76,7 @@ fn an_output_that_is_answered_by_closing_fails_and_what_is_behind_it_goes_on() {
         let got: Vec<_> = got.try_iter().collect();
         let tries: Vec<usize> =
             got.iter().filter(|(_, text)| text == "bad").map(|(connection, _)| *connection).collect();
-        // Alone three times, and before that in company: answers to others may be lost with a connection.
+        // It is sent alone three times, and before that with other outputs whose PUBACKs may be lost.
         assert!((3..=7).contains(&tries.len()), "{got:?}");
         let last = got.iter().filter(|(connection, _)| Some(connection) == tries.last());
         assert_eq!(last.count(), 1, "it was alone in the end: {got:?}");
@@ -108,7 +108,7 @@ fn an_output_is_not_to_blame_for_connections_that_are_closed_without_it() {
         let mut wire = Wire::accept(&listener, false, 100, false);
         assert_eq!(wire.read().published().1, "a");
     }
-    // It is not sent over the next connection at once; that one is closed all the same.
+    // The next connection closes during the pause, before the output is resent.
     Wire::accept(&listener, false, 100, false).assert_quiet();
     for _ in 0..2 {
         let mut wire = Wire::accept(&listener, false, 100, false);

@@ -1,4 +1,4 @@
-//! Source and sink against a broker of bytes: what real brokers do rarely, done on purpose.
+//! Tests the MQTT source and sink against a scripted broker that reproduces rare behaviour.
 
 mod broker;
 mod closes;
@@ -49,7 +49,7 @@ fn a_broker_that_falls_silent_may_wait_for_acknowledgements() {
     let messages = receive(&source, 8);
     let deadline = Instant::now() + PATIENCE;
     while !source.is_waited_for() {
-        assert!(Instant::now() < deadline, "it sends no more, whatever it has");
+        assert!(Instant::now() < deadline, "the stall was not detected");
         std::thread::yield_now();
     }
     source.acknowledge(messages.iter().map(|message| message.receipt));
@@ -104,7 +104,7 @@ fn what_comes_together_with_the_end_of_a_connection_is_delivered() {
     let mut wire = Wire::accept(&listener, false, 10, true);
     let packet = |text: u8| [PUBLISH << 4, 5, 0, 1, b't', 0, text];
     let all: Vec<u8> = (0..50).flat_map(packet).collect();
-    wire.0.write_all(&[all.as_slice(), &[DISCONNECT << 4, 2, 0x8B, 0]].concat()).expect("the connection stands");
+    wire.0.write_all(&[all.as_slice(), &[DISCONNECT << 4, 2, 0x8B, 0]].concat()).expect("the connection is open");
     drop(wire);
     let messages = receive(&source, 50);
     assert!(messages.iter().map(|message| message.payload[0]).eq(0..50));
@@ -239,7 +239,7 @@ fn as_many_outputs_are_in_flight_as_the_broker_allows() {
     assert_eq!(sink.counters().connections, 1);
 }
 
-/// A source with this callback for its states, and its broker's end.
+/// Starts a source with a state callback, and returns it with the broker's listener.
 fn watched(hook: impl Fn(&LinkState) + Send + Sync + 'static) -> (TcpListener, MqttSource) {
     let (listener, config) = listen();
     let source = MqttSource::start(SourceConfig::new(config, vec!["t".into()]), || {}, Some(Box::new(hook)));
@@ -275,7 +275,7 @@ fn a_callback_that_panics_ends_its_own_connection_alone() {
     assert_eq!(receive(&other, 1).len(), 1);
 }
 
-/// A source whose inbox takes a few messages, and its broker's end; pings are due every 5 s.
+/// Connects a source with a tiny inbox and a 5 s keep-alive.
 fn small_source(session_present: bool) -> (TcpListener, MqttSource, Wire) {
     let (listener, config) = listen();
     let mqtt = MqttConfig { keep_alive: Duration::from_secs(5), ..config };
@@ -297,7 +297,7 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
     for id in 1..=COUNT {
         wire.publish(id, false, &text(id));
     }
-    // Nobody empties the inbox, over more than two keep-alives.
+    // Leave the inbox full for more than two keep-alive intervals.
     for _ in 0..2 {
         assert_eq!(wire.read().kind, PINGREQ);
         wire.write(PINGRESP, 0, &[]);
@@ -307,7 +307,7 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
     let mut messages = receive(&source, counters.waiting as usize);
     assert_eq!(wire.read().kind, DISCONNECT);
     drop(wire);
-    // All of them are sent again, because none was acknowledged; those that are here are not delivered twice.
+    // None was acknowledged, so all are redelivered. Those already received are deduplicated.
     let mut wire = Wire::accept(&listener, true, 10, true);
     for id in 1..=COUNT {
         wire.publish(id, true, &text(id));
@@ -333,7 +333,7 @@ fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
     }
     assert_eq!(wire.read().kind, PINGREQ);
     assert_eq!(losses.recv_timeout(PATIENCE), Ok(1));
-    // The ping was written: what is still unread waits for room and is not lost.
+    // After the ping, reading pauses again, so the unread messages are not lost.
     let mut received = 0;
     let deadline = Instant::now() + PATIENCE;
     while received + source.counters().lost < u64::from(COUNT) {
@@ -344,7 +344,7 @@ fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
     assert!((1..4).contains(&counters.lost) && counters.passed_over == 0, "{counters:?}");
 }
 
-/// A permit that gives these answers, one for each question, and then the last one for ever; it tells of every question.
+/// A permit that returns these answers in order, then repeats the last. It signals each request.
 struct Scripted {
     answers: Mutex<VecDeque<Permission>>,
     asked: Mutex<Sender<()>>,
@@ -373,15 +373,15 @@ fn superseded() -> LinkState {
     LinkState::Failed(MqttError::Superseded { client_id: "client".into() })
 }
 
-/// Accepts a connection and CONNECT; the socket is the caller's.
+/// Accepts a connection and reads CONNECT without responding.
 fn accept_only(listener: &TcpListener) -> Wire {
-    let (stream, _) = listener.accept().expect("somebody connects");
+    let (stream, _) = listener.accept().expect("the client connects");
     let mut wire = Wire(stream);
     assert_eq!(wire.read().kind, CONNECT);
     wire
 }
 
-/// The other side has gone without a packet.
+/// Asserts that the client closed the connection without sending a packet.
 fn assert_closed(wire: &mut Wire) {
     wire.0.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
     let read = wire.0.read(&mut [0]);
@@ -397,11 +397,11 @@ fn nobody_connects_before_the_permit_is_granted_and_a_denied_one_ends_it() {
     let (sink, _outcomes) = sink(config);
     asked.recv_timeout(PATIENCE).expect("it is asked");
     let waiting = LinkState::Disconnected { reason: WAITING_FOR_OWNER.into() };
-    wait_for("it says that it waits", || sink.state() == waiting || sink.state().is_final());
+    wait_for("the waiting state", || sink.state() == waiting || sink.state().is_final());
     wait_for("it ends", || sink.state().is_final());
     assert_eq!(sink.state(), superseded());
-    assert_eq!(asked.try_iter().count(), 2, "three questions, three answers");
-    assert_eq!(listener.accept().expect_err("nobody has connected").kind(), ErrorKind::WouldBlock);
+    assert_eq!(asked.try_iter().count(), 2, "three requests in total");
+    assert_eq!(listener.accept().expect_err("no connection was made").kind(), ErrorKind::WouldBlock);
 }
 
 #[test]
@@ -452,7 +452,7 @@ fn an_answer_that_does_not_come_holds_the_connection_only_for_a_while() {
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(MqttConfig { permit: Some(Arc::new(Silent)), ..config });
     let waiting = LinkState::Disconnected { reason: WAITING_FOR_OWNER.into() };
-    wait_for("silence counts as not knowing", || sink.state() == waiting);
+    wait_for("a timeout counts as Unknown", || sink.state() == waiting);
     drop(listener);
 }
 
@@ -460,7 +460,7 @@ fn an_answer_that_does_not_come_holds_the_connection_only_for_a_while() {
 fn takeovers_are_the_permits_to_judge() {
     use Permission::{Denied, Granted};
     let (listener, config) = listen();
-    // Two questions for each of three connections that are taken over, and the end.
+    // Two grants for each of the three connections, then a denial.
     let (config, asked) = permitted(config, &[[Granted; 6].as_slice(), &[Denied]].concat());
     let source = source(config);
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! What brokers say that they do not do, and how often and how much they are asked.
+//! Broker capabilities, request size limits and rate limits.
 
 use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, Output};
@@ -12,14 +12,14 @@ const CONNECTION_RATE_EXCEEDED: u8 = 0x9F;
 
 /// Accepts a connection with these properties in the CONNACK.
 fn accept(listener: &TcpListener, properties: &[u8]) -> Wire {
-    let (stream, _) = listener.accept().expect("somebody connects");
+    let (stream, _) = listener.accept().expect("the client connects");
     let mut wire = Wire(stream);
     assert_eq!(wire.read().kind, CONNECT);
     wire.write(CONNACK, 0, &[&[0, 0, properties.len() as u8], properties].concat());
     wire
 }
 
-/// The filters of a SUBSCRIBE, with their options.
+/// Returns the filters of a SUBSCRIBE.
 fn filters(subscribe: &Packet) -> Vec<String> {
     assert_eq!((subscribe.kind, subscribe.body[2]), (SUBSCRIBE, 0));
     let mut filters = Vec::new();
@@ -97,7 +97,7 @@ fn a_session_that_is_kept_for_less_than_asked_is_said() {
     let (config, notices) = noting(config);
     let _source = source(config);
     let _wire = accept(&listener, &SESSION_EXPIRY_5_S);
-    let notice = notices.recv_timeout(PATIENCE).expect("it is said");
+    let notice = notices.recv_timeout(PATIENCE).expect("a notice is reported");
     assert!(notice.contains("for 5 s instead of the requested 3600 s"), "{notice}");
 }
 
@@ -134,7 +134,7 @@ fn a_broker_that_takes_one_connect_a_second_is_connected_to() {
         let mut last = None::<Instant>;
         let mut accepted = 0;
         while accepted < 3 {
-            let (stream, _) = listener.accept().expect("somebody connects");
+            let (stream, _) = listener.accept().expect("the client connects");
             let mut wire = Wire(stream);
             assert_eq!(wire.read().kind, CONNECT);
             let is_early = last.replace(Instant::now()).is_some_and(|last| last.elapsed() < INTERVAL);
@@ -152,13 +152,13 @@ fn a_broker_that_takes_one_connect_a_second_is_connected_to() {
 fn a_broker_may_take_its_time_for_the_connack() {
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
-    let (stream, _) = listener.accept().expect("somebody connects");
+    let (stream, _) = listener.accept().expect("the client connects");
     let mut wire = Wire(stream);
     assert_eq!(wire.read().kind, CONNECT);
-    // After some seconds it is looked whether there is a broker at all; that connection ends at once.
+    // After a few seconds the client opens a reachability probe, which it closes immediately.
     let (probe, _) = listener.accept().expect("the connection is not given up");
     assert!(Wire(probe).read_unless_closed().is_none());
-    // The broker takes four seconds more, and the client neither closes nor says anything.
+    // For four more seconds, the client neither disconnects nor sends anything.
     wire.0.set_read_timeout(Some(Duration::from_secs(4))).expect("it is a socket");
     let silence = wire.0.read(&mut [0]).expect_err("it waits");
     assert!(matches!(silence.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{silence}");
