@@ -11,7 +11,7 @@ pub enum Clock {
     Virtual(Arc<VirtualClock>),
 }
 
-/// A clock that stands still until it is advanced.
+/// A manually advanced clock.
 #[derive(Debug)]
 pub struct VirtualClock {
     origin: Instant,

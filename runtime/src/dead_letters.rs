@@ -50,7 +50,7 @@ pub trait DeadLetterStore: Send + Sync {
     /// Adds a dead letter. A write error is returned by the next [`flush`](Self::flush).
     fn add(&self, record: &DeadRecord, place: &RecordOrigin);
 
-    /// Flushes buffered letters to the operating system. Returns the first error since the pipeline started.
+    /// Flushes buffered dead letters to the operating system. Returns the first error since the pipeline started.
     fn flush(&self) -> Result<(), DeadLetterError>;
 }
 
@@ -136,7 +136,7 @@ impl DeadFile {
         self.lock().map_or(Ok(()), |open| cut_back(open.out.get_ref(), "the dead letter file", to))
     }
 
-    /// Flushes buffered letters to the operating system. Returns the first error since the start.
+    /// Flushes buffered dead letters to the operating system. Returns the first error since the start.
     pub fn flush(&self) -> Result<(), DeadLetterError> {
         if let DeadFile::Store(store) = self {
             return store.flush();
@@ -147,8 +147,8 @@ impl DeadFile {
         open.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Syncs the flushed letters to disk; not for dataflow threads. Returns the first error since the start, because the
-    /// kernel reports each error only once.
+    /// Syncs the flushed dead letters to disk. Must not run on a dataflow thread. Returns the first error since the
+    /// start, because the kernel reports each error only once.
     pub fn sync(&self) -> Result<(), DeadLetterError> {
         let DeadFile::File(open) = self else { return Ok(()) };
         // Held until the error is recorded, so that another pipeline's sync cannot succeed in between.
@@ -168,7 +168,7 @@ impl DeadFileWriter {
     }
 }
 
-/// Has a run been killed while it wrote a line of this file?
+/// Returns whether the file ends with a partial line, as a killed run may leave.
 fn ends_within_a_line(path: &Path) -> io::Result<bool> {
     let mut file = File::open(path)?;
     if file.metadata()?.len() == 0 || !file.metadata()?.is_file() {
@@ -180,7 +180,7 @@ fn ends_within_a_line(path: &Path) -> io::Result<bool> {
     Ok(last != *b"\n")
 }
 
-/// Where a record came in.
+/// The source of a record.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct RecordOrigin {
     /// The connector, or the file that replaces all of them.
@@ -199,7 +199,7 @@ pub struct DeadLetters {
     copies: OnceLock<Arc<dyn DeadLetterStore>>,
 }
 
-/// The dead letters of one reason.
+/// The count and first example of the dead letters with one reason.
 struct ReasonSum {
     count: u64,
     first: UnusableRecord,
@@ -278,7 +278,7 @@ pub fn hex(raw: &[u8]) -> Option<String> {
     std::str::from_utf8(raw).is_err().then(|| raw.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// As much of a record as a sample shows.
+/// Truncates a record for display in a sample.
 fn beginning(raw: &[u8]) -> String {
     let text = String::from_utf8_lossy(raw);
     let mut shown: String = text.chars().take(SAMPLE_CHARS).collect();

@@ -1,4 +1,4 @@
-//! Errors of files for people: what cannot be read or written is named, with the reason and the way out.
+//! User-facing file errors that name the path, the cause and a remedy.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -35,7 +35,7 @@ pub fn cannot_write(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// What may have been meant by the path of a file that does not exist.
+/// Returns a "did you mean" hint for a missing file.
 fn instead(path: &Path) -> String {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,

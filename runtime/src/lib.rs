@@ -1,4 +1,4 @@
-//! Runs checked plans, live on their connectors or on a file; knows neither the cluster nor the command line.
+//! Runs checked plans, either live on their connectors or on a file. Independent of the cluster and the command line.
 //!
 //! ```text
 //!  brokers, files ──> source ──> intake ──> dataflow ──> pipeline::host ──> sink ──> brokers, files
@@ -6,9 +6,9 @@
 //!        └──── acknowledge ──── delivery <── completed ───────┘               │
 //!                                  ^─────────── confirmed ────────────────────┘
 //! ```
-//! Invariant: a message is acknowledged only when its chunk is through and every output that it caused is confirmed
-//! ([`delivery`]), with checkpoints also only when one that covers it is stored. So a kill at any moment loses no output, and
-//! with checkpoints no state; what is repeated carries the same id.
+//! Invariant: a message is acknowledged only after its chunk is complete and every output that it caused is confirmed
+//! ([`delivery`]). With checkpoints, one that covers it must also be stored. A crash therefore never loses an output,
+//! nor, with checkpoints, any state. Duplicate outputs carry the same id.
 
 pub mod checkpoint;
 pub mod chunks;

@@ -1,10 +1,10 @@
-//! Lines for people: what a pipeline has to say while it runs.
+//! Human-readable log output of a running pipeline.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-/// Takes a line; one of `.log` comes with its level.
+/// Receives a log line, and its level if it comes from `.log`.
 type LineHook = dyn Fn(Option<&str>, &str) + Send + Sync;
 
 /// Receives log lines, which go to standard error, a worker's log, or nowhere.

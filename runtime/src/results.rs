@@ -1,4 +1,4 @@
-//! Results on stdout: written whole line by whole line, in the order in which records caused them, and counted.
+//! Counts results and writes them to stdout as whole lines, in the order of the records that caused them.
 
 use crate::reporter::is_unseen;
 use crate::stop::Stop;
@@ -30,7 +30,7 @@ pub enum ResultFormat {
 #[derive(Debug)]
 pub struct ResultTable {
     table: CsvTable,
-    /// Its header has been written, or is there from an earlier run.
+    /// Whether this run or an earlier one has written the header.
     has_header: AtomicBool,
 }
 
@@ -70,16 +70,16 @@ impl ResultFormat {
     }
 }
 
-/// Bytes of results that are written at once.
+/// The buffer size at which results are flushed.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// Writes and counts the results of one pipeline.
 pub struct Results {
     format: ResultFormat,
-    /// By node; the nodes whose rows are outputs of the run.
+    /// Indexed by node. Set for the nodes that produce results.
     encoders: Vec<Option<ResultEncoder>>,
     buffer: Vec<u8>,
-    /// They are looked at as they are written.
+    /// Whether stdout is a terminal.
     on_terminal: bool,
     written: BTreeMap<Arc<str>, u64>,
     plan: Arc<Plan>,
@@ -92,7 +92,7 @@ impl Results {
     pub fn new(plan: &Arc<Plan>, format: ResultFormat, stop: Arc<Stop>) -> Results {
         let encoders = ResultEncoder::of_nodes(plan);
         let outputs = (0..).zip(&encoders).filter(|(_, encoder)| encoder.is_some());
-        // Outputs that never come are counted, too.
+        // Event types without any output are listed with a count of zero.
         let written = outputs.filter_map(|(node, _)| Some((plan.event_of(node)?.clone(), 0))).collect();
         Results {
             format,
@@ -153,7 +153,7 @@ impl Results {
         self.buffer.clear();
         let Err(error) = written else { return };
         self.format = ResultFormat::None;
-        // Whoever read it has enough: that ends the run and is no failure.
+        // The reader closed the pipe, which ends the run without an error.
         if error.kind() == ErrorKind::BrokenPipe {
             self.stop.reader_has_gone();
         } else {
@@ -173,7 +173,7 @@ impl Results {
     }
 }
 
-/// Results as a terminal can show them: characters that would change it, or what stands beside them, as escapes of JSON.
+/// Replaces control and formatting characters with JSON escapes, so that results are safe to show on a terminal.
 fn seen(results: &[u8]) -> Cow<'_, [u8]> {
     let is_escaped = |character: char| !matches!(character, '\n' | '\t') && is_unseen(character);
     let text = String::from_utf8_lossy(results);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn what_would_change_a_terminal_is_shown_as_an_escape() {
-        let shown = |text: &str| String::from_utf8(seen(text.as_bytes()).into_owned()).expect("it stays text");
+        let shown = |text: &str| String::from_utf8(seen(text.as_bytes()).into_owned()).expect("valid UTF-8");
         assert_eq!(shown("{\"a\":\"é\\u001b\"}\n"), "{\"a\":\"é\\u001b\"}\n");
         assert_eq!(shown("\u{9b}2J\u{202e}x\n"), "\\u009b2J\\u202ex\n");
     }

@@ -1,4 +1,4 @@
-//! What a run tells of a pipeline: results, dead letters, lines of `.print` and `.log`, the summary.
+//! Reports a pipeline's results, dead letters, `.print` and `.log` lines, and summary.
 
 use crate::checkpoint::Checkpoints;
 use crate::dead_letters::{DeadFile, DeadLetterStore, DeadLetters, RecordOrigin};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Dead letters for these reasons were made of records that came in and were counted as such.
+/// Dead-letter reasons for records that were already counted as input.
 const AFTER_INTAKE: [&str; 5] = ["late", "no_key", "no_answer", "eval_limit", "undeliverable"];
 
 /// The state that the pipelines of a run share.
@@ -108,7 +108,7 @@ impl RunReport {
         Some(label + &unusable_input::message(&self.plan, refused, &self.dead.example()?))
     }
 
-    /// Records that did not get in.
+    /// Returns the number of records rejected at intake.
     fn refused(&self) -> u64 {
         self.dead.counts().iter().filter(|(reason, _)| !AFTER_INTAKE.contains(reason)).map(|(_, n)| n).sum()
     }

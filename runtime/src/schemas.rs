@@ -1,4 +1,4 @@
-//! Gives connectors the formats of a schema registry.
+//! Provides schema registry codecs to connectors.
 
 use rarog_connectors::registry::{PayloadSchema, SchemaFormat, SchemaText};
 use rarog_dataflow::codec::RegistrySchema;

@@ -1,10 +1,10 @@
-//! What stands for `${NAME}` and in files of passwords: read where a connector is opened, and nowhere else.
+//! Resolves `${NAME}` variables and secret files. They are read only when a connector is opened.
 //!
 //! ```text
-//!  program, checkpoint, cluster: password: "${PLANT}" ──> settings of an end ──> connection
-//!  messages, status, dead letters:         "${PLANT}" <── hidden ─────────────── errors
+//!  program, checkpoint, cluster: password: "${PLANT}" ──> endpoint settings ───> connection
+//!  messages, status, dead letters:         "${PLANT}" <── redacted ───────────── errors
 //! ```
-//! Invariant: no text that is shown has a value that was read here, unless it is too short to be a secret.
+//! Invariant: no displayed text contains a resolved value, unless the value is too short to be a secret.
 
 use crate::error::PipelineError;
 use crate::settings::Constants;
@@ -24,14 +24,14 @@ use std::sync::Arc;
 /// The prefix of the environment variables that workers expose to programs. Permission to deploy must not grant access
 /// to a worker's whole environment.
 pub const WORKER_PREFIX: &str = "RAROG_SECRET_";
-/// Bytes of a file with a secret at the most.
+/// The maximum size of a secret file.
 const FILE_BYTES: u64 = 64 * 1024;
-/// Shorter values stand in many a text that has nothing to do with them.
+/// Shorter values are not redacted, because they often occur in unrelated text.
 const HIDDEN_BYTES: usize = 4;
-/// Numbers that stand for variables in checks.
+/// The range of numeric placeholders for variables during validation.
 const FIRST_STAND_IN: u64 = 60_000;
 const STAND_INS: u64 = 5_000;
-/// Parameters that name a file, and those whose value is in it.
+/// Each parameter that names a secret file, paired with the parameter that the file supplies.
 const IN_FILES: [(&str, &str); 2] = [("password_file", "password"), ("token_file", "token")];
 
 /// A variable or a secret file cannot be resolved. The message never contains a secret value.
@@ -60,14 +60,14 @@ pub enum SecretError {
     InParameter { name: Arc<str>, error: Box<SecretError> },
 }
 
-/// Who reads.
+/// Determines which secrets may be read.
 #[derive(Clone, Debug)]
 enum SecretAccess {
     /// A run: everything that its user may read.
     Run,
     /// A worker: variables with [`WORKER_PREFIX`], and files below this folder.
     Worker(Option<PathBuf>),
-    /// Nobody: a check puts something in the place of a variable that fits there.
+    /// Validation: nothing is read, and variables are replaced with valid placeholders.
     Check { for_workers: bool },
 }
 
@@ -89,9 +89,9 @@ pub struct Secrets {
 
 #[derive(Default)]
 struct SecretTexts {
-    /// By value, how it is written.
+    /// Maps each secret value to the text that replaces it.
     written: BTreeMap<String, String>,
-    /// By path, what is in files: some, such as pipes, can be read once.
+    /// File contents by path. They are cached because some files, such as pipes, can be read only once.
     files: BTreeMap<String, String>,
 }
 
@@ -193,7 +193,7 @@ impl Secrets {
         Ok(value)
     }
 
-    /// What is in a file, without the line break at its end.
+    /// Returns the contents of a file without the trailing line break.
     fn file(&self, path: &str) -> Result<String, SecretError> {
         if let Some(text) = self.known().files.get(path) {
             return Ok(text.clone());
@@ -242,7 +242,7 @@ impl Secrets {
     }
 }
 
-/// The place of a file below a folder. Whoever asks learns nothing of other files.
+/// Resolves a file path within `folder`. Errors do not reveal whether files outside it exist.
 fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
     let folder = folder.ok_or(SecretError::NoSecretsDir)?;
     let found = folder.canonicalize().and_then(|folder| Ok((folder.join(path).canonicalize()?, folder)));
@@ -252,7 +252,8 @@ fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
     }
 }
 
-/// A value that a parameter of a kind takes where a variable stands, perhaps at its beginning. A host or a port can be a number.
+/// Returns a placeholder that is valid for the parameter. `is_first` means that the variable starts the value. A number
+/// is valid as both a host and a port.
 fn stand_in(name: &str, place: VariableUse<'_>) -> String {
     let VariableUse { kind, parameter, is_first } = place;
     let number = FIRST_STAND_IN + hash128(name.as_bytes()).0 % STAND_INS;
@@ -288,7 +289,7 @@ mod tests {
 
     #[test]
     fn variables_are_read_and_do_not_show() {
-        // Every test process has it.
+        // `PATH` is set in every test process.
         let path = std::env::var("PATH").expect("there is a PATH");
         let secrets = Secrets::of_run();
         let read = secrets.params("http", &named("token", "a ${PATH}")).expect("it is set");
@@ -328,7 +329,10 @@ mod tests {
             let refusal = password(path).expect_err(path).to_string();
             refusal.replace(path, "PATH")
         });
-        assert!(refusals.iter().all(|refusal| *refusal == refusals[0]), "they tell files apart: {refusals:?}");
+        assert!(
+            refusals.iter().all(|refusal| *refusal == refusals[0]),
+            "errors reveal which files exist: {refusals:?}"
+        );
         assert!(Secrets::of_worker(None).params("mqtt", &named("password_file", "word")).is_err());
         for secrets in [&secrets, &Secrets::of_check(true)] {
             assert!(
@@ -337,7 +341,7 @@ mod tests {
                     .is_err_and(|why| why.to_string().contains(WORKER_PREFIX))
             );
         }
-        fs::remove_dir_all(folder).expect("it is there");
+        fs::remove_dir_all(folder).expect("the entry exists");
     }
 
     #[test]
@@ -359,6 +363,6 @@ mod tests {
                 .params("mqtt", &both)
                 .is_err_and(|why| why.to_string().contains("remove one of them"))
         );
-        fs::remove_dir_all(folder).expect("it is there");
+        fs::remove_dir_all(folder).expect("the entry exists");
     }
 }

@@ -1,4 +1,4 @@
-//! From the constants of a program to the settings of a connector.
+//! Converts program constants to connector settings.
 
 use crate::error::WiringError;
 use rarog_connectors::connector::ConnectorKind;
@@ -18,7 +18,7 @@ pub fn of_use(
 ) -> Result<(&'static dyn ConnectorKind, ConnectorSettings), WiringError> {
     let kind = rarog_connectors::kind(&connector.kind)
         .ok_or_else(|| WiringError::UnknownKind { connector: connector.name.clone(), kind: connector.kind.clone() })?;
-    // A parameter that a use sets to null is as good as absent, whatever the connector says.
+    // Setting a parameter to null at the use site also unsets the connector's value.
     let is_hidden = |name: &str| params.iter().any(|(of, value)| **of == *name && *value == Value::Null);
     let mut of_connector = named(&connector.params);
     of_connector.retain(|(name, _)| !is_hidden(name));

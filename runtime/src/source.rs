@@ -1,7 +1,7 @@
-//! What comes in: messages or lines of one open source, gathered into the bodies of chunks.
+//! Batches the messages or lines of an open source into chunk bodies.
 //!
-//! Nothing here waits: a connection has an inbox of its own, files and generators are read by a thread with a short queue.
-//! Invariant: what a source has given is not given again, and is given in the order in which it came, per source of the plan.
+//! Nothing here blocks: each connection has its own inbox, and files and generators are read by a thread with a short
+//! queue. Invariant: each record is yielded once, in arrival order for each source of the plan.
 
 mod envelope;
 mod file_feed;
@@ -35,11 +35,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Payload bytes of one chunk, unless a single message has more.
+/// The maximum payload size of a chunk, unless a single message exceeds it.
 const CHUNK_PAYLOAD_BYTES: usize = 4 << 20;
-/// Messages of several sources in one chunk. Some work per chunk grows with the product of the two.
+/// The maximum number of messages in a multi-source chunk. Some per-chunk work grows with messages times sources.
 const MIXED_MESSAGES: usize = 512;
-/// Topics whose subscriptions are remembered.
+/// The capacity of the topic route cache.
 const TOPICS_REMEMBERED: usize = 4096;
 
 /// Consecutive messages of an endpoint.
@@ -50,7 +50,7 @@ pub struct MessageBatch {
     pub readings: Vec<Arc<TopicReading>>,
     /// The plan's sources that receive the first message; never empty.
     pub sources: Arc<[u32]>,
-    /// Set if others have another source.
+    /// Set if the messages belong to different sources.
     pub mixed: Option<MixedSources>,
     pub bounds: ClockBounds,
 }
@@ -74,7 +74,7 @@ pub enum ChunkBody {
         /// Called with the chunk's number before the chunk is yielded.
         cut: Box<dyn FnOnce(u64) + Send>,
     },
-    /// Records of a text.
+    /// Text records.
     Text(TextRecords),
     /// A part of a table refresh, and its source.
     Refresh(RefreshPart, u32),
@@ -208,13 +208,13 @@ impl OpenSource {
     pub fn is_at_marker(&self) -> bool {
         match self {
             OpenSource::Messages(messages) => messages.is_at_marker,
-            // Whoever follows fetches all of it anew.
+            // The successor fetches the whole table again.
             OpenSource::Polled(_) => true,
             OpenSource::Text(_) => false,
         }
     }
 
-    /// A session at its end marker holds back no records. It does hold the watermark, for the run that reads on.
+    /// A session at its end marker holds back no records, but it does hold the watermark for the next run.
     pub fn state_at_marker(&self) -> Option<UnitState> {
         matches!(self, OpenSource::Messages(routed) if routed.is_at_marker).then_some(UnitState::CaughtUp)
     }
@@ -253,24 +253,24 @@ pub struct RoutedMessages {
     readings: Arc<TopicReadings>,
     /// Routes by topic: for live messages, and for snapshot messages.
     known: [HashMap<Arc<str>, TopicRoute>; 2],
-    /// Messages of subscriptions that an earlier run of the name made and this one does not have.
+    /// The number of messages from stale subscriptions, which only an earlier run of this pipeline had.
     leftovers: u64,
-    /// The messages that are taken, if not all are; who takes the others has them from the broker as well.
+    /// Selects this replica's messages. The other replicas receive their own copies from the broker.
     payloads: Option<PayloadFilter>,
     markers: SessionMarkers,
     is_at_marker: bool,
-    /// Were the last messages all for others? Then more may be there already, of which the source does not tell.
+    /// Whether the last batch was skipped entirely. If so, more input may be buffered without a wake-up.
     has_passed_over: bool,
     /// Whether a chunk may have several sources.
     pub(crate) mixes: bool,
 }
 
-/// What is known of a topic.
+/// The cached routing of a topic.
 #[derive(Clone)]
 struct TopicRoute {
     sources: Arc<[u32]>,
     reading: Arc<TopicReading>,
-    /// Are its messages for this replica? `None`: each says it.
+    /// Whether the topic's messages belong to this replica, or `None` if that depends on the payload.
     is_own: Option<bool>,
     /// Whether its messages can share a chunk with those of other sources.
     can_mix: bool,
@@ -413,7 +413,7 @@ impl RoutedMessages {
         gathered.into_iter().map(|chunk| chunk.body(bounds.clone())).collect()
     }
 
-    /// A chunk with a marker alone, which is acknowledged like what follows it.
+    /// Returns a chunk that holds only a marker, which is acknowledged like the messages after it.
     fn marker(&self, message: Message) -> MessageChunk {
         let sources = self.routes.first().map(|route| route.source).into_iter().collect();
         let mut chunk = MessageChunk { sources, ..MessageChunk::default() };

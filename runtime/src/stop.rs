@@ -1,6 +1,6 @@
-//! How a pipeline, or all that run together, are asked to stop.
+//! The stop signal for a pipeline or a whole run.
 //!
-//! Stopping ends the intake and nothing else: what is under way is finished.
+//! Stopping ends only the intake; in-flight chunks are completed.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Stop {
     pub fn on_request(&self, wake: impl Fn() + Send + Sync + 'static) {
         let wake: StopHook = Arc::new(wake);
         self.wakers.lock().push(wake.clone());
-        // A request either finds the waker in the list or is seen here; both together wake twice.
+        // A concurrent request either finds the waker in the list or is seen here. If both happen, it is woken twice.
         if self.is_requested() {
             wake();
         }

@@ -1,4 +1,4 @@
-//! A text that has all rows of a table: a file, or the answer of a server.
+//! Reads the full contents of a table from a file or a server response.
 
 use crate::chunks::ChunkCutter;
 use crate::error::TextError;
@@ -9,21 +9,21 @@ use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use std::io::{ErrorKind, Read};
 use std::sync::Arc;
 
-/// It is read part by part, and each part is decoded before the next one is asked for.
+/// An incremental reader. Each part must be decoded before the next one is requested.
 pub struct TableText {
     input: Box<dyn Read + Send>,
     cutter: ChunkCutter,
     decoder: Arc<Decoder>,
     reading: Arc<TopicReading>,
     time: i64,
-    /// `.evt`: offset of the last BATCH so far, ns.
+    /// The offset of the latest `.evt` BATCH, in ns.
     batch: i64,
     has_rows: bool,
     complaint: Option<String>,
 }
 
 impl TableText {
-    /// Its rows have this event time if they tell none.
+    /// `time` is the event time of rows without a timestamp.
     pub fn new(
         input: impl Read + Send + 'static,
         format: Option<TextFormat>,
@@ -36,7 +36,7 @@ impl TableText {
         TableText { input: Box::new(input), cutter, decoder, reading, time, batch: 0, has_rows: false, complaint: None }
     }
 
-    /// The next records; `None`: all were given. Fails if the text cannot be read, or has records and not one is a row.
+    /// Returns the next records, or `None` at the end. Fails on a read error, or if there are records but no valid row.
     pub fn next_part(&mut self) -> Result<Option<TextChunk>, TextError> {
         while !self.cutter.is_empty() {
             if let Some(part) = self.cutter.cut(false, || None)? {
@@ -50,12 +50,12 @@ impl TableText {
         self.complaint().filter(|_| !self.has_rows).map_or(Ok(None), |why| Err(TextError::NoRows(why.into())))
     }
 
-    /// Why the first record that is no row is none.
+    /// Returns the error for the first invalid row.
     pub fn complaint(&self) -> Option<&str> {
         self.complaint.as_deref()
     }
 
-    /// What it was taken for, and the columns that it lacks; once.
+    /// Returns notes on the detected format and on missing columns, only once.
     pub fn remarks(&mut self) -> Vec<String> {
         let Some(taken) = self.cutter.taken() else { return Vec::new() };
         let missing =
@@ -63,7 +63,7 @@ impl TableText {
         std::iter::once(taken).chain(missing).collect()
     }
 
-    /// Makes a chunk of a part.
+    /// Decodes a part into a chunk.
     pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
         let decoded = self.decoder.text_of(&self.reading, chunk, part, self.batch, &TimeCarry::fixed(self.time));
         if part.syntax == TextSyntax::Evt {

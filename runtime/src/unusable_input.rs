@@ -1,10 +1,10 @@
-//! What a run says when not one of the records that came could be used: what came, and what it expected.
+//! The error for a run in which no input record was usable. It shows the received and the expected input.
 
 use rarog_lang::check::types;
 use rarog_lang::plan::{Input, Op, Plan};
 use std::fmt::Write;
 
-/// Event types and fields that are named.
+/// The maximum numbers of event types and fields to list.
 const EVENTS_SHOWN: usize = 5;
 const FIELDS_SHOWN: usize = 20;
 
@@ -30,7 +30,7 @@ fn in_one_line(text: &str) -> String {
     text.chars().map(shown).collect()
 }
 
-/// The events that a program reads, with their declared fields; if it reads none, those that it declares.
+/// Describes the events that a program reads, with their declared fields. Falls back to the declared events.
 fn expected(plan: &Plan) -> String {
     let is_read = |id: usize| plan.nodes.iter().any(|node| matches!(node.op, Op::Input(input) if input as usize == id));
     let (read, declared): (Vec<_>, Vec<_>) = plan.inputs.iter().enumerate().partition(|(id, _)| is_read(*id));

@@ -20,13 +20,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 const MAGIC: &[u8; 8] = b"rarogcc1";
-/// Bytes of what stands for a link behind the head, and of what ends a content.
+/// The sizes in bytes of a link's index entry, which follows the head, and of the trailer.
 const LINK_ENTRY: usize = 20;
 const TRAILER: usize = 20;
 
-/// Links that are not larger together travel with the head.
+/// Links up to this total size are stored inline with the head.
 const TOGETHER_BYTES: usize = 256 << 10;
-/// Bytes of a block at the most.
+/// The maximum block size.
 const BLOCK_BYTES: usize = 4 << 20;
 
 /// A content-addressed block that several checkpoints may share.
@@ -58,15 +58,15 @@ pub struct ChainPlace {
     crc: u32,
 }
 
-/// What operators wrote behind a chunk.
+/// The operator state serialized after one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ChainLink {
     chunk: u64,
     length: usize,
     crc: u32,
-    /// `None`: it is stored as blocks.
+    /// `None` once the storage has the link's blocks.
     bytes: Option<Bytes>,
-    /// Once it was sent as such.
+    /// The block hashes, once the link has been sent as blocks.
     blocks: Vec<(u64, u64)>,
 }
 
@@ -158,7 +158,7 @@ impl CheckpointChain {
         self.links.iter().map(|link| link.length as u64).sum()
     }
 
-    /// Its newest link.
+    /// Returns the id of the newest link.
     pub fn place(&self) -> Option<ChainPlace> {
         self.links.back().map(|link| ChainPlace { chunk: link.chunk, crc: link.crc })
     }
@@ -174,14 +174,14 @@ impl CheckpointChain {
 
 /// A content whose links are verified but not yet merged.
 pub struct OpenedChain<'c> {
-    /// With states that lack their bins.
+    /// The checkpoint, without the bins of its states.
     head: Checkpoint,
     chain: CheckpointChain,
-    /// By chunk the bytes of links; `None`: whoever reads has them.
+    /// The bytes of each link by chunk. `None` if the reader already has them.
     links: BTreeMap<u64, Option<Cow<'c, [u8]>>>,
 }
 
-/// States as links have them.
+/// The operator states of one link.
 type WrittenStates<'l> = BTreeMap<StableId, StateView<'l>>;
 
 /// Locates and verifies the links of a content. Returns `None` if it is not in the chain format.
@@ -251,7 +251,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     Ok(OpenedChain { head: Checkpoint::read_plain(&head)?, chain, links })
 }
 
-/// The bytes of blocks, if all are there.
+/// Concatenates blocks. Returns `None` if any is missing.
 fn joined(blocks: &[ContentBlock]) -> Option<Cow<'_, [u8]>> {
     let bytes = blocks.iter().map(|block| block.bytes.as_deref()).collect::<Option<Vec<_>>>()?;
     Some(if let [alone] = bytes[..] { Cow::Borrowed(alone) } else { Cow::Owned(bytes.concat()) })
@@ -315,8 +315,8 @@ fn damaged(_: SnapshotError) -> CheckpointFormatError {
     CheckpointFormatError::InvalidLink
 }
 
-/// The bins of states: of each its operator, since when it is written down (0: it is whole), the number of its bins, and of each bin
-/// its number, length and bytes.
+/// Serializes a link. Each state has its operator id, `since + 1` (0 for a full state) and its bin count, followed by
+/// the number, length and bytes of each bin.
 fn written<'s>(states: impl Iterator<Item = (StableId, &'s OperatorState)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (StableId(high, low), state) in states {
@@ -369,7 +369,7 @@ mod tests {
     use crate::reporter::Reporter;
     use rarog_lang::plan::Plan;
 
-    /// Behind a chunk, with a state that is by itself.
+    /// Creates a checkpoint after `chunk` with a self-contained state.
     fn checkpoint(chunk: u64, bytes: usize) -> Checkpoint {
         let state = OperatorState {
             version: 1,
@@ -416,7 +416,7 @@ mod tests {
     fn every_damaged_byte_and_every_cut_is_found() {
         let mut chain = CheckpointChain::default();
         let content = whole(&chain.extend(checkpoint(4, 10)), &mut BTreeMap::new());
-        let (read_back, goes_on) = read(content.clone()).expect("it is a chain").expect("it is whole");
+        let (read_back, goes_on) = read(content.clone()).expect("it is a chain").expect("valid checkpoint");
         assert_eq!((&read_back, &goes_on), (&checkpoint(4, 10), &chain));
         for at in 0..content.len() {
             let mut wrong = content.clone();
@@ -437,14 +437,14 @@ mod tests {
         assert!(first.blocks.iter().all(|block| block.bytes.is_some()) && first.blocks.len() == 1);
         whole(&first, &mut stored);
         chain.stored(4);
-        // A state of changes that needs the one before.
+        // An incremental state that depends on the previous one.
         let mut changes = checkpoint(9, 0);
         changes.states[0].since = Some(4);
         let second = chain.extend(changes);
         assert_eq!(second.blocks.iter().filter(|block| block.bytes.is_none()).count(), 1);
         let content = whole(&second, &mut stored);
         let goes_on = read(content).expect("it is a chain").map(|(_, goes_on)| goes_on.links.len());
-        // What was by itself is not the beginning of changes.
+        // The chain keeps both links until the next self-contained state.
         assert_eq!(goes_on, Ok(2));
         assert_eq!(chain.extend(checkpoint(12, 1)).blocks, []);
     }
@@ -465,7 +465,7 @@ mod tests {
             );
             let whole = open(&content).expect("it is a chain").and_then(OpenedChain::whole).map(|(read, _)| read);
             assert!(whole == Ok(large.clone()), "of a state of {state} bytes");
-            // In one piece, as a copy has it.
+            // Also read it as contiguous bytes, as in a copy.
             let piece = self::whole(&content, &mut BTreeMap::new());
             assert!(
                 read(piece).expect("it is a chain").map(|(read, _)| read) == Ok(large),
@@ -479,7 +479,7 @@ mod tests {
         let content = whole(&CheckpointChain::default().extend(checkpoint(4, 10)), &mut BTreeMap::new());
         let state = InitialState::of(content);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}));
-        // It hashes keys in another way, which is found behind everything else.
+        // The key hash mismatch is detected last, so parsing has succeeded.
         assert!(begun.err().expect("it is not of this build").to_string().contains("hashes keys"));
     }
 }

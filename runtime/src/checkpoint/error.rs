@@ -93,7 +93,7 @@ pub enum CheckpointError {
     InputsChanged { original: String },
     #[error("{} is not the input file of the checkpoint ({original}); {OTHER_INPUT}", input.display())]
     InputReplaced { input: PathBuf, original: String },
-    /// Another error, prefixed with what it concerns.
+    /// Another error, prefixed with context.
     #[error("{subject}: {error}")]
     Concerning { subject: String, error: Box<CheckpointError> },
 }

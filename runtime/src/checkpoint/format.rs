@@ -20,9 +20,9 @@ const MAGIC: &[u8; 8] = b"rarogcp\n";
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checkpoint {
     pub manifest: Manifest,
-    /// For each of [`Manifest::operators`] its state.
+    /// The state of each of [`Manifest::operators`].
     pub states: Vec<OperatorState>,
-    /// For each of [`Manifest::attachments`] its bytes.
+    /// The bytes of each of [`Manifest::attachments`].
     pub attachments: Vec<Vec<u8>>,
 }
 
@@ -70,7 +70,7 @@ impl Checkpoint {
         outputs.ok_or(CheckpointFormatError::DamagedOutputs)
     }
 
-    /// Adds outputs that a later run is to deliver. It must have none so far.
+    /// Adds outputs for a later run to deliver. The checkpoint must not have any yet.
     pub fn add_outputs(&mut self, outputs: Vec<SinkOutputs>) {
         let has_headers = sink_outputs::have_headers(&outputs);
         for SinkOutputs { sink, outputs } in outputs {
@@ -129,7 +129,7 @@ fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState,
         let bytes = take(rest, part.length)?;
         state.add_part(part.bin, bytes.to_vec()).map_err(|_| damaged())?;
     }
-    // Checksums, and the order in which they are written.
+    // This verifies both the checksums and the order of the parts.
     if parts(&state) == operator.parts { Ok(state) } else { Err(damaged()) }
 }
 

@@ -90,7 +90,7 @@ pub enum CheckpointInput {
     Notified,
     /// The dataflow has ended, so no barrier follows.
     Ended,
-    /// Nobody waits for the remaining checkpoints any longer.
+    /// The caller has stopped waiting for the remaining checkpoints.
     Finished,
 }
 
@@ -101,7 +101,7 @@ pub enum CheckpointAction {
     Put { chunk: u64, content: SharedContent },
     /// Run the pipeline's callback.
     Notify(CheckpointNotice),
-    /// Send a copy to those who requested it; without one, tell them that none will come.
+    /// Send the copy to its requesters, or close their channels if there is none.
     Answer { requests: Vec<CopyRequest>, copy: Option<Arc<[u8]>> },
     /// Show a line to the user.
     Report(String),
@@ -166,7 +166,7 @@ struct StoreAttempt {
 struct EarlyReasons {
     /// A source waits for acknowledgements, or the record limit is reached.
     is_urgent: bool,
-    /// One is due even without new input, for example because the last one was not stored.
+    /// A checkpoint is due even without new input, for example because the last one was not stored.
     is_demanded: bool,
     have_outputs_changed: bool,
     do_outputs_wait: bool,
@@ -197,7 +197,7 @@ pub struct CheckpointMachine {
     chain: Option<CheckpointChain>,
     /// The highest chunk whose checkpoint was stored while the writer had the chain.
     stored_while_lent: Option<u64>,
-    /// The front one is being delivered.
+    /// Queued notices. The first is being delivered.
     notices: VecDeque<CheckpointNotice>,
 
     lost_output: Option<PipelineError>,
@@ -212,7 +212,7 @@ pub struct CheckpointMachine {
 }
 
 impl CheckpointMachine {
-    /// `chain`: what the next checkpoint extends, if the storage is incremental.
+    /// Creates the state machine. With incremental storage, the next checkpoint extends `chain`.
     pub fn new(pipeline: &str, schedule: Option<CheckpointSchedule>, chain: Option<CheckpointChain>) -> Self {
         let is_incremental = chain.is_some();
         let chain = chain.unwrap_or_default();

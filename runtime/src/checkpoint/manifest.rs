@@ -109,7 +109,7 @@ impl InputPosition {
 /// redeliver what is not acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LivePosition {
-    /// By source.
+    /// The position of each source.
     pub sources: Vec<SourcePosition>,
     /// Client ids. Each has an attachment that identifies the messages which the state covers but the broker may redeliver.
     pub clients: Vec<String>,
@@ -121,7 +121,7 @@ pub struct LivePosition {
     /// replica.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub markers: BTreeMap<String, String>,
-    /// What decoders have learned from the input so far.
+    /// The decoder state accumulated from the input.
     #[serde(default, skip_serializing_if = "CodecState::is_empty")]
     pub codecs: CodecState,
     /// The positions of partitions, by connector.
@@ -159,7 +159,7 @@ impl UnitRanking {
 /// The position of one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SourcePosition {
-    /// What it reads: a path, or client id and filter.
+    /// The path, or the client id and filter.
     pub name: String,
     /// Bytes read from a file, or readings produced by a generator.
     pub offset: u64,
@@ -169,7 +169,7 @@ pub struct SourcePosition {
     pub time: i64,
     /// `.evt`: offset of the last BATCH, ns.
     pub batch: i64,
-    /// Its largest event time, ns.
+    /// The highest event time seen, in ns.
     pub clock: Option<i64>,
     /// The wall-clock time since which it has been silent, in ns. Version 0.2.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,7 +197,7 @@ pub struct SourcePosition {
 /// How far one of several files has been read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FileProgress {
-    /// Where it was last seen.
+    /// The last known path.
     pub path: String,
     pub inode: u64,
     /// The length and CRC-32 of its first bytes, which identify it under any name.
@@ -233,7 +233,7 @@ pub struct FilePosition {
     /// A checksum of the inputs if they are merged or sorted. `offset` then counts records in that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merged: Option<u32>,
-    /// What decoders have learned from the input so far.
+    /// The decoder state accumulated from the input.
     #[serde(default, skip_serializing_if = "CodecState::is_empty")]
     pub codecs: CodecState,
     /// The format and encoding of the file, unless it is UTF-8 lines.
@@ -244,9 +244,9 @@ pub struct FilePosition {
 /// The length of an output file at a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OutputPosition {
-    /// Its path; empty: standard output.
+    /// Empty for standard output.
     pub path: String,
-    /// Bytes.
+    /// The length in bytes.
     pub length: u64,
     /// Device and inode number.
     pub file: (u64, u64),
@@ -268,12 +268,12 @@ pub struct OperatorManifest {
     pub parts: Vec<StatePart>,
 }
 
-/// A part of a state, or an attachment: bin (`null`: what belongs to no key), length, checksum.
+/// Describes a part of a state, or an attachment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StatePart {
-    /// Bin of keys.
+    /// The key bin, or `None` for unkeyed data.
     pub bin: Option<u8>,
-    /// Bytes.
+    /// The length in bytes.
     pub length: u64,
     /// CRC-32.
     pub crc: u32,

@@ -121,7 +121,7 @@ pub enum FinalCheckpoint {
     Stored(u64),
 }
 
-/// What the host contributes to a checkpoint once the chunk with the barrier is complete.
+/// The host's contribution to a checkpoint, once the barrier's chunk is complete.
 #[derive(Default)]
 pub struct CompletedState {
     /// The serialized state of all operators.
@@ -134,7 +134,7 @@ pub struct CompletedState {
     pub outputs: Vec<OutputPosition>,
     /// Output files to sync before the checkpoint is stored.
     pub files: Vec<File>,
-    /// The same for sinks that sync their files themselves.
+    /// Sync hooks of sinks that manage their own files.
     pub syncs: Vec<SyncHook>,
     /// The dead letters, already flushed, to sync before the checkpoint is stored.
     pub dead_letters: DeadFile,
@@ -443,7 +443,7 @@ impl Checkpoints {
         self.machine.lock().overdue(self.writer.clock.now())
     }
 
-    /// What the storage needs in order to accept checkpoints, as a hint for the user.
+    /// Returns a hint for the user about the storage's requirements.
     pub fn needs(&self) -> String {
         self.storage.needs()
     }
@@ -580,7 +580,7 @@ mod tests {
         let target = (shared.clone() as _, Duration::ZERO);
         let reporter = Reporter::new(|_| {});
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &reporter);
-        let checkpoints = begun.expect("there is nothing to go on from").0;
+        let checkpoints = begun.expect("there is nothing to resume").0;
         for (chunk, is_last, kind) in [(5, false, Barrier::Changes), (9, true, Barrier::AllChanges)] {
             assert_eq!(checkpoints.begin(chunk, is_last), kind);
             checkpoints.set_input_position(chunk, InputPosition::Live(LivePosition::default()));
@@ -603,7 +603,7 @@ mod tests {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::from_secs(3600));
         let begun = Checkpoints::of_cluster("p", 0, &plan, None, Some(target), &Reporter::new(|_| {}));
-        let checkpoints = begun.expect("there is nothing to go on from").0;
+        let checkpoints = begun.expect("there is nothing to resume").0;
         for (chunk, is_partial) in [(5, true), (6, false)] {
             assert_eq!(checkpoints.begin(chunk, false), Barrier::Changes);
             checkpoints.set_input_position(chunk, InputPosition::Live(LivePosition::default()));
@@ -613,7 +613,7 @@ mod tests {
             for work in work {
                 work();
             }
-            assert_eq!(checkpoints.is_due(), is_partial, "the rest is wanted at once");
+            assert_eq!(checkpoints.is_due(), is_partial, "the remainder is due immediately");
         }
         assert_eq!(*shared.put.lock(), [6]);
     }
@@ -622,7 +622,7 @@ mod tests {
     fn nobody_waits_for_a_checkpoint_of_what_has_ended() {
         let target = (Arc::new(Backwards::default()) as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
-        let checkpoints = begun.expect("there is nothing to go on from").0;
+        let checkpoints = begun.expect("there is nothing to resume").0;
         let mut before = checkpoints.request();
         assert_eq!(before.try_recv(), Err(TryRecvError::Empty));
         checkpoints.finish(None).expect("nothing has failed");
@@ -635,14 +635,14 @@ mod tests {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
-        let checkpoints = begun.expect("there is nothing to go on from").0;
+        let checkpoints = begun.expect("there is nothing to resume").0;
         let mut copy = checkpoints.request();
         for (chunk, is_last, kind) in [(5, false, Barrier::Whole), (9, true, Barrier::AllChanges)] {
             assert_eq!(checkpoints.begin(chunk, is_last), kind);
             checkpoints.set_input_position(chunk, InputPosition::Live(LivePosition::default()));
             checkpoints.store(chunk, CompletedState::default());
         }
-        assert!(checkpoints.finish(Some(Instant::now())).is_err(), "both are under way");
+        assert!(checkpoints.finish(Some(Instant::now())).is_err(), "both are pending");
         while let Some(work) = shared.work.lock().pop() {
             work();
         }
@@ -668,7 +668,7 @@ mod tests {
         checkpoints.finish(None).expect("nothing has failed");
         assert_eq!(*seen.lock(), [(Some(3), true)]);
         let Some(FinalCheckpoint::Kept(bytes)) = checkpoints.last() else { panic!("it is kept in memory") };
-        assert_eq!(Checkpoint::read(&bytes).expect("it is whole").manifest.chunk, 3);
+        assert_eq!(Checkpoint::read(&bytes).expect("valid checkpoint").manifest.chunk, 3);
     }
 
     #[test]
@@ -700,14 +700,14 @@ mod tests {
     fn numbers_that_no_run_has_written_are_refused() {
         let stored = include_bytes!("../../../tests/stored/cluster/load.checkpoint");
         let resumed = |chunk: u64| {
-            let mut checkpoint = Checkpoint::read(stored).expect("it is whole");
+            let mut checkpoint = Checkpoint::read(stored).expect("valid checkpoint");
             (checkpoint.manifest.chunk, checkpoint.manifest.written) = (chunk, i64::MIN);
             let state = InitialState::of(checkpoint.bytes());
             Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}))
         };
-        let start = resumed(7).expect("it is one").1.expect("it says where").start;
+        let start = resumed(7).expect("valid checkpoint").1.expect("has a resume point").start;
         assert_eq!(start.chunk, 8);
-        let refused = resumed(u64::MAX).err().expect("none follows it").to_string();
+        let refused = resumed(u64::MAX).err().expect("the chunk number overflows").to_string();
         assert!(refused.contains("impossible chunk number 18446744073709551615"), "{refused}");
     }
 

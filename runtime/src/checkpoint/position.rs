@@ -64,7 +64,7 @@ pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bo
     Ok(hasher.finalize())
 }
 
-/// Checksums of the beginning of a file and of what is before a place.
+/// Returns checksums of the start of a file and of the bytes before `offset`.
 fn looks(path: &Path, offset: u64) -> io::Result<(u32, u32)> {
     let mut file = File::open(path)?;
     let mut part = |from: u64| -> io::Result<u32> {

@@ -1,8 +1,8 @@
 //! The state that a pipeline starts with, part of which may have been restored in advance.
 //!
 //! ```text
-//!   placement that runs ── checkpoint ──> PreparedState ──┐
-//!                       └─ last checkpoint ───────────────┴─> what came in between is added, and the next placement runs
+//!   running placement ──── checkpoint ──> PreparedState ──┐
+//!                       └─ last checkpoint ───────────────┴─> apply the newer links, then start the next placement
 //! ```
 //! Invariant: a prepared state is used only with the same plan and the same chain. Otherwise the last checkpoint is
 //! restored in full.
@@ -34,7 +34,7 @@ pub struct PreparedState {
     plan: Arc<Plan>,
     place: ChainPlace,
     operators: Arc<PreparedOperators>,
-    /// Blocks of the checkpoint that it was made from which it stands for.
+    /// The checkpoint blocks that are already loaded into the operators.
     blocks: Vec<(u64, u64)>,
 }
 
@@ -49,7 +49,7 @@ pub struct ReadState {
 }
 
 impl InitialState {
-    /// A checkpoint in one piece.
+    /// Wraps a serialized checkpoint without shared blocks.
     pub fn of(bytes: impl Into<Bytes>) -> InitialState {
         InitialState { content: SharedContent::from(bytes.into()), prepared: None }
     }
@@ -76,7 +76,7 @@ impl PreparedState {
         let states = Arc::new(program.take_over(checkpoint)?.0);
         let start = StartPoint { states, sources, ..StartPoint::default() };
         let operators = Arc::new(PreparedOperators::new(plan, clock_mode, &start).map_err(CheckpointError::Operators)?);
-        // If it is not complete, some operators take their states over again.
+        // Operators that cannot apply changes restore their full state again, which needs all blocks.
         let is_complete = program.operators.keys().all(|node| operators.takes_changes(*node));
         let blocks = if is_complete { chain.blocks().collect() } else { Vec::new() };
         Ok(Some(PreparedState { plan: plan.clone(), place, operators, blocks }))

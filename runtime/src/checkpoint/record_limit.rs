@@ -7,13 +7,14 @@
 use rarog_dataflow::rt::SnapshotPause;
 use std::time::Duration;
 
-/// The first limit: so many records that change as many keys of a million are written down in [`PAUSE`] by most operators.
+/// The initial limit. Most operators serialize this many changed keys, out of a million, within [`TARGET_PAUSE`].
 const FIRST: usize = 4_000;
-/// The least one: below it most of the time would go into checkpoints, whatever an operator takes.
+/// The minimum limit. Below it, checkpoints would dominate the run time for any operator.
 const LEAST: usize = 1_000;
-/// How long a pipeline is to stand still.
+/// The target duration of a pause.
 const PAUSE: Duration = Duration::from_millis(3);
-/// Up to this more records are tried out if most of a state was written down: it may take no longer behind them.
+/// If most of the state was serialized within this time, the limit doubles, because more records may not lengthen the
+/// pause.
 const LONGEST: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub struct RecordLimit {
     limit: usize,
     /// Records since the last checkpoint began.
     since: usize,
-    /// Records between that one and the one before.
+    /// Records between the last two checkpoints.
     before: usize,
 }
 
@@ -38,7 +39,7 @@ impl RecordLimit {
         self.since >= self.limit
     }
 
-    /// A checkpoint begins.
+    /// Records the start of a checkpoint.
     pub fn begin(&mut self) {
         self.before = std::mem::take(&mut self.since);
     }
@@ -46,7 +47,7 @@ impl RecordLimit {
     /// Adapts the limit to the pause of the checkpoint that began last.
     pub fn paused(&mut self, pause: SnapshotPause) {
         let records = self.before;
-        // One of few records says nothing of many.
+        // Too few records are not a representative sample.
         if records >= LEAST / 2 {
             let limit = match pause {
                 SnapshotPause { lasted, was_of_most: true } if lasted <= LONGEST => 2 * records as u128,
@@ -61,7 +62,7 @@ impl RecordLimit {
 mod tests {
     use super::*;
 
-    /// The limit behind some checkpoints, each of which takes so many ns for as many records.
+    /// Returns the limit after `rounds` checkpoints that each pause for `pause_ns(records)`.
     fn limit_after(rounds: usize, pause_ns: impl Fn(usize) -> usize) -> usize {
         let mut limit = RecordLimit::default();
         for _ in 0..rounds {
@@ -77,7 +78,7 @@ mod tests {
 
     #[test]
     fn more_records_may_come_if_they_change_the_same_keys() {
-        assert!(limit_after(30, |_| 2_000_000) > 1_000_000, "all there is is written down in 2 ms");
+        assert!(limit_after(30, |_| 2_000_000) > 1_000_000, "the whole state serializes in 2 ms");
         assert_eq!(limit_after(30, |records| records * 100_000), LEAST, "each record takes long");
         let bounded = limit_after(30, |records| records * 100);
         assert!(bounded.abs_diff(30_000) < 2000, "{bounded}");

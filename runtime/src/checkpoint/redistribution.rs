@@ -49,7 +49,7 @@ pub struct RedistributedState {
     pub note: Option<String>,
 }
 
-/// What the old replicas have left, by their numbers.
+/// The last checkpoints of the old replicas, by replica number.
 type OldReplicas = BTreeMap<usize, Checkpoint>;
 
 /// Builds the state of one new replica from the last checkpoints of the old ones, by replica number. Returns `None` if
@@ -88,7 +88,8 @@ pub(super) fn divide(
     manifest.input = InputPosition::Live(positions(&old, leader, new)?);
     let before = ReplicaDivision { replicas: old.len(), field: new.field_before };
     let (nodes, edited) = stored_ids(&program, &mut old);
-    // State that only one replica has is complete whatever the key was, as after a key that no record has.
+    // State held by a single replica is complete regardless of the old key, for example if no record had that key
+    // field.
     let undivided: BTreeSet<NodeId> = nodes.keys().copied().filter(|node| holders(&old, nodes[node]) == 1).collect();
     let divided = |node: NodeId| {
         let replicas = if undivided.contains(&node) { 1 } else { before.replicas };
@@ -130,7 +131,7 @@ pub(super) fn divide(
         }
         let version = state.version;
         let parts = format::parts(&state);
-        // An operator that was moved to another time has written its state anew, with its present accumulators.
+        // An operator whose watermark was aligned has reserialized its state with its current accumulators.
         let is_rewritten = state.accumulators.take().is_none() && edited.contains(&node);
         let description = if is_rewritten { &program.operators[&node] } else { description };
         manifest.operators.push(OperatorManifest { version, parts, ..description.clone() });
@@ -166,7 +167,7 @@ fn stored_ids(program: &StatefulProgram, old: &mut OldReplicas) -> (BTreeMap<Nod
     (ids, edited)
 }
 
-/// What several replicas have left to send, for one: no two outputs have the same number then, and no client has sent them.
+/// Combines the pending outputs of several replicas: renumbers them uniquely and marks them as unsent.
 fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
     let mut next = of_sinks.iter().map(|of| of.sink.next).max().unwrap_or_default();
     for SinkOutputs { sink, outputs } in &mut of_sinks {
@@ -182,7 +183,7 @@ fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
     of_sinks
 }
 
-/// The state of an operator in a checkpoint, with what is said of it.
+/// Returns an operator's manifest entry and state in a checkpoint.
 fn found(checkpoint: &Checkpoint, operator: StableId) -> Option<(&OperatorManifest, &OperatorState)> {
     let place = checkpoint.manifest.operators.iter().position(|of| of.id == operator)?;
     Some((&checkpoint.manifest.operators[place], &checkpoint.states[place]))
@@ -194,7 +195,7 @@ fn holders(old: &OldReplicas, operator: StableId) -> usize {
     states.filter(|(_, state)| state.bins.values().any(|bytes| !bytes.is_empty())).count()
 }
 
-/// Lets these operators stand at the same time in all old replicas: each had its own records, and so its own watermarks.
+/// Aligns the watermarks of these operators across the old replicas, which each saw different records.
 fn put_at_one_time<'n>(
     old: &mut OldReplicas,
     plan: &Arc<Plan>,
@@ -226,7 +227,7 @@ fn put_at_one_time<'n>(
     Ok(())
 }
 
-/// How far all sources have come in event time.
+/// Returns the lowest source clock and the chunk number, to compare the progress of replicas.
 fn clocks(manifest: &Manifest) -> (Option<i64>, u64) {
     let clock = match &manifest.input {
         InputPosition::Live(position) => position.sources.iter().map(|source| source.clock).min().flatten(),
@@ -235,7 +236,8 @@ fn clocks(manifest: &Manifest) -> (Option<i64>, u64) {
     (clock, manifest.chunk)
 }
 
-/// For each source of a new replica the one of an old one: client ids, which stand in front of filters, are other ones.
+/// Maps each new source to an old one by name, or else by filter, because the client id prefix differs between
+/// replicas.
 fn places(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
     let filter = |name: &str| name.split_once(' ').map(|(_, filter)| filter.to_owned());
     let mut taken: BTreeSet<usize> = (0..before.len()).filter(|place| names.contains(&before[*place].name)).collect();
@@ -252,7 +254,7 @@ fn places(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
     names.iter().map(place).collect()
 }
 
-/// Where a new replica begins: at its own sources, with the event times of the old ones.
+/// Builds the start position of a new replica: its own sources, with the event times of the old ones.
 fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<LivePosition, CheckpointError> {
     let live = |checkpoint: &Checkpoint| match &checkpoint.manifest.input {
         InputPosition::Live(position) => Ok(position.clone()),
@@ -275,7 +277,7 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
             source.silent_since = source.silent_since.max(before.silent_since);
         }
     }
-    // After a rescale they agree. The replicas of a backup may not, and then nothing must be skipped.
+    // In a rescale, all replicas have the same offsets. In a backup they may differ, so keep the lowest.
     for positions in partitions.values_mut() {
         positions.sort_unstable_by(|one, other| (&one.id, one.offset).cmp(&(&other.id, other.offset)));
         positions.dedup_by(|later, first| later.id == first.id);
@@ -306,7 +308,7 @@ mod tests {
     const PROGRAM: &str =
         "stream Sums = R.partition_by(k).aggregate(k: k, t: sum(v))\nstream Few = R.limit(9).emit(v: v)\n";
 
-    /// What a replica has left that has seen this time: sums in these bins, and how many records are left to its limit.
+    /// Builds a replica's checkpoint with this clock, sums in these bins, and `left` records remaining in its limit.
     fn left(plan: &Plan, clock: i64, bins: &[u8], left: u8) -> SharedContent {
         let program = StatefulProgram::of(plan);
         let mut operators = Vec::new();
@@ -368,25 +370,22 @@ mod tests {
         let part = |replica, replicas, field_before| {
             let division = ReplicaDivision { replicas, field: Some("k") };
             let new = NewReplica { replica, division, field_before, sources: &sources, markers: &markers };
-            let redistributed = redistribute(old(), &plan, &new).expect("they are whole").expect("there is something");
+            let redistributed =
+                redistribute(old(), &plan, &new).expect("valid checkpoints").expect("there is something");
             let RedistributedState { chunk, content, note } = redistributed;
             let state = InitialState { content, prepared: None }.read(&plan, &StatefulProgram::of(&plan));
-            let checkpoint = state.expect("it is whole").checkpoint;
+            let checkpoint = state.expect("valid checkpoint").checkpoint;
             let InputPosition::Live(position) = &checkpoint.manifest.input else { panic!("it is live") };
             assert_eq!((chunk, position.sources[0].clock, &position.markers), (8, Some(8), &markers));
             let bins: Vec<u8> = checkpoint.states.iter().flat_map(|state| state.bins.keys().copied()).collect();
             let limits = checkpoint.states.iter().filter(|state| state.bins.is_empty()).map(|state| state.common[0]);
             (bins, limits.collect::<Vec<u8>>(), note.is_some())
         };
-        assert_eq!(
-            part(0, 1, Some("k")),
-            (vec![0, 1, 2, 3], vec![3], true),
-            "what the other replica has left to its limit is lost"
-        );
+        assert_eq!(part(0, 1, Some("k")), (vec![0, 1, 2, 3], vec![3], true), "the other replica's limit count is lost");
         assert_eq!(part(0, 3, Some("k")), (vec![0, 3], vec![3], false));
         assert_eq!(part(1, 3, Some("k")), (vec![1], vec![4], false));
         assert_eq!(part(2, 3, Some("k")), (vec![2], vec![], false));
-        // Both may have a part of each key, and these cannot be added up.
+        // With another old key, both replicas may hold partial state for a key, which cannot be merged.
         assert_eq!(part(0, 1, Some("l")), (vec![0, 2], vec![3], true));
         assert_eq!(part(1, 3, Some("l")), (vec![1, 3], vec![4], false));
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub struct ResumePoint {
-    /// For the engine.
+    /// The engine's start point.
     pub start: StartPoint,
     pub input: InputPosition,
     /// The lengths of the output files.
@@ -53,15 +53,15 @@ pub fn resume(
     Ok(ResumePoint { start, input, outputs, seen, sinks, changes: account.brief, written })
 }
 
-/// The chunk that a run goes on with.
+/// Returns the first chunk of the resumed run.
 fn next_chunk(manifest: &Manifest) -> Result<u64, CheckpointError> {
-    // A run that cuts a chunk every nanosecond is there after 292 years.
+    // At one chunk per nanosecond, reaching `i64::MAX` takes 292 years.
     let is_reached = i64::try_from(manifest.chunk).is_ok();
     let wrong = || CheckpointError::ChunkOutOfRange { pipeline: manifest.pipeline.clone(), chunk: manifest.chunk };
     is_reached.then(|| manifest.chunk + 1).ok_or_else(wrong)
 }
 
-/// Messages as an attachment.
+/// Serializes a source's deduplication state as an attachment.
 pub fn seen_bytes(seen: &SeenMessages) -> Vec<u8> {
     seen.as_bytes().to_vec()
 }

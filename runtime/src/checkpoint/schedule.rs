@@ -2,22 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-/// A checkpoint takes at most one part in so many of the time.
+/// Checkpoints take at most `1 / SHARE` of the run time.
 const SHARE: u32 = 10;
 
-/// What costs no more than this is made at once when somebody waits for it.
+/// An urgent checkpoint starts immediately if the last one took no longer than this.
 const SLIGHT: Duration = Duration::from_millis(10);
-/// The same when outputs wait for it, which are late by that much: the disk may be busy with nothing else.
+/// The same threshold when outputs are waiting. Any delay adds to their latency, so checkpoints may run back to back.
 const SLIGHT_FOR_OUTPUTS: Duration = Duration::from_millis(100);
 
-/// How long until another one is tried if the last one could not be stored, at the most.
+/// The cap on the interval after a failed checkpoint.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What waits for the next checkpoint.
+/// The urgency of the next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointDemand {
     None,
-    /// A source or a caller.
+    /// A source or a caller is waiting.
     Urgent,
     /// Outputs are sent only when it is stored.
     Outputs,
@@ -25,13 +25,13 @@ pub enum CheckpointDemand {
 
 #[derive(Debug)]
 pub struct CheckpointSchedule {
-    /// `None`: behind every chunk.
+    /// `None` takes a checkpoint after every chunk.
     interval: Option<Duration>,
     min_interval: Duration,
     last: Instant,
     cost: Duration,
     under_way: bool,
-    /// The last one could not be stored.
+    /// Whether the last checkpoint could not be stored.
     has_failed: bool,
 }
 
@@ -120,7 +120,7 @@ mod tests {
         pace.done(at(500), Duration::from_millis(300), false);
         assert_eq!(pace.due_in(at(600), CheckpointDemand::Outputs), ms(200));
         pace.done(at(700), Duration::ZERO, true);
-        assert_eq!(urgent_in(&pace, 710), ms(90), "a disk that is full is not asked all the time");
+        assert_eq!(urgent_in(&pace, 710), ms(90), "retries are delayed after a failure");
         assert_eq!(CheckpointSchedule::new(None, start).due_in(start, CheckpointDemand::None), ms(0));
     }
 }

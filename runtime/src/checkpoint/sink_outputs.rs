@@ -1,8 +1,7 @@
-//! Outputs in a checkpoint: those of a sink that a later run is to deliver.
+//! Serializes the undelivered outputs of a sink in a checkpoint.
 //!
-//! An attachment has for each output its number, and topic, id and payload with their lengths before them; then its
-//! send options. In format 3, the number of its keys (0 or 1), that key, the number of its headers and their names and
-//! values follow.
+//! For each output, an attachment has the sequence number, the length-prefixed topic, id and payload, and the send
+//! options. Format 3 adds the key count (0 or 1), the key, the header count, and the header names and values.
 
 use crate::checkpoint::manifest::SinkManifest;
 use bytes::Bytes;
@@ -18,7 +17,7 @@ pub struct SinkOutputs {
     pub outputs: Vec<Output>,
 }
 
-/// The form in which workers send each other outputs.
+/// The wire format between workers.
 impl Serialize for SinkOutputs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let SinkManifest { client, connector, next, member } = &self.sink;
@@ -72,7 +71,7 @@ pub fn read(mut bytes: &[u8], has_headers: bool) -> Option<Vec<Output>> {
     while !bytes.is_empty() {
         let tag = number(&mut bytes)?;
         let topic = str::from_utf8(part(&mut bytes)?).ok()?;
-        // Most have the topic of the one before.
+        // Most outputs share the previous output's topic.
         let before = outputs.last().map(|output| &output.topic).filter(|before| ***before == *topic);
         let topic = before.cloned().unwrap_or_else(|| topic.into());
         let rarog_id = str::from_utf8(part(&mut bytes)?).ok()?.into();

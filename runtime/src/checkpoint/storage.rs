@@ -51,7 +51,7 @@ pub trait CheckpointStorage: Send + Sync {
     /// reported only once the checkpoint is as durable as this storage can make it.
     fn put(&self, chunk: u64, content: SharedContent, done: StoredHook);
 
-    /// What the storage needs in order to accept checkpoints, as a hint for the user.
+    /// Returns a hint for the user about the storage's requirements.
     fn needs(&self) -> String;
 
     /// Waits for the threads that the storage owns.
@@ -120,7 +120,7 @@ impl CheckpointStorage for FolderStorage {
     }
 }
 
-/// Persists nothing: a checkpoint lives only as long as whoever requested it keeps it.
+/// Persists nothing: a checkpoint lives only as long as its requester keeps it.
 #[derive(Default)]
 pub struct MemoryStorage {
     thread: WriterThread,

@@ -15,7 +15,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Checkpoints that are kept.
+/// The number of checkpoints to retain.
 const KEPT: usize = 2;
 const SUFFIX: &str = ".checkpoint";
 const UNFINISHED: &str = ".unfinished";
@@ -26,11 +26,11 @@ pub struct CheckpointStore {
     _lock: File,
 }
 
-/// What was found in a folder.
+/// The result of scanning a checkpoint folder.
 pub struct StoredCheckpoint {
     /// The newest checkpoint that can be read.
     pub checkpoint: Option<Checkpoint>,
-    /// Newer ones that cannot, with the reason.
+    /// An error message for each newer, damaged checkpoint.
     pub damaged: Vec<String>,
 }
 
@@ -45,7 +45,7 @@ impl CheckpointStore {
         match lock.try_lock() {
             Ok(()) => {
                 let store = CheckpointStore { folder, _lock: lock };
-                // A run that was killed has left them.
+                // Remove temporary files left by a killed run.
                 let removed = store.list(UNFINISHED).and_then(|left| left.iter().try_for_each(fs::remove_file));
                 removed.map_err(|error| CheckpointError::write(&store.folder, error))?;
                 Ok(store)
@@ -61,7 +61,7 @@ impl CheckpointStore {
         &self.folder
     }
 
-    /// Files whose names end so, newest first.
+    /// Lists the files with this suffix, newest first.
     fn list(&self, end: &str) -> io::Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
@@ -70,7 +70,7 @@ impl CheckpointStore {
                 paths.push(path);
             }
         }
-        // Numbers have the same number of digits.
+        // Chunk numbers are zero-padded, so names sort numerically.
         paths.sort();
         paths.reverse();
         Ok(paths)
@@ -110,7 +110,7 @@ impl CheckpointStore {
             fs::rename(&unfinished, &path)
         };
         write().inspect_err(|_| {
-            // The disk may be full because of it. If it is not there, all the better.
+            // The temporary file may have filled the disk. It may also not exist, so ignore errors.
             _ = fs::remove_file(&unfinished);
         })?;
         File::open(&self.folder)?.sync_all()?;
@@ -127,7 +127,7 @@ impl CheckpointStore {
     }
 }
 
-/// A name as the name of a folder: other characters than letters, digits, `_`, `-` and dots inside as `%` and two digits.
+/// Percent-encodes a pipeline name, except for letters, digits, `_`, `-` and non-leading dots.
 fn folder_name(pipeline: &str) -> String {
     let plain =
         |byte: u8, first: bool| byte.is_ascii_alphanumeric() || b"_-".contains(&byte) || (byte == b'.' && !first);
@@ -146,7 +146,7 @@ mod tests {
 
     fn folder(name: &str) -> PathBuf {
         let folder = std::env::temp_dir().join(format!("rarog-store-{}-{name}", std::process::id()));
-        // What an earlier test of the same process number has left.
+        // Remove leftovers of an earlier test with the same process id.
         _ = fs::remove_dir_all(&folder);
         folder
     }
@@ -197,7 +197,7 @@ mod tests {
         }
         assert!(Checkpoint::read(&[&bytes[..], b"x"].concat()).is_err());
         let mut turned = checkpoint(3);
-        // As long as the other part, and the same: only their order differs.
+        // Make both parts identical, so that only their order differs.
         turned.states[0].common = vec![4; 100];
         turned.manifest.operators[0].parts = super::super::format::parts(&turned.states[0]);
         assert!(Checkpoint::read(&turned.bytes()).is_ok());
@@ -232,11 +232,11 @@ mod tests {
     fn what_was_not_finished_does_not_stay() {
         let dir = folder("unfinished");
         let store = CheckpointStore::open(&dir, "p").unwrap();
-        // Something else has its name, so that it cannot be renamed.
+        // A directory with the final name makes the rename fail.
         fs::create_dir(store.folder().join(format!("{:020}{SUFFIX}", 7))).unwrap();
         assert!(store.put(&checkpoint(7)).is_err());
         assert_eq!(store.list(UNFINISHED).unwrap(), Vec::<PathBuf>::new());
-        // That of a run that was killed.
+        // Simulate a file left by a killed run.
         fs::write(store.folder().join(format!("{:020}{UNFINISHED}", 8)), b"half").unwrap();
         drop(store);
         let store = CheckpointStore::open(&dir, "p").unwrap();

@@ -1,45 +1,45 @@
-//! Bytes into chunks of whole lines.
+//! Splits a byte stream into chunks of whole lines.
 //!
-//! Pure: bytes come in by [`Blocks::room`] and [`Blocks::filled`] or [`Blocks::push`], chunks go out by [`Blocks::cut`].
-//! Of a line that is longer than a message may be, one byte more than that is kept, so that it is refused as too large. It ends its
-//! chunk: within a chunk, places are those of the input.
+//! Pure: input arrives through [`Blocks::room`] and [`Blocks::filled`], or [`Blocks::push`], and [`Blocks::cut`]
+//! returns chunks. An oversized line is truncated to one byte over the message limit, so that the decoder rejects it.
+//! It ends its chunk, so that offsets within a chunk match the input.
 
 use rarog_dataflow::decode::MESSAGE_BYTES;
 use std::collections::VecDeque;
 
 /// A chunk is cut when it has this many bytes.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Room that there is at least for a read.
+/// The minimum buffer space for a read.
 pub const READ_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub struct Blocks {
-    /// So many lines per chunk; `None`: by size.
+    /// The number of lines per chunk. `None` cuts by size.
     rows: Option<usize>,
-    /// Lines of a chunk at the most.
+    /// The maximum number of lines per chunk.
     most: usize,
     buffer: Vec<u8>,
-    /// Of the buffer, what has not been cut off yet.
+    /// The start of the unconsumed part of the buffer.
     start: usize,
     filled: usize,
-    /// Bytes left out of the line at the end, if that is too long.
+    /// The bytes dropped from the last line, if it is oversized.
     left_out: Option<u64>,
     gaps: VecDeque<Gap>,
-    /// Where the next chunk begins in the input.
+    /// The input offset of the next chunk.
     position: u64,
     ended: bool,
 }
 
-/// Bytes that are missing of a line that was too long.
+/// The bytes dropped from an oversized line.
 #[derive(Debug)]
 struct Gap {
-    /// Where the line ends, from `start`.
+    /// The end of the line, relative to `start`.
     end: usize,
     left_out: u64,
 }
 
 impl Blocks {
-    /// Cuts by size, or so many lines at a time.
+    /// Creates a splitter that cuts every `rows` lines, or by size.
     pub fn new(rows: Option<usize>) -> Blocks {
         let rows = rows.map(|rows| rows.max(1));
         Blocks {
@@ -55,17 +55,17 @@ impl Blocks {
         }
     }
 
-    /// The same, for an input that is read from a place on.
+    /// Sets the offset at which the input starts.
     pub fn starting_at(self, offset: u64) -> Blocks {
         Blocks { position: offset, ..self }
     }
 
-    /// The next chunks have so many lines at the most.
+    /// Limits the number of lines in the following chunks.
     pub fn limit(&mut self, lines: usize) {
         self.most = lines.max(1);
     }
 
-    /// Where to read into.
+    /// Returns the buffer space to read into.
     pub fn room(&mut self) -> &mut [u8] {
         if self.start > 0 && self.start * 2 >= self.filled {
             self.buffer.copy_within(self.start..self.filled, 0);
@@ -78,7 +78,7 @@ impl Blocks {
         &mut self.buffer[self.filled..]
     }
 
-    /// So many bytes have been read into the room. Gives the number back.
+    /// Records that `count` bytes were read into the buffer, and returns `count`.
     pub fn filled(&mut self, count: usize) -> usize {
         let from = self.filled;
         self.filled += count;
@@ -103,12 +103,12 @@ impl Blocks {
         count
     }
 
-    /// Where the next chunk begins in the input.
+    /// Returns the input offset of the next chunk.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Adds bytes. Gives their number back.
+    /// Appends bytes and returns their count.
     pub fn push(&mut self, bytes: &[u8]) -> usize {
         for part in bytes.chunks(READ_BYTES) {
             self.room()[..part.len()].copy_from_slice(part);
@@ -117,17 +117,17 @@ impl Blocks {
         bytes.len()
     }
 
-    /// Nothing follows.
+    /// Marks the end of the input.
     pub fn end(&mut self) {
         self.ended = true;
     }
 
-    /// Nothing is left, and nothing follows.
+    /// Returns whether the input has ended and is fully consumed.
     pub fn is_empty(&self) -> bool {
         self.ended && self.start == self.filled
     }
 
-    /// So many bytes are missing of what ends here, which is cut off.
+    /// Takes the number of bytes dropped from the chunk that ends at `end`.
     fn left_out_before(&mut self, end: usize) -> u64 {
         let is_over = self.gaps.front().is_some_and(|gap| gap.end == end);
         let gap = if is_over { self.gaps.pop_front() } else { None };
@@ -138,8 +138,8 @@ impl Blocks {
         gap.map_or(0, |gap| gap.left_out) + at_end.unwrap_or_default()
     }
 
-    /// The next chunk, if there is enough for one; the last one may be empty. `quiet`: what is there is enough, as far as
-    /// lines are whole. `spare` may have a buffer to go on with.
+    /// Cuts the next chunk if enough input is buffered; the last chunk may be empty. With `quiet`, any complete lines
+    /// are enough. `spare` may supply a buffer for reuse.
     pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Option<Vec<u8>> {
         let bytes = &self.buffer[self.start..self.filled];
         let behind = |lines: usize| memchr::memchr_iter(b'\n', bytes).nth(lines - 1);
@@ -151,7 +151,7 @@ impl Blocks {
             None => None,
         };
         let end = match end {
-            // Whatever stands behind the last line break is a line, too.
+            // Bytes after the last newline also form a line.
             _ if self.ended && full.is_none() && (self.rows.is_none() || end.is_none()) => Some(bytes.len()),
             end => end.map(|at| at + 1),
         };
@@ -183,7 +183,7 @@ impl Blocks {
 mod tests {
     use super::*;
 
-    /// All chunks of an input that comes in reads of this size.
+    /// Splits an input that arrives in reads of `read` bytes.
     fn chunks(input: &[u8], rows: Option<usize>, read: usize) -> Vec<Vec<u8>> {
         let mut blocks = Blocks::new(rows);
         let mut chunks = Vec::new();

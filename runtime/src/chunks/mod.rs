@@ -1,11 +1,12 @@
-//! The bytes of a file or pipe into chunks of whole records, whatever the text is.
+//! Splits a file or pipe into chunks of whole records, in any supported format.
 //!
 //! ```text
 //!             ┌─ lines in UTF-8 ─► Blocks ──────┐
 //! bytes ─ head┤                                 ├─► TextChunk ─► decoder
 //!             └─ CSV, UTF-16, … ─► TextCutter ──┘
 //! ```
-//! The first bytes show what the text is. A run that goes on from a checkpoint is told, because it begins behind them.
+//! The format is detected from the first bytes. A resumed run starts after them, so it takes the format from its
+//! checkpoint.
 
 mod blocks;
 
@@ -21,35 +22,35 @@ use rarog_dataflow::text::{
 use rarog_lang::codec::Framing;
 use std::io::{self, Read};
 
-/// Bytes by which a guess goes on if those before were not enough.
+/// The step by which format detection extends its sample.
 const GUESS_BYTES: usize = 64 * 1024;
-/// Bytes that are waited for at the most: a record may have as many.
+/// The maximum sample size for format detection, which is the maximum record size.
 const GUESS_LIMIT_BYTES: usize = 1024 * 1024;
 
-/// The payloads of a codec in one chunk at most.
+/// The maximum number of codec payloads per chunk.
 const FRAMES: usize = 8192;
 
 pub struct ChunkCutter {
     cutter: FormCutter,
-    /// So many records per chunk; `None`: by size.
+    /// The number of records per chunk. `None` cuts by size.
     rows: Option<usize>,
-    /// What the text is said to be.
+    /// The declared format.
     format: Option<TextFormat>,
-    /// What it is, if it is not lines in UTF-8.
+    /// The detected form, unless it is UTF-8 lines.
     form: Option<TextForm>,
-    /// What it was taken for, until somebody has said it.
+    /// A note on the detected format that has not been reported yet.
     taken: Option<String>,
-    /// What is looked for in the header of a table.
+    /// The columns expected in a CSV header.
     columns: WantedColumns,
     /// The codec whose payloads the text may consist of.
     codec: Option<&'static Codec>,
-    /// Records of a chunk at the most.
+    /// The maximum number of records per chunk.
     most: usize,
     ended: bool,
 }
 
 enum FormCutter {
-    /// The first bytes, and how many of them have not been enough.
+    /// The first bytes, and how many of them were examined inconclusively.
     Unknown(Vec<u8>, usize),
     Lines(Box<Blocks>, TextSyntax),
     Text(Box<TextCutter>),
@@ -208,7 +209,7 @@ impl ChunkCutter {
         })
     }
 
-    /// Looks at the first bytes, in steps of one size, so that what comes of a file does not depend on how it is read.
+    /// Detects the format in fixed-size steps, so that the result does not depend on read sizes.
     fn recognise(&mut self, head: Vec<u8>, mut looked: usize) -> Result<(), TextError> {
         let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
         let found = loop {
@@ -269,7 +270,7 @@ fn lines(json: bool, rows: Option<usize>, offset: u64) -> FormCutter {
     FormCutter::Lines(Box::new(Blocks::new(rows).starting_at(offset)), syntax)
 }
 
-/// A byte order mark at the start of a file is none of its first record; blanks in its place keep positions right.
+/// Replaces a leading BOM with spaces, which keeps it out of the first record and preserves offsets.
 fn blank_mark(lines: &mut [u8]) {
     const MARK: &[u8] = "\u{feff}".as_bytes();
     if lines.starts_with(MARK) {

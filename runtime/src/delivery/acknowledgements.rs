@@ -1,4 +1,4 @@
-//! The late acknowledgement: one counter per input message, over all streams and outputs.
+//! Deferred acknowledgements: counts the unconfirmed outputs of each input message across all streams.
 //!
 //! ```text
 //!   open ──> complete ──> [ message 0: 0 ][ message 1: 2 ][ message 2: 1 ]
@@ -20,7 +20,7 @@ pub struct OutputTag(u64);
 
 /// Bits of a tag for the message's index in its chunk.
 const INDEX_BITS: u32 = 24;
-/// An output that no message waits for.
+/// The index for an output that no message caused.
 const NOBODY: u64 = (1 << INDEX_BITS) - 1;
 
 impl OutputTag {
@@ -36,19 +36,19 @@ impl OutputTag {
 #[derive(Debug)]
 struct PendingChunk<R> {
     receipts: Vec<R>,
-    /// For each record the index of its message, rising; `None`: each message is one record.
+    /// The message index of each record, ascending. `None` if each message is one record.
     records: Option<Vec<u32>>,
-    /// Outputs not confirmed, per message; empty until there is one.
+    /// The number of unconfirmed outputs per message. Empty until the first output.
     waiting: Vec<u32>,
-    /// Outputs not confirmed, those included that no message caused.
+    /// The number of unconfirmed outputs, including those that no message caused.
     unconfirmed: u64,
     through: bool,
-    /// Receipts not given back.
+    /// The number of receipts not yet returned.
     left: usize,
 }
 
 impl<R: Copy> PendingChunk<R> {
-    /// An output of a message is confirmed; its receipt, if it was the last.
+    /// Confirms one output of a message. Returns the receipt if the message is now done.
     fn confirm(&mut self, message: usize) -> Option<R> {
         let waiting = self.waiting.get_mut(message)?;
         *waiting = waiting.checked_sub(1)?;
@@ -64,9 +64,9 @@ impl<R: Copy> PendingChunk<R> {
 #[derive(Debug)]
 pub struct PendingAcknowledgements<R> {
     chunks: VecDeque<PendingChunk<R>>,
-    /// Number of the first of them.
+    /// The sequence number of the first chunk.
     first: u64,
-    /// Outputs not confirmed.
+    /// The total number of unconfirmed outputs.
     unconfirmed: u64,
 }
 
@@ -130,7 +130,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
                 chunk.waiting[message as usize] += 1;
                 OutputTag(seq << INDEX_BITS | message)
             }
-            // What fired by time alone, or came from a source that acknowledges nothing.
+            // The output came from a timer, or from a source without acknowledgements.
             _ => OutputTag(seq << INDEX_BITS | NOBODY),
         }
     }
@@ -197,7 +197,7 @@ mod tests {
         acks.open(0, vec!['a', 'b', 'c']);
         let one = acks.caused(0, 1);
         let two = acks.caused(0, 1);
-        assert_eq!(acks.confirm(one), None, "the chunk is not through: more may follow");
+        assert_eq!(acks.confirm(one), None, "the chunk is incomplete: more may follow");
         assert_eq!(complete(&mut acks, 0), "ac");
         assert_eq!(acks.unconfirmed(), 1);
         assert_eq!(acks.confirm(two), Some('b'));
@@ -219,7 +219,7 @@ mod tests {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a']);
         acks.open(1, Vec::new());
-        let behind = acks.caused(0, 1); // fired behind the last record
+        let behind = acks.caused(0, 1); // fired after the last record
         let idle = acks.caused(1, 0); // fired by time
         assert_eq!(complete(&mut acks, 0), "a");
         assert_eq!(complete(&mut acks, 1), "");

@@ -1,11 +1,11 @@
-//! What each row of an output comes from, and so its id.
+//! Determines the cause of each output row, from which its id is derived.
 //!
 //! ```text
 //!  row caused by a record    -> that message
 //!  row fired by a window     -> operator, key, end, revision    (one window between source and output)
 //!  row fired by anything else, or by time alone -> its content
 //! ```
-//! Invariant: two rows of one output node get the same id only if they are the same output, come again.
+//! Invariant: two rows of one output node get the same id only if one is a replay of the other.
 
 use crate::delivery::output_id::{OutputCause, OutputId, ProducerIdentity, output};
 use crate::delivery::progress::ChunkOrigin;
@@ -24,7 +24,7 @@ pub fn has_timer(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| matches!(node.op, Op::Timer { .. }))
 }
 
-/// What fires the rows of an output node.
+/// The kind of operator that fires the rows of an output node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FiringKind {
     /// A single window or session operator on the only path to the node.
@@ -37,7 +37,7 @@ pub enum FiringKind {
 }
 
 impl FiringKind {
-    /// What fires the rows of `node`.
+    /// Finds the operator that fires the rows of `node`.
     pub fn of(plan: &Plan, node: NodeId) -> FiringKind {
         let columns = &plan.layouts[plan.nodes[node as usize].layout as usize].columns;
         let revision = columns.iter().position(|column| &*column.name == "_revision");
@@ -73,17 +73,17 @@ pub struct OutputIds<'c> {
     /// For each row the index of its message, or its record's position in the source.
     causes: &'c [u64],
     source: u32,
-    /// The record of the row before, its cause, and how many rows it has had. Rows of a record stand together.
+    /// The previous row's record, cause and index within that record. The rows of a record are contiguous.
     last: Option<(u64, OutputId, u64)>,
-    /// How many rows other causes have had.
+    /// The row counts of all other causes.
     counts: HashMap<CauseKey, u64>,
     /// Whether other workers have outputs of the same chunk and node, which are not counted here.
     is_divided: bool,
-    /// By record; they replace the origin.
+    /// The per-record causes sent with the chunk, which override `origin`.
     sent_causes: Option<&'c [RecordCause]>,
 }
 
-/// Tells causes apart.
+/// Identifies a cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum CauseKey {
     Record(u64),
@@ -117,7 +117,7 @@ impl<'c> OutputIds<'c> {
         }
     }
 
-    /// For a pipeline on several workers, with the causes that came with the chunk.
+    /// Adapts the ids to a pipeline on several workers, using the causes sent with the chunk.
     pub fn divided(self, sent_causes: Option<&'c [RecordCause]>) -> OutputIds<'c> {
         OutputIds { is_divided: true, sent_causes, ..self }
     }
@@ -161,7 +161,7 @@ impl<'c> OutputIds<'c> {
         }
     }
 
-    /// Tells a row apart from those with the same cause on other workers.
+    /// Distinguishes a row from rows with the same cause on other workers.
     fn divided_cause(&self, mark: CauseKey, rows: &Rows, row: usize) -> OutputId {
         let rank = ResultRank::of(rows, row);
         let (cause, rank) = match (mark, self.sent_causes) {
@@ -174,7 +174,7 @@ impl<'c> OutputIds<'c> {
         cause.nth(rank)
     }
 
-    /// Did no record of the chunk cause the row?
+    /// Returns whether no record of the chunk caused the row.
     fn is_nobodys(&self, rows: &Rows, row: usize) -> bool {
         if let Some(sent) = self.sent_causes {
             return rows.pos[row] >> phase::BITS >= sent.len() as u64;

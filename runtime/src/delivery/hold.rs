@@ -15,7 +15,7 @@ pub struct DeliveryHold<R, C> {
     checkpoints: VecDeque<(u64, C)>,
 }
 
-/// What no longer has to wait.
+/// The receipts and checkpoints released by an update.
 pub struct DeliveryRelease<R, C> {
     /// Messages to acknowledge.
     pub receipts: Vec<R>,
@@ -30,7 +30,7 @@ impl<R: Copy, C> DeliveryHold<R, C> {
         DeliveryHold { acks, receipts: holds_receipts.then(VecDeque::new), checkpoints: VecDeque::new() }
     }
 
-    /// Registers the next chunk. `is_awaited` tells whether a source expects an acknowledgement for a receipt.
+    /// Registers the next chunk. `is_awaited` returns whether a source expects an acknowledgement for a receipt.
     pub fn open(&mut self, chunk: u64, receipts: Vec<R>, is_awaited: impl Fn(&R) -> bool) {
         if let Some(held) = &mut self.receipts {
             // The others are not kept, because no limit bounds their number.

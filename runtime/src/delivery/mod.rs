@@ -1,5 +1,5 @@
-//! What is under way between sources and sinks: which outputs a message has caused, when it may be acknowledged, and the ids by
-//! which repeated outputs are told.
+//! Tracks data in flight between sources and sinks: which outputs a message has caused, when it can be acknowledged,
+//! and the ids that identify duplicate outputs.
 
 pub mod acknowledgements;
 pub mod causes;

@@ -1,15 +1,16 @@
-//! The outputs of a sink that are to arrive once, whatever crashes.
+//! The outbox of an exactly-once sink.
 //!
 //! ```text
-//!   host ──> held ── a checkpoint has it ──> sent ── the server has it ──> confirmed ── a checkpoint has it no more ──> forgotten
+//!   host ──> held ── checkpointed ──> sent ── server ack ──> confirmed ── omitted from a checkpoint ──> forgotten
 //! ```
-//! A checkpoint has all outputs up to its chunk that are not confirmed. A run that goes on from it has to deliver them, and computes
-//! none of them again.
+//! A checkpoint contains all unconfirmed outputs up to its chunk. A run that resumes from it delivers them instead of
+//! recomputing them.
 //!
-//! A sink whose outputs may arrive twice has an outbox as well, if an earlier run has left some: it holds nothing.
+//! An at-least-once sink also has an outbox if it inherited outputs from an earlier run, but does not hold back new
+//! ones.
 //!
-//! Invariants: an output is sent only when a stored checkpoint has it. Its sink is told to forget it only when the newest stored
-//! checkpoint has it no more. No number is given twice.
+//! Invariants: an output is sent only after a stored checkpoint contains it. The sink forgets it only when the newest
+//! stored checkpoint no longer does. Sequence numbers are never reused.
 
 use crate::checkpoint::{SinkManifest, SinkOutputs};
 use parking_lot::Mutex;
@@ -20,44 +21,45 @@ use std::io;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Outputs that are not confirmed, and their bytes, before nothing more is taken in. Each checkpoint has all of them.
+/// The number and size of unconfirmed outputs at which intake stops. Every checkpoint contains all of them.
 const PENDING_LIMIT: usize = 20_000;
 const PENDING_LIMIT_BYTES: usize = 16 << 20;
-/// Outputs that were sent and are not forgotten. A server shows no more than 65 535 of them, and drops the rest without a word.
+/// The maximum number of sent outputs that are not yet forgotten. A server echoes at most 65 535 and silently drops the
+/// rest.
 const SENT_LIMIT: usize = 20_000;
-/// Tags with this bit are numbers of an outbox: no message waits for these outputs.
+/// Marks a tag as an outbox sequence number. No message waits for such outputs.
 const OF_OUTBOX: u64 = 1 << 63;
 
-/// Called when the next checkpoint would have other outputs, with whether some are sent only after it is stored.
+/// Called when the pending outputs change. The argument is whether sending waits for the next checkpoint.
 pub type OutputsChanged = Arc<dyn Fn(bool) + Send + Sync>;
 
 pub struct Outbox {
     /// Whether outputs are held until a stored checkpoint contains them.
     pub holds: bool,
     state: Mutex<OutboxState>,
-    /// Held by whoever sends, so that outputs go out in order.
+    /// Held while sending, to keep outputs in order.
     turn: Mutex<()>,
     on_change: OutputsChanged,
 }
 
 struct OutboxState {
     sink: SinkManifest,
-    /// By number, those that are not confirmed, each with its chunk.
+    /// The unconfirmed outputs with their chunks, by sequence number.
     pending: BTreeMap<u64, (u64, Output)>,
     bytes: usize,
-    /// Those before this number are from an earlier run.
+    /// The first sequence number of this run.
     first_own: u64,
-    /// Those before this number were sent.
+    /// The first sequence number that has not been sent.
     unsent: u64,
     /// The newest chunk with a stored checkpoint.
     stored: u64,
     /// Confirmed since the last checkpoint was begun.
     confirmed: Vec<u64>,
-    /// By the chunk of a checkpoint that is not stored so far, those that it is the first to leave out.
+    /// The outputs that each pending checkpoint is the first to omit, by its chunk.
     left_out: BTreeMap<u64, Vec<u64>>,
     /// How many were sent and are not forgotten.
     sent: usize,
-    /// Does another pipeline send those that were not sent so far?
+    /// Whether another pipeline has taken over the unsent outputs.
     is_handed_over: bool,
     /// A sink that is not connected may have to forget confirmed outputs before it can learn about the others.
     is_connected: bool,
@@ -68,7 +70,7 @@ pub fn is_of_outbox(tag: u64) -> bool {
     tag & OF_OUTBOX != 0
 }
 
-/// What an output costs in a checkpoint, about.
+/// Returns the approximate size of an output in a checkpoint.
 fn cost(output: &Output) -> usize {
     output.payload.len() + output.topic.len() + output.rarog_id.len() + 34
 }
@@ -77,7 +79,7 @@ impl Outbox {
     /// Creates an outbox with the pending outputs that the sink took over from an earlier run.
     pub fn new(holds: bool, left: SinkOutputs, on_change: OutputsChanged) -> Outbox {
         let SinkOutputs { sink, outputs } = left;
-        // Also after a checkpoint that is not the newest: the server may still know outputs with the numbers that follow it.
+        // Avoid reusing numbers after a fallback to an older checkpoint, because the server may still know later ones.
         let next = sink.next.max(OF_OUTBOX | now_us());
         let state = OutboxState {
             sink: SinkManifest { next, ..sink },
@@ -220,7 +222,7 @@ impl Outbox {
     }
 }
 
-/// Microseconds since 1970: no outbox gives out a number in less time, on average.
+/// Returns microseconds since the Unix epoch. On average, an outbox assigns fewer than one number per microsecond.
 fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or_default() & !OF_OUTBOX
@@ -232,12 +234,12 @@ mod tests {
     use bytes::Bytes;
     use rarog_connectors::message::SendOptions;
 
-    /// Notes what it is given.
+    /// Records the tags that are sent and forgotten.
     #[derive(Default)]
     struct NotingSink(Mutex<(Vec<u64>, Vec<u64>)>);
 
     impl NotingSink {
-        /// The tags of what was sent and of what was forgotten since the last call.
+        /// Takes the tags sent and forgotten since the last call.
         fn noted(&self) -> (Vec<u64>, Vec<u64>) {
             std::mem::take(&mut self.0.lock())
         }
@@ -278,24 +280,24 @@ mod tests {
         let first = tags(outbox.checkpoint(4));
         outbox.hold(5, outputs(1));
         assert!(sink.noted().0.is_empty() && first.is_sorted() && first.iter().all(|tag| is_of_outbox(*tag)));
-        outbox.stored(4, &sink).expect("it takes all");
+        outbox.stored(4, &sink).expect("the sink accepts all outputs");
         assert_eq!(sink.noted(), (first.clone(), vec![]));
         outbox.confirmed(vec![first[1]]);
         assert_eq!(
             tags(outbox.left()),
             [first[0], first[2]],
-            "no checkpoint has the last one, whose input comes again"
+            "no checkpoint has the last one, whose input is replayed"
         );
         let second = tags(outbox.checkpoint(6));
         assert_eq!(second, [first[0], first[2], first[2] + 1]);
         outbox.confirmed(vec![first[0]]);
-        outbox.stored(6, &sink).expect("it takes all");
+        outbox.stored(6, &sink).expect("the sink accepts all outputs");
         assert_eq!(sink.noted(), (vec![second[2]], vec![first[1]]), "the other one is in the checkpoint");
-        // One that was never stored is made up for by the next.
+        // The next checkpoint supersedes one that was never stored.
         assert_eq!(tags(outbox.checkpoint(7)), second[1..]);
         outbox.confirmed(second[1..].to_vec());
         assert_eq!(tags(outbox.checkpoint(8)), [0; 0]);
-        outbox.stored(8, &sink).expect("it takes all");
+        outbox.stored(8, &sink).expect("the sink accepts all outputs");
         assert_eq!((sink.noted().1, outbox.pending()), ([&first[..1], &second[1..]].concat(), 0));
     }
 
@@ -306,16 +308,16 @@ mod tests {
         outbox.hold(1, outputs(SENT_LIMIT + 5));
         assert!(!outbox.has_room());
         outbox.checkpoint(1);
-        outbox.stored(1, &sink).expect("it takes all");
+        outbox.stored(1, &sink).expect("the sink accepts all outputs");
         let (sent, _) = sink.noted();
         assert_eq!(sent.len(), SENT_LIMIT);
         outbox.confirmed(sent[..3].to_vec());
-        outbox.stored(1, &sink).expect("it takes all");
+        outbox.stored(1, &sink).expect("the sink accepts all outputs");
         assert_eq!(sink.noted(), (vec![], vec![]), "a checkpoint has them still");
         outbox.checkpoint(2);
-        outbox.stored(2, &sink).expect("it takes all");
+        outbox.stored(2, &sink).expect("the sink accepts all outputs");
         assert_eq!((sink.noted().0.len(), outbox.has_room()), (3, false));
-        outbox.send_rest(&sink).expect("it takes all");
+        outbox.send_rest(&sink).expect("the sink accepts all outputs");
         assert_eq!(sink.noted().0.len(), 2);
     }
 
@@ -325,16 +327,16 @@ mod tests {
         let sink = NotingSink::default();
         outbox.hold(1, outputs(2));
         outbox.checkpoint(1);
-        outbox.stored(1, &sink).expect("it takes all");
+        outbox.stored(1, &sink).expect("the sink accepts all outputs");
         let (sent, _) = sink.noted();
         outbox.hold(2, outputs(1));
-        assert!(!outbox.hand_over(1), "nobody knows whether these have arrived");
+        assert!(!outbox.hand_over(1), "sent outputs are unconfirmed");
         outbox.confirmed(sent.clone());
-        assert!(!outbox.hand_over(2), "others would give later results of the same keys before this one");
-        assert!(outbox.hand_over(1), "it has come by the clock alone");
+        assert!(!outbox.hand_over(2), "successors would emit later results of the same keys before this one");
+        assert!(outbox.hand_over(1), "only a timer output remains");
         assert_eq!(tags(outbox.checkpoint(2)), [sent[1] + 1]);
-        outbox.stored(2, &sink).expect("it takes all");
-        outbox.send_rest(&sink).expect("it takes all");
+        outbox.stored(2, &sink).expect("the sink accepts all outputs");
+        outbox.send_rest(&sink).expect("the sink accepts all outputs");
         assert_eq!(sink.noted().0, [0; 0]);
     }
 
@@ -345,7 +347,7 @@ mod tests {
         let once = outbox(true, left());
         let plain = outbox(false, left());
         once.hold(1, outputs(1));
-        assert_eq!(tags(once.checkpoint(1)), [0, u64::MAX - 9], "numbers go on");
+        assert_eq!(tags(once.checkpoint(1)), [0, u64::MAX - 9], "numbering continues");
         assert_eq!(tags(plain.checkpoint(1)), [0]);
         plain.confirmed(vec![0]);
         assert_eq!(plain.checkpoint(2), None);

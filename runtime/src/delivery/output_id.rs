@@ -22,7 +22,7 @@ impl OutputId {
         format!("{:016x}{:016x}", self.0, self.1)
     }
 
-    /// Derives the cause of one of several parts. That of the first is the same.
+    /// Derives the cause of one of several parts. Part 0 keeps the original id.
     pub fn nth(self, part: u64) -> OutputId {
         if part == 0 { self } else { mix(&[self.0, self.1, 6, part, 0]) }
     }
@@ -107,7 +107,7 @@ impl ProducerIdentity {
     }
 }
 
-/// A number that no other process has.
+/// Returns a random number that identifies this process.
 fn process() -> u64 {
     static NUMBER: OnceLock<u64> = OnceLock::new();
     *NUMBER.get_or_init(|| RandomState::new().hash_one(std::process::id()))
@@ -127,7 +127,7 @@ fn mix(numbers: &[u64]) -> OutputId {
     hash(&bytes[..numbers.len() * 8])
 }
 
-/// Stable over versions and machines, which the hashers of Rust's maps are not.
+/// A hash that is stable across versions and hosts, unlike the standard library's.
 fn hash(bytes: &[u8]) -> OutputId {
     let (high, low) = hash128(bytes);
     OutputId(high, low)

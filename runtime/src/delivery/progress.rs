@@ -17,7 +17,7 @@ use rarog_dataflow::rt::DeadRecord;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-/// What the records of a chunk came from.
+/// The origin of a chunk's records.
 #[derive(Debug, Clone)]
 pub enum ChunkOrigin {
     /// Messages, in order; some may not have become records.
@@ -28,7 +28,7 @@ pub enum ChunkOrigin {
     Time,
 }
 
-/// Names a message towards its source: index of the inlet, receipt.
+/// Identifies a message by inlet index and receipt.
 type SourceReceipt = (u32, Receipt);
 
 type DeferredTask = Box<dyn FnOnce() + Send>;
@@ -57,9 +57,9 @@ impl DeliveryState {
 /// Tracks the messages between intake and acknowledgement. Sources and tasks are called without holding its lock.
 pub struct DeliveryProgress {
     inner: Mutex<DeliveryState>,
-    /// By inlet; set once they are open.
+    /// The sources by inlet, set once they are open.
     sources: OnceLock<Vec<Option<Arc<dyn MessageSource>>>>,
-    /// By inlet, the messages of an earlier run that come again: they are all that was seen until the sources are open.
+    /// The deduplication state of the earlier run by inlet, used until the sources are open.
     seen_before: Vec<SeenMessages>,
 }
 
@@ -95,11 +95,11 @@ impl DeliveryProgress {
         self.lock().taken.insert(seq, taken);
     }
 
-    /// By inlet, what a later run needs to recognize redelivered messages up to a barrier. Call it once per barrier.
+    /// Returns each inlet's deduplication state as of a barrier. Call it once per barrier.
     pub fn seen(&self, seq: u64) -> Vec<SeenMessages> {
         let until = self.lock().taken.remove(&seq).unwrap_or_default();
         if until.is_empty() {
-            // Nothing has come so far, and the next run has to recognise what this one would have.
+            // Nothing has arrived yet, so pass the inherited state on to the next run.
             return self.seen_before.clone();
         }
         let sources = self.sources.get().map_or(&[][..], Vec::as_slice);
@@ -115,7 +115,7 @@ impl DeliveryProgress {
 
     /// Sets the sources that receive acknowledgements, by inlet.
     pub fn connect(&self, sources: Vec<Option<Arc<dyn MessageSource>>>) {
-        // Set once, when the pipeline starts; a second set has no meaning.
+        // Sources are set once at startup; later calls are ignored.
         _ = self.sources.set(sources);
     }
 
@@ -146,7 +146,7 @@ impl DeliveryProgress {
 
     /// The inlet of an unusable record, and its message if it came from one.
     pub fn place(&self, dead: &DeadRecord) -> Option<(usize, Option<Message>)> {
-        // What an operator met had become a record; else it is counted among the messages.
+        // An operator's dead letter has a record index; any other has a message index.
         let met = dead.stream.is_some();
         let message = if met { self.lock().hold.acks.message(dead.chunk, dead.index) } else { dead.index };
         self.place_of_message(dead.chunk, message)

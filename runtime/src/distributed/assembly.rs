@@ -1,4 +1,4 @@
-//! Puts the parts of all members together into one checkpoint, which is the same as that of a single worker. Pure.
+//! Merges the parts from all members into one checkpoint, identical to a single worker's. Pure.
 //!
 //! Invariant: a checkpoint is complete only with the position and the state of every member.
 
@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 /// The part of a checkpoint that one member contributes.
 pub enum CheckpointPart {
     Position(LivePosition, Vec<SeenMessages>),
-    /// Of a secondary.
+    /// The state of a secondary.
     State(OperatorStates, SnapshotPause, Vec<SinkOutputs>),
     OwnState(Box<CompletedState>),
 }
 
 #[derive(Default)]
 struct IncompleteCheckpoint {
-    /// By member.
+    /// Keyed by member index.
     positions: BTreeMap<usize, (LivePosition, Vec<SeenMessages>)>,
     states: BTreeMap<usize, (OperatorStates, SnapshotPause, Vec<SinkOutputs>)>,
     own: Option<Box<CompletedState>>,

@@ -1,4 +1,4 @@
-//! What the members of a computation send each other outside of timely. The format is not stored.
+//! Control messages that members exchange outside timely. Their format is never persisted.
 
 use super::MemberError;
 use super::sequencer::{ChunkOrder, SequencerInput};
@@ -27,7 +27,7 @@ pub enum ToPrimary {
     Sequencer(SequencerInput),
     /// Without periodic checkpoints: the member's outputs up to this chunk are confirmed.
     Confirmed(u64),
-    /// Where the member's sources stand at a barrier. Its outputs up to there are confirmed.
+    /// The member's source positions at a barrier. Its outputs up to the barrier are confirmed.
     Position {
         chunk: u64,
         position: Box<Json<LivePosition>>,
@@ -44,18 +44,19 @@ pub enum ToPrimary {
         is_awaited: bool,
     },
     Dead(Box<SentLetter>),
-    /// Outputs for observers. `injected`: all those of this chunk, for which a caller waits.
+    /// Outputs for observers. If `injected` is set, they are all outputs of that chunk, and a caller is waiting for
+    /// them.
     Outputs {
         injected: Option<u64>,
         outputs: Vec<(NodeId, PackedBatch)>,
     },
-    /// Rows of a watched node, and the number of those that were left out.
+    /// Rows of a watched node, and the number of omitted rows.
     Observed {
         node: NodeId,
         rows: Option<Box<PackedBatch>>,
         missed: u64,
     },
-    /// The answer to [`ToSecondary::Record`].
+    /// The reply to [`ToSecondary::Record`].
     Recording,
     /// The member's part of the next chunk, for the recording with this id.
     Recorded(u64, Box<SentChunk>),
@@ -68,7 +69,7 @@ pub enum ToSecondary {
     Order(ChunkOrder),
     /// The messages up to this chunk may be acknowledged, and its exactly-once outputs sent.
     Release(u64),
-    /// The nodes whose rows users are looking at, and whether they follow the outputs.
+    /// The nodes that users are watching, and whether they follow the outputs.
     Watch {
         nodes: BTreeSet<NodeId>,
         outputs: bool,
@@ -84,15 +85,15 @@ pub enum ToSecondary {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MemberReport {
     pub counters: CounterSample,
-    /// Since the previous report.
+    /// The keys sampled since the previous report.
     pub keys: KeySamples,
     /// In the order of [`crate::pipeline::LivePipeline::ends`].
     pub ends: Vec<EndpointReport>,
-    /// By source; `None` for those that it does not read.
+    /// The clock of each source, or `None` if this member does not read it.
     pub clocks: Vec<Option<ClockStatus>>,
     pub outputs: u64,
     pub unconfirmed: u64,
-    /// What keeps it from its work although it is connected.
+    /// Why the member is stalled although it is connected.
     pub trouble: Option<String>,
 }
 
@@ -111,7 +112,7 @@ impl EndpointReport {
         EndpointReport { state, counts: [received, sent, sessions_lost], partitions }
     }
 
-    /// Adds it to the status of the same endpoint on other workers.
+    /// Merges this report into the endpoint's combined status.
     pub fn add_to(&self, status: &mut EndpointStatus, worker: &str) {
         let totals = [&mut status.received, &mut status.sent, &mut status.sessions_lost];
         for (total, count) in totals.into_iter().zip(self.counts) {
@@ -233,7 +234,7 @@ pub struct SentLetter {
     origin: RecordOrigin,
 }
 
-/// Returns the reason with a static lifetime. There are only a few.
+/// Interns a dead letter reason. There are only a few, so leaking them is harmless.
 fn interned(reason: String) -> &'static str {
     static REASONS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     let mut reasons = REASONS.lock();

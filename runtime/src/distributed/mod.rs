@@ -71,7 +71,7 @@ pub struct Member {
     control: Vec<Arc<dyn Link>>,
     pub(crate) units: InputUnits,
     role: MemberRole,
-    /// What the intake does next.
+    /// The pending orders for the intake.
     orders: Mutex<VecDeque<ChunkOrder>>,
     pipeline: OnceLock<Weak<LivePipeline>>,
     messages_handled: AtomicU64,
@@ -111,7 +111,7 @@ impl Member {
         }
     }
 
-    /// Carries out a message from the primary that concerns the intake or the acknowledgements.
+    /// Handles a message from the primary that concerns the intake or acknowledgements.
     fn obey(&self, message: ToSecondary) {
         let Some(pipeline) = self.pipeline() else { return };
         match message {
@@ -137,12 +137,12 @@ impl Member {
         self.orders.lock().pop_front()
     }
 
-    /// Passes on where the sources stand at a barrier. The outputs up to it must be confirmed.
+    /// Sends the source positions at a barrier. The outputs up to it must be confirmed.
     pub(crate) fn send_position(&self, chunk: u64, position: LivePosition, seen: Vec<SeenMessages>) {
         self.send(ToPrimary::Position { chunk, position: Box::new(Json(position)), seen });
     }
 
-    /// Passes on the operator states at a barrier.
+    /// Sends the operator states at a barrier.
     pub(crate) fn send_state(&self, chunk: u64, state: CompletedState) {
         match &self.role {
             MemberRole::Primary(primary) => primary.add_own_state(self, chunk, state),
@@ -183,8 +183,8 @@ impl Member {
         }
     }
 
-    /// Returns why the computation has ended, given the error of its dataflow. At the primary, this waits briefly for
-    /// the secondaries to say which of them has failed.
+    /// Returns why the computation has ended, given its dataflow error. The primary waits briefly for the secondaries
+    /// to report which of them failed.
     pub fn explain(&self, error: &RunError) -> MemberError {
         let own = match error {
             RunError::Disconnected(other, why) => self.lost(*other, why),
@@ -221,7 +221,7 @@ impl Member {
         }
     }
 
-    /// At the primary, lets the sequencer act on the time that has passed.
+    /// At the primary, advances the sequencer to the current time.
     pub fn tick(&self) {
         if let Some((primary, pipeline)) = self.primary().zip(self.pipeline()) {
             primary.sequence(self, &pipeline, |sequencer| sequencer.tick(pipeline.clock.wall()));
@@ -248,7 +248,7 @@ impl Member {
         }
     }
 
-    /// Ends the computation without a word to the other members.
+    /// Ends the computation without notifying the other members.
     pub fn disconnect(&self) {
         self.close_mesh();
         for link in &self.control {

@@ -1,4 +1,4 @@
-//! The side of the primary: it runs the sequencer, assembles checkpoints, and adds up what the secondaries report.
+//! The primary role: runs the sequencer, assembles checkpoints and aggregates the secondaries' reports.
 
 use super::assembly::{CheckpointAssembly, CheckpointPart};
 use super::messages::{Json, MemberReport, ToPrimary, ToSecondary};
@@ -28,12 +28,12 @@ use std::{io, thread};
 
 /// Chunks that may be in flight for each peer, including those whose completion is not yet reported.
 const WINDOW_PER_PEER: usize = 5;
-/// How often the clocks of merged sources are announced, and observers are looked for.
+/// The interval for announcing the clocks of merged sources and checking for observers.
 const TICK: Duration = Duration::from_millis(25);
-/// How long secondaries get to say why they have ended, or to acknowledge their input and close.
+/// How long secondaries get to report why they ended, or to acknowledge their input and close.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What one worker does of a pipeline.
+/// One worker's share of a pipeline's load and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerShare {
     pub worker: String,
@@ -59,7 +59,7 @@ pub struct Primary {
     state: Mutex<PrimaryState>,
     /// Signalled when parts arrive or secondaries end.
     changed: Condvar,
-    /// To the secondaries.
+    /// The send queue of each secondary.
     outboxes: OnceLock<Vec<Sender<ToSecondary>>>,
     pub(super) messages_sent: AtomicU64,
 }
@@ -81,9 +81,9 @@ struct PrimaryState {
     secondaries: Vec<SecondaryView>,
     /// The first failure of a secondary or of the link to one.
     cause: Option<MemberError>,
-    /// The first report of an end. Later ones mostly follow from it.
+    /// The first error reported. Later ones are usually its consequences.
     first_end: Option<MemberError>,
-    /// Whether the secondaries were told to close.
+    /// Whether `Close` was sent to the secondaries.
     is_closed: bool,
 }
 
@@ -154,7 +154,7 @@ impl Primary {
     fn send(&self, member: &Member, to: usize, message: ToSecondary) {
         match to.checked_sub(1) {
             None => member.obey(message),
-            // A thread is gone only with its link, which is reported by itself.
+            // Sending fails only if the link is down, which is reported separately.
             Some(secondary) => {
                 self.messages_sent.fetch_add(1, Ordering::SeqCst);
                 if let Some(outboxes) = self.outboxes.get() {
@@ -352,7 +352,7 @@ impl Primary {
         }
     }
 
-    /// A secondary has ended, or its link has.
+    /// Handles the end of a secondary or of its link.
     fn end(&self, member: &Member, from: usize, error: MemberError, is_gone: bool) {
         let mut state = self.state.lock();
         let is_expected = state.is_closed && is_gone;
@@ -362,7 +362,7 @@ impl Primary {
             self.changed.notify_all();
             return;
         }
-        // One that has only lost a link to a third is not the cause, even if it then closes this link.
+        // A member that only lost its link to a third member is not the cause, even if it then closes this link.
         let is_cause =
             !std::mem::replace(&mut secondary.has_ended, true) && (is_gone || matches!(error, MemberError::Failed(_)));
         state.first_end.get_or_insert_with(|| error.clone());
@@ -407,7 +407,7 @@ impl Primary {
         drop(self.wait(deadline, is_over));
     }
 
-    /// Tells the secondaries to close, and waits until they have sent their outputs and acknowledgements.
+    /// Sends `Close` to the secondaries, and waits until they have sent their outputs and acknowledgements.
     pub fn close(&self, member: &Member, deadline: Option<Instant>) {
         self.state.lock().is_closed = true;
         self.broadcast(member, &ToSecondary::Close);
@@ -437,12 +437,12 @@ impl Primary {
         self.state.lock().is_assembling()
     }
 
-    /// Returns the outputs of the secondaries: all, and those that are not confirmed.
+    /// Returns the secondaries' total and unconfirmed output counts.
     pub fn outputs(&self) -> (u64, u64) {
         self.state.lock().reports().fold((0, 0), |sum, report| (sum.0 + report.outputs, sum.1 + report.unconfirmed))
     }
 
-    /// Returns what keeps a secondary from its work.
+    /// Returns why a secondary is stalled, if one is.
     pub fn trouble(&self, member: &Member) -> Option<String> {
         let state = self.state.lock();
         let mut troubles = state.secondaries.iter().zip(&member.workers[1..]);

@@ -1,4 +1,5 @@
-//! Stands in for a source or sink that another member opens, so that endpoints have the same indices on all members.
+//! A placeholder for a source or sink that another member opens, so that endpoints have the same indices on all
+//! members.
 
 use crate::wiring::SourceEndpoint;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The setup of a source is kept to route dead letters that are sent again.
+/// Keeps a source's setup in order to route resubmitted dead letters.
 #[derive(Debug, Default)]
 pub struct RemoteEnd(Mutex<Option<Box<dyn SourceSetup>>>);
 

@@ -1,4 +1,4 @@
-//! The side of a secondary: it forwards to the primary what users see of the pipeline.
+//! The secondary role: forwards outputs, dead letters and status to the primary.
 
 use super::messages::{EndpointReport, MemberReport, SentLetter, ToPrimary, ToSecondary};
 use super::{Member, MemberError, MemberRole, send_frame, serve_link};
@@ -22,12 +22,12 @@ const LATEST_OUTPUTS: usize = 32;
 /// The rows of a watched node that are forwarded per period.
 const WATCHED_ROWS: usize = 4096;
 
-/// Limits the rows that are forwarded of each node.
+/// Rate-limits the rows forwarded per node.
 #[derive(Debug, Default)]
 struct RowQuotas(Mutex<BTreeMap<NodeId, (Instant, usize)>>);
 
 impl RowQuotas {
-    /// Returns the last rows, as many as are left of `limit` in this period, and how many it has left out.
+    /// Returns the last rows that fit this period's remaining quota, and the number omitted.
     fn take(&self, node: NodeId, rows: &Rows, limit: usize) -> (Option<PackedBatch>, usize) {
         let mut quotas = self.0.lock();
         let (since, used) = quotas.entry(node).or_insert_with(|| (Instant::now(), 0));
@@ -43,7 +43,7 @@ impl RowQuotas {
 
 pub struct Secondary {
     outbox: Sender<ToPrimary>,
-    /// The other end, until its thread has it.
+    /// The receiver of `outbox`, until the sending thread takes it.
     queue: Mutex<Option<Receiver<ToPrimary>>>,
     state: Mutex<SecondaryState>,
     /// Whether a user follows the outputs.
@@ -85,16 +85,16 @@ impl Secondary {
         })
     }
 
-    /// Tells the primary why this worker cannot take part.
+    /// Reports to the primary why this worker cannot join.
     pub(super) fn refuse(link: &dyn Link, error: MemberError) -> MemberError {
-        // If the link has failed, the primary knows that.
+        // The primary detects a failed link itself.
         _ = send_frame(link, &vec![ToPrimary::Ended(error.clone())]);
         error
     }
 
     pub(super) fn send(&self, message: ToPrimary) {
         self.messages_sent.fetch_add(1, Ordering::SeqCst);
-        // The thread is gone only with its link, which is reported by itself.
+        // Sending fails only if the link is down, which is reported separately.
         _ = self.outbox.send(message);
     }
 
@@ -145,7 +145,7 @@ impl Secondary {
     }
 }
 
-/// What the supervisor of a secondary calls. At the primary, these do nothing.
+/// Methods for a secondary's supervisor. At the primary, they do nothing.
 impl Member {
     fn secondary(&self) -> Option<&Secondary> {
         if let MemberRole::Secondary(secondary) = &self.role { Some(secondary) } else { None }
@@ -168,7 +168,7 @@ impl Member {
         })));
     }
 
-    /// Tells the primary why this member has ended, and ends the dataflow.
+    /// Reports to the primary why this member has ended, and ends the dataflow.
     pub fn report_end(&self, error: MemberError) {
         if let Some(secondary) = self.secondary() {
             secondary.send(ToPrimary::Ended(error.clone()));
@@ -176,12 +176,12 @@ impl Member {
         self.close_mesh();
     }
 
-    /// Tells the primary why this member cannot be opened.
+    /// Reports to the primary why this member cannot be opened.
     pub fn refuse(&self, error: MemberError) -> MemberError {
         Secondary::refuse(&*self.control[0], error)
     }
 
-    /// Returns whether the primary has released all that it will.
+    /// Returns whether the primary has sent its final release.
     pub fn is_closed(&self) -> bool {
         self.secondary().is_some_and(|secondary| secondary.state.lock().is_closed)
     }

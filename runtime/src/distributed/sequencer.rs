@@ -37,9 +37,9 @@ pub enum SequencerInput {
 pub struct ChunkRequest {
     /// The sources that see the input, each of which gets a chunk. Empty if only time has passed.
     pub sources: Vec<u32>,
-    /// About how many records it has.
+    /// The approximate number of records.
     pub records: usize,
-    /// By source; `None` for those that the member does not read.
+    /// The report of each source, or `None` if the member does not read it.
     pub reports: Vec<Option<SourceReport>>,
     /// Whether the member's tables are loading.
     pub is_loading: bool,
@@ -51,9 +51,9 @@ pub struct MemberStatus {
     pub is_full: bool,
     /// Whether the state is at its limit.
     pub rests: bool,
-    /// Whether something has happened that no checkpoint covers.
+    /// Whether there are changes that no checkpoint covers.
     pub is_dirty: bool,
-    /// Whether a source waits for acknowledgements of that.
+    /// Whether a source is waiting for those changes to be acknowledged.
     pub is_urgent: bool,
     pub input: InputProgress,
 }
@@ -64,7 +64,7 @@ pub enum InputProgress {
     Open,
     /// All sources have ended.
     Ended,
-    /// It was told to stop, and still has input.
+    /// A stop was requested, but input remains.
     Stopping,
     Stopped,
 }
@@ -72,7 +72,7 @@ pub enum InputProgress {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ChunkOrder {
     Cut(Box<ChunkTicket>),
-    /// Note the position of the sources for the barrier on this chunk.
+    /// Record the source positions for the barrier on this chunk.
     Barrier(u64),
     /// Whether the state of any member is at its limit.
     Rest(bool),
@@ -105,7 +105,7 @@ pub struct ChunkTicket {
 pub enum TicketContent {
     /// The input of the member's oldest request.
     Input,
-    /// Nothing, as requested.
+    /// An empty chunk that only advances time.
     Time,
     /// The clock of a merged source.
     Clock(i64),
@@ -137,7 +137,7 @@ pub struct Sequencer {
     /// How many chunks may be in flight.
     window: u64,
     wall: i64,
-    /// The member whose request comes first.
+    /// The round-robin cursor over members.
     turn: usize,
     wants_barrier: bool,
     has_ended: bool,
@@ -148,7 +148,8 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
-    /// `merged` says of each source whether its clock is the minimum over several members. `first` is the first chunk.
+    /// Creates a sequencer that starts at chunk `first`. `merged` yields, for each source, whether its clock is the
+    /// minimum over several members.
     pub fn new(
         members: usize,
         graph: Arc<SourceGraph>,
@@ -224,13 +225,13 @@ impl Sequencer {
         let holders: Vec<Holder> = (0..).zip(&self.sources).flat_map(|(source, of)| of.holders(source)).collect();
         for (source, shares) in (0..).zip(&mut self.sources) {
             let holds = |holder: &Holder| {
-                // The merge of its reader aligns an ordered group.
+                // An ordered group is aligned by its reader's merge.
                 let group = |source| self.graph.relations.group_of(source);
                 self.graph.relations.share_operator(source, holder.source)
                     && (group(source).is_none() || group(source) != group(holder.source))
                     && holder.state.holds_back(self.graph.is_same_connector(source as usize, holder.source as usize))
             };
-            // A table's initial load waits for nothing.
+            // Nothing is paused during a table's initial load.
             let is_loading = self.members.iter().any(|member| member.is_loading == Some(true));
             let slowest = holders.iter().copied().filter(holds).min().filter(|_| !is_loading);
             for member in 0..self.members.len() {

@@ -1,7 +1,7 @@
-//! The event time of one source, from what the members that read it report. Pure.
+//! Computes the event time of one source from the reports of the members that read it. Pure.
 //!
 //! If several members read a source, each has a *share* of its units. The source's clock is then the minimum over the
-//! shares that are neither idle nor ended. Records pass at once; only their clocks are held back.
+//! shares that are neither idle nor ended. Records are forwarded immediately; only their clocks are held back.
 
 use crate::order::UnitState;
 use rarog_dataflow::batch::IdleClock;
@@ -9,17 +9,17 @@ use rarog_dataflow::clock::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// A share is paused while so many of its records are ahead of a unit that is behind.
+/// A share is paused while more than this many of its records are ahead of a lagging unit.
 const MAX_RECORDS_AHEAD: usize = 65_536;
 
-/// What one member knows of a source.
+/// One member's view of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceReport {
     pub mark: IdleClock,
     /// The largest event time so far, including that of earlier runs.
     pub clock: Option<i64>,
     pub state: UnitState,
-    /// The time at which it continues to read. Shares wait only for lower ones, so they cannot deadlock.
+    /// The event time of its read position. Shares wait only for lower fronts, so they cannot deadlock.
     pub front: i64,
     /// See [`rarog_dataflow::batch::Chunk::backlog_ends`].
     pub backlog_end: Option<i64>,
@@ -72,15 +72,15 @@ impl Share {
 
 #[derive(Clone, Debug)]
 pub struct SourceShares {
-    /// By member.
+    /// Indexed by member.
     shares: Vec<Share>,
     /// Whether several members read it, and results depend on its clock.
     pub is_merged: bool,
-    /// The clock that operators have been told.
+    /// The clock last announced to the operators.
     announced: i64,
     /// The number of granted chunks whose clocks are not reported yet. Only a merged source reports them.
     pub undecoded: usize,
-    /// The furthest that watermarks have come while the source was idle.
+    /// The highest watermark reached while the source was idle.
     pub overtaken: i64,
 }
 
@@ -90,7 +90,7 @@ impl SourceShares {
         SourceShares { shares: vec![share; members], is_merged, announced: NEVER, undecoded: 0, overtaken: NEVER }
     }
 
-    /// Takes a report that is in force from the wall-clock time `wall`.
+    /// Stores a report that takes effect at the wall-clock time `wall`.
     pub fn report(&mut self, member: usize, mut report: Option<SourceReport>, wall: i64) {
         let share = &mut self.shares[member];
         if let Some(SourceReport { mark: IdleClock::AtWallClock(time), .. }) = &mut report {
@@ -99,14 +99,14 @@ impl SourceShares {
         share.report = report;
     }
 
-    /// A chunk of a share has been decoded.
+    /// Records the clock of a share's decoded chunk.
     pub fn reached(&mut self, member: usize, clock: i64) {
         let share = &mut self.shares[member];
         share.clock = share.clock.max(clock);
         self.undecoded -= 1;
     }
 
-    /// A share has input, so it is not idle, whatever it has reported.
+    /// Records a ticket request. A share with input is not idle, regardless of its last report.
     pub fn requested(&mut self, member: usize) {
         self.shares[member].requested += 1;
     }
@@ -118,7 +118,7 @@ impl SourceShares {
         share.ahead.extend(share.report.map(|report| (report.front, records)));
     }
 
-    /// Returns its shares that are behind. `source` is its index.
+    /// Returns the lagging shares. `source` is this source's index.
     pub fn holders(&self, source: u32) -> impl Iterator<Item = Holder> {
         let behind = self.reports().filter(|report| report.state.is_behind());
         behind.map(move |report| Holder { front: report.front, source, state: report.state })
@@ -159,7 +159,7 @@ impl SourceShares {
         range
     }
 
-    /// Returns the source's clock if it has advanced and no chunk has said so. It then counts as announced.
+    /// Returns the source's clock if it has advanced since the last announcement, and marks it as announced.
     pub fn advanced(&mut self) -> Option<i64> {
         let clock = Some(self.range(None).floor).filter(|clock| self.is_merged && *clock > self.announced)?;
         self.announced = clock;
@@ -181,7 +181,7 @@ impl SourceShares {
         self.reports().filter_map(|report| report.clock).max().unwrap_or(NEVER)
     }
 
-    /// The source is idle only if all its shares are. Its clock then runs on from the latest record of any.
+    /// The source is idle only if all its shares are. Its clock then advances from the latest record of any share.
     pub fn mark(&self) -> IdleClock {
         let has_ended = self.state() == UnitState::Ended;
         let open = self.reports().filter(|report| has_ended || report.state != UnitState::Ended);

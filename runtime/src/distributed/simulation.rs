@@ -29,7 +29,7 @@ enum Defect {
     AcknowledgesAtBarrier,
     /// A chunk moves the source's clock regardless of the other members.
     IgnoresClockRange,
-    /// A member carries out its orders in another order.
+    /// A member executes its orders out of sequence.
     ReordersOrders,
 }
 
@@ -58,10 +58,10 @@ struct ModelChunk {
     is_barrier: bool,
 }
 
-/// What outlives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Default)]
 struct Durable {
-    /// By member.
+    /// The record times of each member's file.
     files: Vec<Vec<i64>>,
     acknowledged: Vec<usize>,
     /// The last committed checkpoint: its next chunk, and the position and state of each member.

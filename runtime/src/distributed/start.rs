@@ -19,11 +19,11 @@ use std::thread;
 pub struct MemberLinks {
     /// The names of all members, the primary first.
     pub workers: Vec<String>,
-    /// At the primary, one to each secondary; at a secondary, the one to the primary.
+    /// The control links: from the primary to each secondary, or from a secondary to the primary.
     pub control: Vec<Arc<dyn Link>>,
-    /// By member, with `None` for this one.
+    /// The data links by member, with `None` for this one.
     pub data: Vec<Option<Arc<dyn Link>>>,
-    /// On each member.
+    /// The number of threads per member.
     pub threads: usize,
 }
 
@@ -97,8 +97,8 @@ pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> R
     Ok(Arc::new(member))
 }
 
-/// Makes this worker a secondary, and waits for its part. `wiring` is what the program opens here, or why it cannot be
-/// opened. If this fails, the primary has been told.
+/// Makes this worker a secondary, and waits for its part. `wiring` is the result of wiring the program locally.
+/// Failures are reported to the primary.
 pub fn follow(
     links: MemberLinks,
     wiring: Result<Wiring, String>,
@@ -123,7 +123,7 @@ pub fn follow(
     }
     let member = Member::new(links, &wiring, units, MemberRole::Secondary(Box::default()));
     if checkpointed_at.is_some() {
-        // A session that is new does not have to exist.
+        // A new session is not expected to exist at the broker.
         let resumed = |client: &String| if resumed_clients.contains(client) { client.clone() } else { String::new() };
         let saved = LivePosition { clients: position.clients.iter().map(resumed).collect(), ..position.clone() };
         resume_sources(&mut wiring, &saved, &seen);

@@ -26,13 +26,13 @@ impl UnitReader {
     }
 }
 
-/// Decided by the primary, and equal on all members.
+/// The assignment of inputs to members. The primary decides it, and all members share it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct InputUnits {
     pub members: usize,
-    /// By source endpoint.
+    /// The reader of each source endpoint.
     pub endpoints: Vec<UnitReader>,
-    /// By source of the plan.
+    /// The reader of each source in the plan.
     pub sources: Vec<UnitReader>,
     /// By endpoint, the files that matched its glob at the start.
     globs: BTreeMap<usize, Vec<AssignedFile>>,
@@ -80,7 +80,7 @@ impl FileShare {
         file.map_or(0, |file| file.member) == self.member
     }
 
-    /// Returns a file of this member that it does not see as the primary does.
+    /// Returns a file assigned to this member that is missing locally or differs from the primary's.
     fn missing(&self) -> Option<&Path> {
         let is_seen =
             |file: &AssignedFile| file.path.metadata().is_ok_and(|found| !self.follows || found.ino() == file.inode);
@@ -88,7 +88,7 @@ impl FileShare {
     }
 }
 
-/// Gives each member consecutive files, so that the order of members is that of files.
+/// Assigns consecutive files to each member, so that member order matches file order.
 fn assign_files(paths: Vec<PathBuf>, members: usize) -> Vec<AssignedFile> {
     let count = paths.len();
     let assign = |(index, path): (usize, PathBuf)| {
@@ -134,8 +134,8 @@ pub(super) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
     sending.filter(|(_, sink)| is_on_primary(wiring, *sink)).map(|(node, _)| node).collect()
 }
 
-/// Returns for each endpoint the member that reads those of its units that are not divided. Endpoints with sources of the
-/// same ordered group get the same member.
+/// Returns the member that reads each endpoint's undivided units. Endpoints with sources in the same ordered group get
+/// the same member.
 fn home_members(wiring: &Wiring, relations: &InputRelations, members: usize) -> Vec<usize> {
     let ends = &wiring.sources;
     let mut teams: Vec<usize> = (0..ends.len()).collect();
@@ -180,7 +180,7 @@ impl InputUnits {
                     globs.insert(index, assign_files(paths, members));
                     UnitReader::All
                 }
-                // Opening the source reports it.
+                // Opening the source reports the error.
                 _ => UnitReader::One(0),
             },
         };

@@ -1,4 +1,4 @@
-//! Answers that are used again for a time. All last equally long, so the oldest one is the first to go, also when there are too many.
+//! A TTL cache for lookup results. All entries have the same TTL, so both expiry and eviction are FIFO.
 
 use rarog_lang::limits::CACHED_ANSWERS;
 use rarog_lang::value::Map;
@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What all keys and answers of a cache take as JSON at the most.
+/// The maximum total JSON size of the cached keys and results.
 const CACHED_BYTES: usize = 64 << 20;
 
 /// Pure: the clock is an argument.
@@ -14,24 +14,23 @@ const CACHED_BYTES: usize = 64 << 20;
 pub struct AnswerCache {
     ttl: Duration,
     answers: HashMap<Arc<str>, Arc<Map>>,
-    /// When each came, and its bytes.
+    /// The key, insertion time and size of each entry, oldest first.
     order: VecDeque<(Arc<str>, Instant, usize)>,
     bytes: usize,
 }
 
 impl AnswerCache {
-    /// For answers that last so long.
     pub fn new(ttl: Duration) -> AnswerCache {
         AnswerCache { ttl, ..AnswerCache::default() }
     }
 
-    /// The answer for a key, if it is there.
+    /// Returns the cached result for a key, unless it has expired.
     pub fn get(&mut self, key: &str, now: Instant) -> Option<Arc<Map>> {
         self.evict(now);
         self.answers.get(key).cloned()
     }
 
-    /// An answer of so many bytes has come for a key that has none.
+    /// Inserts a result with its size. The key must not be cached already.
     pub fn insert(&mut self, key: Arc<str>, fields: Arc<Map>, bytes: usize, now: Instant) {
         self.bytes += key.len() + bytes;
         self.order.push_back((key.clone(), now, key.len() + bytes));

@@ -1,7 +1,7 @@
-//! Where the answers of `.enrich` come from: a server with a cache in front of it, or a recording.
+//! Serves `.enrich` lookups from a server, with an optional cache, or from a recording.
 //!
-//! Nothing here waits. Few chunks of a pipeline are under way, which bounds the requests that are open. Invariant: a request of the
-//! dataflow gets one reply, with an answer for each of its keys.
+//! Nothing here blocks. The limit on chunks in flight bounds the open requests. Invariant: each dataflow request gets
+//! one reply, with a result for every key.
 
 mod cache;
 
@@ -31,26 +31,26 @@ pub struct Enrichment {
     recorded: Mutex<BTreeMap<NodeId, RecordedAnswers>>,
 }
 
-/// One that asks a server.
+/// The state of one `.enrich` that queries a server.
 struct Enricher {
-    /// What recordings call it.
+    /// The operator's name in recordings.
     name: String,
     fields: Vec<Arc<str>>,
     secrets: Secrets,
     observers: Arc<IntakeObservers>,
-    /// `None`: each record asks for itself.
+    /// `None` if caching is off, so that each record sends its own request.
     cached: Option<Mutex<CachedKeys>>,
-    /// How its server is; requests count as sent, answers as received.
+    /// The server's status. Requests count as sent, and successful responses as received.
     status: Arc<Mutex<EndpointStatus>>,
 }
 
 struct CachedKeys {
     cache: AnswerCache,
-    /// By key that is being asked for, the other records that need it.
+    /// For each key with a request in flight, the other records that wait for it.
     asked: HashMap<Arc<str>, Vec<(Arc<OpenRequest>, usize)>>,
 }
 
-/// Each record that waits has a reference to it; it replies when the last one has gone.
+/// Shared by all waiting records of a chunk. Sends the reply when the last reference is dropped.
 struct OpenRequest {
     answers: Vec<OnceLock<EnrichAnswer>>,
     reply: Mutex<Option<AnswerHook>>,
@@ -60,7 +60,7 @@ type AnswerHook = Box<dyn FnOnce(Vec<EnrichAnswer>) + Send>;
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        // Answers are missing only if requests were cancelled, with their pipeline.
+        // Results are missing only if the pipeline stopped and cancelled its requests.
         let answers: Option<Vec<EnrichAnswer>> = self.answers.iter_mut().map(OnceLock::take).collect();
         for (reply, answers) in self.reply.lock().take().into_iter().zip(answers) {
             reply(answers);
@@ -132,7 +132,7 @@ impl Enrichment {
         }
         let mut recorded = self.recorded.lock();
         let recorded = recorded.entry(request.node).or_default();
-        // The last answer for a key stays, for a program that asks more often.
+        // Keep the last result of each key, in case the program looks it up more often than recorded.
         let mut next = |key: &Arc<str>| {
             // Version 0.2.0 recorded the key 1.0 with its fraction.
             let key = if recorded.contains_key(key) { key.clone() } else { format!("{key}.0").into() };
@@ -184,7 +184,7 @@ impl Enricher {
         }
     }
 
-    /// The answer for the record that has asked; others that wait for it get it, too.
+    /// Converts a reply to the requesting record's result, and shares it with the records that wait for the same key.
     fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
         let mut status = self.status.lock();
         (status.sent, status.received) = (status.sent + 1, status.received + u64::from(result.is_ok()));
@@ -217,7 +217,7 @@ impl Enricher {
 }
 
 impl CachedKeys {
-    /// Does a record get its answer without a request of its own? If not, it has to make one.
+    /// Serves a record from the cache or from a request in flight. Returns `false` if the caller must send a request.
     fn serves(&mut self, key: &Arc<str>, open: &Arc<OpenRequest>, row: usize, now: Instant) -> bool {
         match (self.cache.get(key, now), self.asked.get_mut(key)) {
             (Some(fields), _) => _ = open.answers[row].set(EnrichAnswer::cached(fields)),

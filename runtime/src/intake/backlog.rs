@@ -1,7 +1,7 @@
 //! Tracks the backlog of each endpoint: the messages that waited at its server during a restart or a disconnection.
 //!
-//! The connector says where a backlog ends. Invariant: while it may hold records without a timestamp, every chunk tells
-//! the operators that it is unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
+//! The connector reports where a backlog ends. Invariant: while a backlog may hold records without a timestamp, every
+//! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
 use super::{IntakeState, LiveIntake};
 use crate::checkpoint::shown_age;
@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 const LONG_BACKLOG: Duration = Duration::from_secs(10);
 
 pub(super) struct Backlogs {
-    /// By endpoint; `None` while it has no backlog.
+    /// The backlog of each endpoint, if it has one.
     unread: Vec<Option<UnreadBacklog>>,
     /// The value of `Chunk::backlog_ends`; `None` if the plan detects no absence.
     pub ends: Option<Arc<Vec<i64>>>,
     /// Whether results depend on when a backlog ends.
     pub is_awaited: bool,
-    /// By endpoint; they find records without a timestamp before their chunk is cut.
+    /// Per-endpoint timestamp readers, which detect untimed records before their chunk is cut.
     timers: BTreeMap<usize, MessageTimer>,
 }
 
@@ -35,7 +35,7 @@ struct UnreadBacklog {
     first_message: Option<i64>,
     messages: usize,
     has_untimed: bool,
-    /// Whether absences go by the timestamps of its records instead of waiting for its end.
+    /// Whether absences use its records' timestamps instead of waiting for its end.
     is_timed: bool,
     is_logged_as_long: bool,
 }
@@ -92,7 +92,7 @@ impl LiveIntake {
         clocks.opened(self.parts.clock.now());
     }
 
-    /// Asks an endpoint whether the messages that it yields next belong to a backlog.
+    /// Checks whether an endpoint's next messages belong to a backlog.
     pub(super) fn poll_backlog(&self, state: &mut IntakeState, inlet: usize, now: Instant) {
         let Some(backlog) = state.sources[inlet].messages().map(|source| source.backlog()) else { return };
         let is_unread = backlog == Backlog::Unread;

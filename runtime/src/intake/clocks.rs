@@ -1,10 +1,10 @@
-//! When time passes without records: sources that fall silent, timers, and the empty chunks that tell operators of it.
+//! Advances time without records: idle sources, timers, and the empty chunks that carry time to the operators.
 //!
-//! A source that says nothing for its idle time does not count for watermarks; its clock then runs on with the wall clock,
-//! which matters to streams all of whose sources are silent. Pure: both clocks are arguments.
+//! A source without input for its idle timeout is excluded from watermarks. Its clock then advances with the wall
+//! clock, which matters to streams whose sources are all idle. Pure: both clocks are arguments.
 //!
-//! Silence counts only while a source is not behind. What waits at a broker, or is not taken because outputs wait, has older
-//! times: if the clock ran on, it would be late.
+//! Idle time counts only while a source is caught up. Input that is queued at a broker or held back by backpressure has
+//! older timestamps, and would be late if the clock advanced.
 //!
 //! A source whose latest record had no timestamp is never idle: its clock is the wall clock. For a source that feeds an
 //! absence, the silence before and during a restart counts as soon as its backlog is read (ADR 17).
@@ -24,11 +24,11 @@ use rarog_lang::plan::{Op, Plan};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Shortest time between two empty chunks for a silent source.
+/// The minimum interval between empty chunks for an idle source.
 const SHORTEST_TICK: Duration = Duration::from_millis(100);
-/// Longest time between them: windows that wait long may wait a little longer.
+/// The maximum interval. Windows that have already waited long can tolerate a coarser tick.
 const LONGEST_TICK: Duration = Duration::from_secs(5);
-/// The share of its silence by which a source's clock may lag.
+/// An idle source's clock may lag by `1 / LAG` of its idle time.
 const LAG: u32 = 32;
 /// How far an idle source's clock stays behind when it catches up after a restart, for messages in transit.
 const TRANSIT: Duration = Duration::from_secs(1);
@@ -51,13 +51,14 @@ struct SourceClock {
     last: Instant,
     /// Largest event time so far.
     clock: Option<i64>,
-    /// When the records came that brought it.
+    /// When `clock` last advanced.
     moved: Instant,
-    /// Have all its records got the time of their arrival? Those never come late. `None`: none has come.
+    /// Whether all records so far were stamped with their arrival time, and so cannot be late. `None` before the first
+    /// record.
     is_by_arrival: Option<bool>,
-    /// Since when what it says is heard; `None`: it is not connected.
+    /// When the source connected. `None` while it is disconnected.
     heard_since: Option<Instant>,
-    /// Is it known whether something waits, since nobody took what it has?
+    /// Whether the source has been polled empty since backpressure last ended.
     is_asked: bool,
     ended: bool,
     feeds_absence: bool,
@@ -69,16 +70,16 @@ struct SourceClock {
     latest_chunk: u64,
     is_untimed: bool,
     resumed: Option<ResumedSilence>,
-    /// The state of its units, if they know more than its connection does.
+    /// The state of its units, which overrides that of its connection.
     units: Option<UnitState>,
-    /// The time by which it takes part in a merge.
+    /// The event time of its read position in a merge.
     front: Option<i64>,
     endpoint: Option<usize>,
     /// The first subscription that reads it.
     subscription: Option<u32>,
     /// `None` while it is connected or not yet open.
     down_since: Option<Instant>,
-    /// Whether its first attempt to connect is still under way.
+    /// Whether the first connection attempt is still in progress.
     is_connecting: bool,
     /// For how long its session has delivered only other topics.
     passed_over: Duration,
@@ -88,7 +89,7 @@ struct SourceClock {
 
 impl SourceClock {
     fn is_overdue(&self, now: Instant) -> bool {
-        // The idle timeout of a table is shorter than some logins.
+        // A table's idle timeout is shorter than some logins take.
         let timeout = if self.is_connecting { self.idle_after.max(DEFAULT_IDLE) } else { self.idle_after };
         self.down_since.is_some_and(|since| now.saturating_duration_since(since) >= timeout)
     }
@@ -131,7 +132,7 @@ impl SourceClock {
         self.is_untimed && self.undecoded == 0 && (is_current || self.is_by_arrival == Some(true))
     }
 
-    /// Has it nothing older than its clock, as far as its silence tells?
+    /// Returns whether the source has been idle long enough to assume that no older records are pending.
     fn is_silent(&self, now: Instant, is_held: bool) -> bool {
         let is_asked = self.is_asked && !is_held;
         let is_heard = |since| is_asked && now.saturating_duration_since(since) >= self.idle_after;
@@ -172,16 +173,16 @@ pub struct SourceClocks {
     graph: Arc<SourceGraph>,
     /// Whether the state is at its limit. Only advancing watermarks free it, so sources that are behind can be idle.
     pub rests: bool,
-    /// Does anything fire by event time, or is forgotten?
+    /// Whether any operator fires or expires state by event time.
     by_event_time: bool,
     /// Interval and initial delay of each timer, ns.
     timers: Vec<(i64, i64)>,
-    /// Wall clock of the first chunk, ns: what timers count from.
+    /// The wall-clock time of the first chunk in ns, which is the origin of timers.
     origin: Option<i64>,
     /// Wall clock of the last chunk, ns.
     last: i64,
     last_chunk: Instant,
-    /// Does nobody take what the sources have?
+    /// Whether intake is paused by backpressure.
     is_held: bool,
     /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
     transit: Duration,
@@ -283,7 +284,7 @@ impl SourceClocks {
             _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
             _ if now < source.idle_since() => IdleClock::Active,
             Some(clock) if source.is_silent(now, self.is_held) => after(clock, source.idle_progress(now, self.transit)),
-            // Readers of its windows keep waiting for them.
+            // Downstream readers of its windows keep waiting for them.
             Some(clock) if !may_lag && source.heard_since.is_some() => IdleClock::RunsOn(clock),
             _ => IdleClock::Idle,
         }
@@ -296,7 +297,7 @@ impl SourceClocks {
         (states, marks)
     }
 
-    /// Leaves the sources that a member does not read, and the timers unless it is the primary, to the other members.
+    /// Keeps only the sources that this member reads, and the timers only at the primary.
     pub(crate) fn keep_those_of(&mut self, member: &Member) {
         for (source, reader) in self.sources.iter_mut().zip(&member.units.sources) {
             source.is_remote = !reader.includes(member.layout.process);
@@ -305,7 +306,7 @@ impl SourceClocks {
         self.timers.retain(|_| member.is_primary());
     }
 
-    /// Returns what the primary needs to know of each source, apart from its backlog.
+    /// Returns each source's report for the primary, without the backlog end.
     pub(crate) fn reports(&self, now: Instant) -> impl Iterator<Item = Option<SourceReport>> {
         self.sources.iter().enumerate().map(move |(index, source)| {
             // The topics of a session are paused together.
@@ -390,7 +391,7 @@ impl SourceClocks {
             let Some(resumed) = resumed else { continue };
             resumed.backlog_read = Some(now);
             if backlog == Backlog::Read {
-                // The server has listened on the source's behalf.
+                // The server queued messages during the downtime, so that time counts as connected.
                 source.heard_since = now.checked_sub(source.idle_after).or(source.heard_since);
             }
         }
@@ -416,8 +417,8 @@ impl SourceClocks {
         }
     }
 
-    /// Records that a chunk announced by [`Self::spoke`] is decoded, and whether its last record, if it has any, had no
-    /// timestamp.
+    /// Records that a chunk announced by [`Self::record_activity`] is decoded, and whether its last record, if any, had
+    /// no timestamp.
     pub fn decoded(&mut self, source: u32, chunk: u64, is_untimed: Option<bool>) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
         source.undecoded = source.undecoded.saturating_sub(1);
@@ -426,7 +427,7 @@ impl SourceClocks {
         }
     }
 
-    /// Takes the clocks of a decoded chunk. `is_untimed` is about its last record.
+    /// Updates the clocks from a decoded chunk. `is_untimed` refers to its last record.
     pub fn decoded_chunk(&mut self, chunk: &Chunk, is_untimed: Option<bool>) {
         let Some(mixed) = &chunk.mixed else {
             self.reached(chunk.source, chunk.clocks.last().copied().unwrap_or(NEVER), chunk.now);
@@ -443,7 +444,7 @@ impl SourceClocks {
         if *state == ConnectionState::Connected
             && self.sources.get(source as usize).is_some_and(|of| of.is_overdue(now))
         {
-            // After a common outage, the first to return gives the others their idle timeout.
+            // After a shared outage, the first source to reconnect restarts the others' idle timeouts.
             for (other, clock) in (0..).zip(&mut self.sources) {
                 if self.graph.relations.share_operator(source, other) {
                     clock.down_since = clock.down_since.map(|_| now);
@@ -494,7 +495,7 @@ impl SourceClocks {
         }
     }
 
-    /// Records that a session delivers messages, before [`Self::spoke`] says for which sources.
+    /// Records that a session delivered messages. [`Self::record_activity`] then identifies their sources.
     pub fn delivered(&mut self, endpoint: usize, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(endpoint) else { return };
         let gap = now.saturating_duration_since(std::mem::replace(&mut endpoint.last_delivery, now));
@@ -528,7 +529,7 @@ impl SourceClocks {
         if self.sources.iter().all(|source| source.ended) {
             return Some(true);
         }
-        // Those that have said nothing hold nobody back.
+        // Sources without any records are ignored.
         self.sources
             .iter()
             .filter(|source| !source.ended)
@@ -592,7 +593,7 @@ impl SourceClocks {
         let silences = silences.map(|source| {
             let since = if source.is_untimed { source.last } else { source.idle_since() };
             let due = match now.checked_duration_since(since) {
-                // It has just fallen silent: others may move without it.
+                // The source has just become idle, so the watermark can advance without it.
                 _ if self.last_chunk < since => since,
                 Some(silence) => self.last_chunk + (silence / LAG).clamp(SHORTEST_TICK, LONGEST_TICK),
                 None => since,
@@ -680,7 +681,7 @@ mod tests {
         clocks.reached(1, 500 * SECOND, None);
         assert_eq!(clocks.active_source(start + seconds(14)), 1, "the one that is farther");
         clocks.spoke(0, start + seconds(15));
-        assert_eq!(clocks.active_source(start + seconds(15)), 0, "one that speaks counts at once");
+        assert_eq!(clocks.active_source(start + seconds(15)), 0, "an active source counts immediately");
         clocks.ended(0);
         assert!(!clocks.all_ended(&[]));
         clocks.ended(1);
@@ -694,12 +695,12 @@ mod tests {
         let mut clocks = clocks(window(), &[10], start);
         clocks.reached(0, 100 * SECOND, Some(170 * SECOND));
         clocks.connected(0, &ConnectionState::Closed, after(5));
-        assert_eq!(clocks.marks(after(60)), None, "its broker is away");
+        assert_eq!(clocks.marks(after(60)), None, "disconnected");
         clocks.connected(0, &ConnectionState::Connected, after(60));
         assert_eq!(
             clocks.marks(after(69)).as_deref(),
             Some(&vec![IdleClock::RunsOn(100 * SECOND)]),
-            "what waited there may still come"
+            "queued messages may still arrive"
         );
         assert_eq!(
             clocks.marks(after(70)).as_deref(),
@@ -707,9 +708,9 @@ mod tests {
             "nothing has come"
         );
         clocks.hold(true);
-        assert_eq!(clocks.marks(after(90)), None, "nobody takes what it has");
+        assert_eq!(clocks.marks(after(90)), None, "under backpressure");
         clocks.hold(false);
-        assert_eq!(clocks.marks(after(90)), None, "something may wait there");
+        assert_eq!(clocks.marks(after(90)), None, "input may be buffered");
         assert!(clocks.found_empty(&[0]));
         assert_eq!(clocks.marks(after(90)).as_deref(), Some(&vec![IdleClock::RunsOn(180 * SECOND)]));
     }
@@ -833,7 +834,7 @@ mod tests {
         let start = Instant::now();
         let timer = Op::Timer { interval: 5 * SECOND, initial_delay: 2 * SECOND, event: "Timer_S".into() };
         let mut clocks = clocks(Some(timer), &[], start);
-        assert_eq!(clocks.next_tick(1000 * SECOND, start), Some(Duration::ZERO), "the first chunk is due at once");
+        assert_eq!(clocks.next_tick(1000 * SECOND, start), Some(Duration::ZERO), "the first chunk is due immediately");
         clocks.cut(1000 * SECOND, start);
         assert_eq!(clocks.next_tick(1000 * SECOND, start), Some(seconds(2)));
         clocks.cut(1001 * SECOND, start);

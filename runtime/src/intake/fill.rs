@@ -1,4 +1,4 @@
-//! Takes input from the endpoints in turn. Those whose units wait for each other take their turn together.
+//! Polls the endpoints round-robin. Endpoints whose units are merged by event time are polled together.
 
 use super::{IntakeState, LiveIntake};
 use crate::order::{InputWait, UnitState};
@@ -94,7 +94,8 @@ impl LiveIntake {
 
     /// Accounts for what an endpoint has yielded.
     fn note_poll(&self, state: &mut IntakeState, index: usize, bodies: &[&ChunkBody], now: Instant) {
-        // A position that stays behind would be out of range one day, although nothing was lost.
+        // Checkpoint positions that advance without records. Otherwise they would eventually fall out of retention,
+        // although nothing was lost.
         state.dirty |=
             state.sources[index].messages().is_some_and(|of| of.partitioned().is_some_and(|of| of.has_advanced()));
         if state.load.is_under_way() {

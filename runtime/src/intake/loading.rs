@@ -1,7 +1,8 @@
-//! Until tables have their first rows: which inlets are asked, and when that is over.
+//! The initial load of tables: which inlets are polled during it, and when it ends.
 //!
-//! Inlets of tables alone are read first. Those that have events, too, follow; lookups hold these events. All others wait. Brokers
-//! do not mark the end of their snapshot, so a quiet period after subscribing ends it. Pure: the clock is an argument.
+//! Inlets that feed only tables are read first. Those that also carry events follow, and lookups buffer these events.
+//! All others wait. Brokers do not mark the end of their snapshot, so a quiet period after subscribing ends it. Pure:
+//! the clock is an argument.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,7 +40,7 @@ pub enum LoadSign {
 
 #[derive(Debug, Default)]
 pub struct TableLoad {
-    /// Each with when it was first asked, and since when it is quiet.
+    /// Each loading source, with the time of its first poll and the start of its quiet period.
     waiting: Vec<(LoadingSource, Option<Instant>, Option<Instant>)>,
 }
 

@@ -1,10 +1,10 @@
-//! The intake of a live run: chunks out of whatever its inlets have, and empty ones when time alone matters.
+//! The intake of a live run: cuts the input of its inlets into chunks, and emits empty chunks to advance time.
 //!
-//! While the workers are busy, messages gather in the inbox, and the next chunk takes them all. The intake waits for more only
-//! at a high rate. Nothing is taken in while a sink's list of unconfirmed outputs is full.
+//! While the workers are busy, messages accumulate in the inbox, and the next chunk takes them all. The intake lingers
+//! for more only at a high rate. It pauses while a sink's queue of unconfirmed outputs is full.
 //!
-//! Invariant: chunks are numbered without gaps, each is announced to [`DeliveryProgress`] before it is given, and after a stop only
-//! what was taken before is given.
+//! Invariants: chunks are numbered without gaps, and each is registered with [`DeliveryProgress`] before it is yielded.
+//! After a stop, only input that was already consumed is yielded.
 
 mod backlog;
 pub mod clocks;
@@ -61,16 +61,16 @@ use tickets::{Tickets, ends_backlog};
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
-/// About so many a line of a text has.
+/// The estimated size of a text line.
 pub(crate) const LINE_BYTES: usize = 64;
-/// Stands for an inlet where something came by none.
+/// The inlet index of input that has no endpoint.
 const NO_INLET: u32 = u32::MAX;
-/// How often it is looked whether tables are loaded.
+/// The poll interval while tables are loading.
 const LOAD_TICK: Duration = Duration::from_millis(25);
 /// How often units are polled while one waits for another.
 const WAIT_TICK: Duration = Duration::from_millis(100);
 
-/// Injected chunks that may wait.
+/// The maximum number of queued injected chunks.
 const INJECTED_LIMIT: usize = 1024;
 
 /// Returns whether the sinks can accept the outputs of another chunk.
@@ -123,7 +123,7 @@ pub struct LiveIntake {
     /// The idle timeout of each source.
     idle: Vec<Duration>,
     decoder: Arc<Decoder>,
-    /// Inputs of the plan.
+    /// The number of inputs in the plan.
     inputs: usize,
     state: Mutex<IntakeState>,
     clocks: Arc<Mutex<SourceClocks>>,
@@ -135,35 +135,36 @@ pub struct LiveIntake {
 struct IntakeState {
     sources: Vec<OpenSource>,
     merged: Option<Box<MergedSources>>,
-    /// Are they all it gets?
+    /// Whether the sources have been attached.
     is_attached: bool,
-    /// The inlet that is asked first.
+    /// The next inlet to poll.
     turn: usize,
     ready: VecDeque<(u32, ChunkBody)>,
-    /// Sources that see the records of the chunk before.
+    /// The sources that share the previous chunk's records and still need a clock chunk.
     clock_chunks: VecDeque<(u32, SharedClocks)>,
     seq: u64,
     wall: i64,
     carry_chains: Vec<TimeCarryChain>,
-    /// Where the sources stand behind the last chunk that was cut, as far as that is known before it is decoded.
+    /// The source positions after the last chunk that was cut, as far as they are known before decoding.
     position: LivePosition,
     /// By inlet, the last message that was cut into a chunk.
     taken: Vec<Receipt>,
-    /// Something has come since the last barrier.
+    /// Whether input has arrived since the last barrier.
     dirty: bool,
-    /// The last chunk that had input, if one had.
+    /// The last chunk that had input, or 0.
     last_input: u64,
-    /// Is there no room for outputs?
+    /// Whether the sinks are full.
     is_full: bool,
-    /// Is nothing taken in until there is room for state?
+    /// Whether intake is paused because the state is at its limit.
     rests: bool,
-    /// Is a chunk to be given though nothing comes: for operators to weigh their states, or to learn that tables are loaded?
+    /// Whether a chunk is needed even without input, so that operators measure their state or learn that tables are
+    /// loaded.
     owes_chunk: bool,
     load: TableLoad,
     backlogs: Backlogs,
     /// When the first snapshot messages arrived while tables were loading, in ns. All of them take effect at this time.
     snapshot_at: Option<i64>,
-    /// Has it begun to take in again, and not found out of all sources whether something waits there?
+    /// Whether intake has resumed and some sources have not yet been polled empty.
     is_reopened: bool,
     stopping: bool,
     ended: bool,
@@ -172,7 +173,8 @@ struct IntakeState {
 }
 
 impl IntakeState {
-    /// The place of what is cut next. Who injects events waits for what they cause, so these wait here until tables are loaded.
+    /// Returns the index of the next body to cut. Injected events stay queued until tables are loaded, because their
+    /// caller waits for the results.
     fn next_ready(&self) -> Option<usize> {
         let waits = self.load.is_under_way() && !self.stopping;
         self.ready.iter().position(|(_, body)| !(waits && matches!(body, ChunkBody::Injected { .. })))
@@ -187,10 +189,10 @@ struct MessageOrigin {
     is_routed: bool,
 }
 
-/// Clocks of a chunk that several sources see, known once it is decoded, when it came, and [`ends_untimed`].
+/// The clocks, arrival time and [`ends_untimed`] result of a chunk that several sources share. Set once it is decoded.
 type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<i64>, Option<bool>)>>;
 
-/// Sees to it that those who wait for clocks get some, whatever becomes of the decoding.
+/// Sets default clocks on drop, so that waiters are released even if decoding fails.
 struct ClockPromise(SharedClocks);
 
 impl Drop for ClockPromise {
@@ -331,7 +333,7 @@ impl LiveIntake {
     pub fn rest(&self, rests: bool) {
         {
             let mut state = self.state.lock();
-            // Operators weigh their states when a chunk comes.
+            // Operators measure their state only when a chunk arrives.
             state.owes_chunk |= rests;
             if std::mem::replace(&mut state.rests, rests) != rests {
                 self.hold(&mut state);
@@ -342,7 +344,7 @@ impl LiveIntake {
         self.parts.wakers.wake();
     }
 
-    /// Tells the clocks whether anybody takes what the sources have.
+    /// Informs the clocks whether intake is paused.
     fn hold(&self, state: &mut IntakeState) {
         let is_held = state.is_full || state.rests || state.tickets.rests || state.load.is_under_way();
         self.clocks.lock().hold(is_held);
@@ -388,7 +390,8 @@ impl LiveIntake {
                 return Some(LOAD_TICK);
             }
             let due = self.clocks.lock().next_tick(self.parts.clock.wall(), self.parts.clock.now());
-            // Without room for outputs nothing but a checkpoint is given; it has beats all the same.
+            // While the sinks are full, only checkpoint chunks are cut, but the intake stays registered with the
+            // ticker.
             let due = if state.is_full || state.tickets.are_awaited() { due.map(|_| Duration::MAX) } else { due };
             // A wait for a disconnected unit can end by time alone.
             let waits =
@@ -399,7 +402,7 @@ impl LiveIntake {
             let of_waits = (self.parts.routes.len() > 1).then_some(if waits { WAIT_TICK } else { Duration::MAX });
             due.into_iter().chain(of_waits).chain(self.checkpoint_due(&state)).min()
         };
-        // A run with checkpoints now and then has beats, though perhaps none now.
+        // A run with periodic checkpoints needs ticks, even if none is due now.
         let by_time = self.parts.checkpoints.as_ref().filter(|checkpoints| !checkpoints.is_at_end());
         let due = due.or_else(|| by_time.map(|_| Duration::MAX))?;
         if due.is_zero() {
@@ -408,7 +411,7 @@ impl LiveIntake {
         Some(due)
     }
 
-    /// In how long a barrier is due, if one is to come.
+    /// Returns the time until the next barrier is due, if one is needed.
     fn checkpoint_due(&self, state: &IntakeState) -> Option<Duration> {
         let checkpoints = self.parts.checkpoints.as_ref().filter(|_| !state.ended)?;
         let primary = self.member().and_then(|member| member.primary());
@@ -420,13 +423,13 @@ impl LiveIntake {
         (is_dirty || checkpoints.is_wanted_without_input()).then(|| checkpoints.due_in())?
     }
 
-    /// Puts a barrier behind a chunk that was cut, if one is due or this is the `last`.
+    /// Adds a barrier to a chunk if one is due or this is the `last` chunk.
     fn seal(&self, state: &mut IntakeState, chunk: &mut Chunk, last: bool) -> Option<BarrierPositions> {
         if self.member().is_some() {
             // Barriers have chunks of their own.
             return None;
         }
-        // Echoes of this chunk belong to it: a barrier stands behind all of them.
+        // Clock chunks belong to this chunk, so a barrier must follow all of them.
         let due = self.checkpoint_due(state).is_some_and(|due| due.is_zero()) && state.clock_chunks.is_empty();
         let checkpoints = self.parts.checkpoints.clone().filter(|of| due || last && of.is_wanted_at_end())?;
         chunk.barrier = checkpoints.begin(chunk.seq, last);
@@ -517,7 +520,7 @@ impl LiveIntake {
         state.ready.push_back((inlet, body));
     }
 
-    /// The frame of the next chunk.
+    /// Builds the header of the next chunk.
     fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
         let ticket = state.tickets.current.take();
         state.wall = ticket.as_ref().map_or_else(|| state.wall.max(self.parts.clock.wall()), |ticket| ticket.now);
@@ -540,7 +543,7 @@ impl LiveIntake {
         chunk
     }
 
-    /// The frame of the next chunk, which has the records of an endpoint.
+    /// Builds the header of the next chunk for the records of an endpoint.
     fn frame_of_records(
         &self,
         state: &mut IntakeState,
@@ -622,7 +625,7 @@ impl LiveIntake {
         let messages = Arc::new(messages);
         let decoding = self.decoding(&messages, is_routed, chunk.seq, state.wall);
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Messages(messages.clone()));
-        // The other sources see the same records: a chunk each that moves nothing but their clocks.
+        // Each other source that shares these records gets a chunk that only advances its clock.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
         if let Some(ClockPromise(shared)) = &owed {
             state.clock_chunks.extend(sources[1..].iter().map(|source| (*source, shared.clone())));
@@ -698,14 +701,14 @@ impl LiveIntake {
             decoded.chunk.sender.causes =
                 identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));
             clocks.lock().decoded_chunk(&decoded.chunk, ends_untimed(&decoded));
-            // Whoever waits for the time behind this chunk must not wait for this.
+            // Release the carry first, because `settle` may wait for the time after this chunk.
             drop(carry);
             settle(stand, seq);
             decoded
         }))
     }
 
-    /// A chunk that only moves the clock of a source that sees the same records as another.
+    /// Cuts a chunk that only advances the clock of a source that shares another's records.
     fn cut_clock_chunk(&self, state: &mut IntakeState, source: u32, shared: SharedClocks, now: Instant) -> PullResult {
         let mut chunk = self.frame(state, source, now);
         let stand = self.seal(state, &mut chunk, false);
@@ -713,7 +716,7 @@ impl LiveIntake {
         let clocks = self.clocks.clone();
         let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
-            // The chunk that owes them was pulled before and waits for nothing.
+            // This cannot deadlock: the chunk that sets the clocks was pulled earlier and waits for nothing.
             let (of_records, came, is_untimed) = shared.wait().clone();
             if let Some(clock) = of_records.last() {
                 clocks.lock().reached(source, *clock, came);
@@ -724,12 +727,12 @@ impl LiveIntake {
         }))
     }
 
-    /// An empty chunk: time has passed, or nothing follows. `last`: with a barrier.
+    /// Cuts an empty chunk, to advance time or end the input. `last` requests the final barrier.
     fn cut_time(&self, state: &mut IntakeState, end: bool, last: bool, now: Instant) -> PullResult {
         let active_source = self.clocks.lock().active_source(now);
         let mut chunk = Chunk { end, ..self.frame(state, active_source, now) };
         if state.position.sources.is_empty() && !end {
-            // A program of timers alone: the wall clock is its only source.
+            // A program with only timers has the wall clock as its only source.
             chunk.clocks.extend(chunk.now);
         }
         let stand = self.seal(state, &mut chunk, end || last);
@@ -784,7 +787,7 @@ impl LiveIntake {
             self.hold(&mut state);
         }
         if is_full {
-            // Outputs may wait for the next checkpoint, and then there is room.
+            // Checkpoints must continue, because they release held outputs and thereby make room.
             let is_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
             return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
         }
@@ -831,7 +834,7 @@ impl LiveIntake {
     }
 }
 
-/// Where the sources stand behind a chunk with a barrier, as far as it is known when the chunk is cut.
+/// The source positions after a barrier, as far as they are known when its chunk is cut.
 struct BarrierPositions {
     checkpoints: Option<Arc<Checkpoints>>,
     member: Option<Weak<Member>>,
@@ -843,7 +846,8 @@ struct BarrierPositions {
     readings: Arc<TopicReadings>,
 }
 
-/// The chunk is decoded, and all before it are or will be without waiting for this one.
+/// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
+/// to finish decoding.
 fn settle(stand: Option<BarrierPositions>, chunk: u64) {
     let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
         stand

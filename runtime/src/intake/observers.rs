@@ -1,4 +1,4 @@
-//! Collects what recordings need of each chunk: its input, its final header and its results, from all workers.
+//! Collects each chunk's input, final header and results from all workers for recordings.
 //!
 //! Invariants: the pipeline never waits for a recorder. A chunk that finds no room in the queue is dropped as a whole,
 //! and counted. Without a recorder, each call costs one atomic load.
@@ -23,7 +23,7 @@ use std::sync::{Arc, mpsc};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How far a recorder may be behind.
+/// The capacity of a recorder's queue.
 const QUEUE_BYTES: usize = 64 << 20;
 /// The estimated size of a result, or of a message without its payload.
 const ROW_BYTES: usize = 256;
@@ -58,7 +58,7 @@ impl From<&DeadRecord> for ObservedLetter {
     }
 }
 
-/// The pipeline before the first chunk of a recording.
+/// The pipeline's state before the first chunk of a recording.
 #[derive(Default)]
 pub(crate) struct ObservedStart {
     pub chunk: u64,
@@ -83,18 +83,18 @@ pub(crate) struct ObservedChunk {
     /// The indices of the messages that a keyed replica keeps.
     pub own_messages: Option<Vec<usize>>,
     pub lines: Vec<String>,
-    /// The lines for the answers to `.enrich`.
+    /// The recorded `.enrich` responses, as lines.
     pub answers: String,
     pub outputs: Vec<OutputRows>,
     pub dead: Vec<ObservedLetter>,
-    /// Its room in the queue.
+    /// The queue capacity that it occupies.
     pub permit: Option<OwnedSemaphorePermit>,
 }
 
 pub(crate) type ObservedChunks = UnboundedReceiver<ObservedChunk>;
 
 impl ObservedChunk {
-    /// Adds the part of a secondary, which is rendered.
+    /// Merges in the already rendered part from a secondary.
     fn merge(mut self, part: ObservedChunk) -> ObservedChunk {
         self.header = self.header.or(part.header);
         self.record_count += part.record_count;
@@ -133,12 +133,12 @@ impl ObservedChunk {
     }
 }
 
-/// Puts the parts of all workers together, and passes the chunks to a recorder.
+/// Merges the parts from all workers and passes complete chunks to a recorder.
 pub(crate) struct RecorderQueue {
     sender: UnboundedSender<ObservedChunk>,
     room: Arc<Semaphore>,
     missed: Option<u64>,
-    /// By worker, the parts of the chunks that another one has not completed.
+    /// Each worker's parts of the chunks that another worker has not completed.
     parts: Vec<VecDeque<ObservedChunk>>,
 }
 
@@ -168,7 +168,7 @@ impl RecorderQueue {
     }
 }
 
-/// Tells a worker to take part in a recording.
+/// A request for a worker to join a recording.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Observation {
     pub id: u64,
@@ -245,7 +245,7 @@ impl IntakeObservers {
         self.all.lock().retain(|observer| observer.observation.id != id);
     }
 
-    /// Notes the records of a chunk, which arrived at `now`. Messages must not be decoded yet.
+    /// Captures the records of a chunk, which arrived at `now`. Messages must not be decoded yet.
     pub fn show(&self, chunk: u64, count: impl Fn() -> u64, now: i64, records: impl Fn() -> ObservedRecords) {
         self.update(chunk, |observed| {
             observed.records = Some((records(), now));
@@ -253,7 +253,7 @@ impl IntakeObservers {
         });
     }
 
-    /// Adds to what each recording knows of a chunk that is not complete.
+    /// Updates an incomplete chunk in every active recording.
     pub(crate) fn update(&self, chunk: u64, change: impl Fn(&mut ObservedChunk)) {
         self.each(chunk, |observer| {
             observer.codecs.get_or_insert_with(|| observer.decoder.readings().save());
@@ -295,7 +295,7 @@ impl IntakeObservers {
     }
 }
 
-/// Shows the header of each chunk to the observers as the dataflow gets it.
+/// Passes each chunk's header to the observers as the dataflow receives it.
 pub(crate) struct ObservedIntake<I> {
     pub intake: Arc<I>,
     pub observers: Arc<IntakeObservers>,

@@ -1,4 +1,4 @@
-//! What the intake does for sources with partitions: it stores their positions, and passes on their clocks.
+//! Saves the positions of partitioned sources and forwards their clocks.
 
 use super::{IntakeState, LiveIntake, settle};
 use crate::delivery::progress::ChunkOrigin;

@@ -1,4 +1,4 @@
-//! Messages that came before and could not be used: by which way they come in again.
+//! Routes resubmitted dead letters and injected messages to their endpoints and sources.
 
 use crate::intake::{IntakeState, LiveIntake};
 use crate::source::OpenSource;
@@ -27,7 +27,7 @@ pub struct InjectionTarget {
 }
 
 impl LiveIntake {
-    /// Of the endpoints with the same connector as `first`, returns the one that reads a topic.
+    /// Returns the endpoint that reads a topic, among those with the same connector as `first`.
     fn inlet_of_topic(&self, state: &mut IntakeState, first: u32, topic: &Arc<str>) -> u32 {
         let connector = self.parts.connectors.get(first as usize);
         let mut endpoints = state.sources.iter_mut().zip(&self.parts.connectors);

@@ -1,4 +1,4 @@
-//! Publishes what decoders ask of senders, such as a Sparkplug rebirth.
+//! Publishes decoder requests to senders, such as a Sparkplug rebirth.
 
 use parking_lot::Mutex;
 use rarog_connectors::connector::MessageSource;
@@ -6,7 +6,7 @@ use rarog_dataflow::rt::DecodedChunk;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// A topic gets one reply in this time, in which the sender can act on it.
+/// The minimum interval between replies on a topic, which gives the sender time to act.
 const REPLY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The topics that had a reply within the interval.
@@ -16,7 +16,7 @@ pub(super) struct Replies(Mutex<RecentReplies>);
 #[derive(Default)]
 struct RecentReplies {
     topics: HashSet<String>,
-    /// The same, oldest first.
+    /// The same topics with their send times, oldest first.
     sent: std::collections::VecDeque<(Instant, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! What the intake does for tables: it waits for their first rows, and makes chunks of refreshes.
+//! Table support in the intake: waits for initial rows, and cuts refreshes into chunks.
 
 use super::loading::LoadSign;
 use super::{IntakeState, LiveIntake, ObservedRecords, settle};
@@ -21,7 +21,7 @@ impl LiveIntake {
         Some(self.state.lock().sources.get(inlet)?.polled()?.polled.state())
     }
 
-    /// An inlet has given these while tables are loaded.
+    /// Updates the load state with the bodies that an inlet has yielded.
     pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[&ChunkBody], now: Instant) {
         let has_snapshot = |body: &&ChunkBody| matches!(body, ChunkBody::Messages(MessageBatch { messages, .. }) if messages.iter().any(|of| of.is_snapshot));
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
@@ -46,7 +46,7 @@ impl LiveIntake {
                     source.table, source.limit
                 ));
             }
-            // Other inlets have their turn, and a chunk lets go on what lookups hold.
+            // Admit the other inlets, and force a chunk that releases the events buffered by lookups.
             (state.owes_chunk, state.dirty) = (true, true);
             self.hold(state);
         }
@@ -72,7 +72,8 @@ impl LiveIntake {
         }
     }
 
-    /// The sources that keep no run alive: polled ones, unless there are no others and one of them is meant to be watched.
+    /// Returns the sources that do not keep a run alive: the polled ones, unless all sources are polled and the run is
+    /// meant to watch them.
     pub(super) fn passive_sources(state: &IntakeState, has_timers: bool) -> Vec<u32> {
         let polled: Vec<&PolledTable> = state.sources.iter().filter_map(OpenSource::polled).collect();
         let is_watched =
@@ -80,7 +81,7 @@ impl LiveIntake {
         if is_watched || state.load.is_under_way() { Vec::new() } else { polled.iter().map(|of| of.source).collect() }
     }
 
-    /// A part of a refresh is decoded at once: what follows it depends on what it had.
+    /// Cuts a part of a refresh and decodes it immediately, because the next part depends on its contents.
     pub(super) fn cut_refresh(
         &self,
         state: &mut IntakeState,
@@ -95,7 +96,7 @@ impl LiveIntake {
         self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
         let stand = self.seal(state, &mut chunk, false);
         let OpenSource::Polled(polled) = &mut state.sources[inlet as usize] else {
-            unreachable!("it has given the part")
+            unreachable!("only polled sources yield refresh parts")
         };
         let decoded = polled.decode(chunk, &part);
         self.parts.observers.show(

@@ -83,11 +83,11 @@ fn own_messages_behind_those_of_others_are_asked_for() {
     )))]);
     woken.store(false, Ordering::Release);
     assert!(matches!(intake.pull(), PullResult::Pending));
-    assert!(woken.load(Ordering::Acquire), "the source tells only of what comes to nothing");
+    assert!(woken.load(Ordering::Acquire), "sources wake only when an empty buffer gets input");
     assert!(matches!(intake.pull(), PullResult::Chunk(_)));
 }
 
-/// A source that gives one message at a time.
+/// A source that yields one message per call.
 struct TwoMessages(AtomicUsize);
 
 impl MessageSource for TwoMessages {
@@ -111,7 +111,7 @@ impl MessageSource for TwoMessages {
     }
 }
 
-/// A source that has nothing, and notes that it was closed.
+/// An empty source that records whether it was closed.
 struct Closable(Arc<AtomicBool>);
 
 impl MessageSource for Closable {

@@ -1,6 +1,6 @@
-//! The thread that wakes pipelines for which time alone matters: timers, and sources that have fallen silent.
+//! The thread that wakes pipelines for timers and idle timeouts.
 //!
-//! One for all of a process. It costs nothing for a pipeline that has neither.
+//! There is one per process. A pipeline with neither costs nothing.
 
 use crate::intake::LiveIntake;
 use parking_lot::{Condvar, Mutex};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Shortest and longest time between two looks.
+/// The minimum and maximum intervals between checks of an intake.
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(1);
 
@@ -19,7 +19,7 @@ struct Ticker {
 }
 
 struct Schedule {
-    /// By when they are looked at next; the numbers keep those of one moment apart.
+    /// The intakes by their next check time. A sequence number breaks ties.
     looks: BTreeMap<(Instant, u64), Weak<LiveIntake>>,
     last_number: u64,
     has_thread: bool,
@@ -32,7 +32,7 @@ static TICKER: Ticker = Ticker {
 
 /// Registers an intake to be woken for timers and idle timeouts until it ends.
 pub fn look_after(intake: &Arc<LiveIntake>) {
-    // One that has no beat never will.
+    // An intake that needs no ticks now never will.
     let Some(due) = intake.next_tick() else { return };
     let mut schedule = TICKER.schedule.lock();
     schedule.add(due, Arc::downgrade(intake));
@@ -66,7 +66,7 @@ impl Ticker {
             }
             let intake = next.remove();
             drop(schedule);
-            // Without the lock: a pipeline that is woken takes its own.
+            // The schedule lock is released here, because waking a pipeline takes the pipeline's lock.
             let due = intake.upgrade().filter(|intake| !intake.is_over()).and_then(|intake| intake.next_tick());
             schedule = self.schedule.lock();
             if let Some(due) = due {

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The shortest time between two requests for little input. Each chunk costs several messages between the members.
+/// The minimum interval between requests for small chunks. Each chunk costs several messages between the members.
 const LINGER: Duration = Duration::from_millis(10);
 /// A chunk with this many records is worth that cost.
 const MANY_RECORDS: usize = 512;
-/// Requests that may be open for each thread.
+/// The maximum number of pending requests per thread.
 const REQUESTS_PER_THREAD: usize = 2;
 
 #[derive(Default)]
@@ -32,9 +32,9 @@ pub(super) struct Tickets {
     is_barrier_requested: bool,
     /// The ticket of the chunk that is being cut.
     pub current: Option<ChunkTicket>,
-    /// When more input is taken, if there was little the last time.
+    /// The end of the linger period after a small chunk.
     lingers_until: Option<Instant>,
-    /// What the primary was last told.
+    /// The status last sent to the primary.
     status: MemberStatus,
     progress: Option<Vec<Option<ToldProgress>>>,
     /// The sources that are too far ahead of another one.
@@ -47,7 +47,7 @@ pub(super) struct Tickets {
     has_warned: Arc<AtomicBool>,
 }
 
-/// The part of a report whose change the sequencer must learn at once.
+/// The part of a report whose changes must reach the sequencer immediately.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct ToldProgress {
     state: UnitState,
@@ -62,7 +62,7 @@ impl ToldProgress {
 }
 
 impl Tickets {
-    /// Returns whether a ticket will come, and wake the intake.
+    /// Returns whether a ticket is pending. Its arrival wakes the intake.
     pub fn are_awaited(&self) -> bool {
         self.is_time_requested || !self.requested.is_empty()
     }
@@ -101,7 +101,7 @@ impl LiveIntake {
                     partitions::save(&mut state);
                     let positions = self.positions(&state, state.tickets.has_ended);
                     self.send_status(&mut state, member);
-                    // It waits for the chunks before it, which other threads may still be decoding.
+                    // Unlock, because `settle` waits for earlier chunks, which other threads may still be decoding.
                     parking_lot::MutexGuard::unlocked(&mut state, || settle(Some(positions), chunk));
                 }
                 ChunkOrder::Rest(rests) => {
@@ -126,7 +126,7 @@ impl LiveIntake {
                 later = self.request(&mut state, member, now);
             }
         }
-        // The other threads have to learn of it too.
+        // Wake the other threads so that they see the end too.
         self.parts.wakers.wake();
         PullResult::End
     }
@@ -314,7 +314,7 @@ impl LiveIntake {
             primary.begin_checkpoint(chunk.seq);
         }
         if state.position.sources.is_empty() && !chunk.end {
-            // A program of timers alone: the wall clock is its only source.
+            // A program with only timers has the wall clock as its only source.
             chunk.clocks.extend(chunk.now);
         }
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);

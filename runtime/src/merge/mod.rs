@@ -5,8 +5,7 @@
 //!                                     ├─► the oldest first ─► (sort) ─► mixed chunk ─► decoder
 //! file b ─► records with their times ─┘
 //! ```
-//! Invariant: the records of one file keep their order unless they are sorted, and of equal times the earlier file's
-//! come first.
+//! Invariant: the records of one file keep their order unless they are sorted. Ties go to the earlier file.
 
 mod sort;
 
@@ -31,7 +30,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// The bytes of a file.
 pub trait ByteSource {
-    /// Returns [`NextPiece::Quiet`] if the file may still grow. Other files do not wait for it then.
+    /// Returns [`NextBlock::Idle`] if the file may still grow. Other files then do not wait for it.
     fn next_piece(&mut self) -> io::Result<NextPiece>;
 }
 
@@ -46,10 +45,10 @@ pub struct MergedFile<S> {
     pub source: S,
     name: Arc<str>,
     cutter: ChunkCutter,
-    /// Known with the first records.
+    /// Set when the first records are read.
     pub file: Option<Arc<SourceFile>>,
     records: VecDeque<TimedRecord>,
-    /// Their times, while no merge has them.
+    /// The times of `records`, unless they are lent to a merge.
     times: VecDeque<RecordTime>,
     /// The time of the last record that was merged.
     time: i64,
@@ -63,7 +62,7 @@ impl<S> MergedFile<S> {
         self.records.is_empty() && self.cutter.is_empty()
     }
 
-    /// Returns the position of its next record. The caller adds what identifies the file.
+    /// Returns the position of the next record. The caller fills in the file's identity.
     pub fn progress(&self) -> FileProgress {
         let next = self.records.front().map(|record| (record.source.position, record.source.batch));
         let (offset, batch) = next.unwrap_or((self.cutter.position(), self.batch));
@@ -76,7 +75,7 @@ pub struct FileMerge<S> {
     timer: RecordTimer,
     /// Whether the files replace all sources of the program.
     replaces_sources: bool,
-    /// With `false`, the files are parts of one that follow each other, and are read in turn.
+    /// If `false`, the files are consecutive parts of one input, and are read in sequence.
     pub by_time: bool,
     /// Receives the notes on detected formats.
     say: Box<dyn Fn(&str) + Send + Sync>,
@@ -143,7 +142,7 @@ impl<S: ByteSource> FileMerge<S> {
         Ok(records)
     }
 
-    /// Reads the files that have no record at hand, and returns whether any has one.
+    /// Refills the files that have no buffered records, and returns whether any file has a record.
     fn offer(&mut self, merge: &mut UnitMerge) -> Result<bool, InputError> {
         let units = merge.units.iter_mut().enumerate();
         for (index, unit) in units.filter(|(_, unit)| unit.times.is_empty() && unit.state.is_behind()) {
@@ -184,7 +183,7 @@ impl<S: ByteSource> FileMerge<S> {
     }
 }
 
-/// The records of files that end.
+/// The merged or sorted records of finite files.
 pub enum OrderedRecords<S> {
     Merged(Box<FileMerge<S>>),
     Sorted(SortedRecords),

@@ -13,9 +13,9 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The memory that the records of one run take.
+/// The memory budget of one run.
 pub(super) const RUN_BYTES: usize = 64 << 20;
-/// What a record costs beside its text.
+/// The memory overhead per record.
 const RECORD_OVERHEAD_BYTES: usize = 2 * size_of::<TimedRecord>();
 
 pub struct SortedRecords {

@@ -1,4 +1,5 @@
-//! Decides for a chunk how disconnected and ended sources count, which depends on the sources that they meet.
+//! Decides how disconnected and ended sources affect a chunk's watermarks, based on the sources with which they share
+//! operators.
 
 use super::{InputRelations, UnitRank, UnitState};
 use crate::wiring::{SourceEndpoint, Wiring};
@@ -13,9 +14,9 @@ use std::time::Instant;
 #[derive(Clone, Debug, Default)]
 pub struct SourceGraph {
     pub relations: InputRelations,
-    /// By source.
+    /// The connector of each source.
     pub connectors: Vec<Arc<str>>,
-    /// By source, its connector and topic.
+    /// The display name of each source: its connector and topic.
     pub names: Vec<String>,
     /// The sources that fetch whole tables. They are never behind.
     pub polled: Vec<u32>,
@@ -25,7 +26,7 @@ pub struct SourceGraph {
     pub session_ranks: BTreeMap<Arc<str>, UnitRank>,
 }
 
-/// Input that waits for a unit which is behind.
+/// Input that is blocked by a lagging unit.
 #[derive(Clone, Debug)]
 pub struct InputWait {
     pub since: Instant,
@@ -41,7 +42,7 @@ impl fmt::Display for InputWait {
     }
 }
 
-/// `plant (sensors/#)`.
+/// Formats a unit's name, such as `plant (sensors/#)`.
 pub fn unit_name(connector: &str, topic: &str) -> String {
     if topic.is_empty() { connector.into() } else { format!("{connector} ({topic})") }
 }
@@ -114,8 +115,8 @@ impl SourceGraph {
         (0..marks.len()).max_by_key(rank).unwrap_or(0) as u32
     }
 
-    /// Lets ended sources keep pace with their partners, so that their last results are not late where they meet.
-    /// Returns the value of `Chunk::follows` for a chunk of the source `own`.
+    /// Advances ended sources with their partners, so that their last results are not late at shared operators. Returns
+    /// the value of `Chunk::follows` for a chunk of the source `own`.
     pub fn follow_ended(&self, own: u32, states: &[UnitState], marks: &mut [IdleClock]) -> Option<Vec<i64>> {
         let mut follows = None;
         for source in (0..states.len()).filter(|source| states[*source] == UnitState::Ended) {

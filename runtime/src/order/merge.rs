@@ -20,7 +20,7 @@ pub struct RecordTime {
 }
 
 impl RecordTime {
-    /// Such a record goes with its predecessor.
+    /// A record without a time, which is released with its predecessor.
     pub const NONE: RecordTime = RecordTime::at(NEVER);
 
     pub const fn at(time: i64) -> RecordTime {
@@ -51,7 +51,7 @@ impl UnitRank {
     }
 }
 
-/// What the units have in common whose records can share a chunk.
+/// The common properties of units whose records can share a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitClass {
     pub sources: Vec<u32>,
@@ -65,29 +65,29 @@ pub struct UnitClass {
 pub struct Unit {
     pub class: usize,
     pub rank: UnitRank,
-    /// Applies after the records at hand.
+    /// The state after the buffered records.
     pub state: UnitState,
-    /// Whether its records stay where they are.
+    /// Whether its records are withheld.
     pub is_paused: bool,
-    /// The records at hand.
+    /// The times of the buffered records.
     pub times: VecDeque<RecordTime>,
-    /// The unit that kept its next record back in the last round.
+    /// The unit that blocked its next record in the last round.
     pub held_by: Option<usize>,
     /// The highest time of its released records.
     pub(super) clock: i64,
-    /// The time of the last of them that had one.
+    /// The time of the last released record that had one.
     last: i64,
-    /// Its place among all units by rank.
+    /// Its index in rank order.
     pub(super) place: usize,
 }
 
 impl Unit {
-    /// Returns its state including the records at hand.
+    /// Returns the state, counting buffered records as a backlog.
     pub fn overall_state(&self) -> UnitState {
         if self.times.is_empty() { self.state } else { self.state.min(UnitState::Backlog) }
     }
 
-    /// Returns the time by which it takes part in the merge, unless nothing waits for it.
+    /// Returns the unit's merge key, or `None` if nothing has to wait for it.
     pub fn front(&self) -> Option<i64> {
         let unread = self.state.is_behind().then(|| self.last.max(NEVER + 1));
         self.times.front().map(|time| time.first).or(unread)
@@ -104,12 +104,12 @@ impl Unit {
 pub struct Pick {
     pub unit: usize,
     pub time: RecordTime,
-    /// The clock of its unit before it.
+    /// The unit's clock before this record.
     pub(super) before: i64,
 }
 
 impl Pick {
-    /// Returns the clock of its unit after it.
+    /// Returns the unit's clock after this record.
     pub fn clock(&self) -> i64 {
         self.before.max(self.time.highest)
     }
@@ -121,9 +121,9 @@ pub struct UnitMerge {
     pub classes: Vec<UnitClass>,
     /// While set, only units of one endpoint are related. Tables load in this way.
     pub isolates_endpoints: bool,
-    /// By class, those that it shares an operator with.
+    /// For each class, the classes with which it shares an operator.
     related: Vec<Vec<usize>>,
-    /// By class, a number that is equal for those that are related directly or through others.
+    /// The connected component of each class under that relation.
     pub(super) components: Vec<usize>,
     by_rank: Vec<usize>,
 }

@@ -20,10 +20,10 @@ pub use runs::{ClockBounds, ClockRule, Regrouping, Run};
 
 use serde::{Deserialize, Serialize};
 
-/// What is known about the records that a unit has yet to deliver. A source has the first of its units' states.
+/// The state of a unit's undelivered records. A source has the minimum of its units' states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum UnitState {
-    /// It may have a backlog. `is_overdue`: for longer than its idle timeout.
+    /// The unit may have a backlog. `is_overdue` is set once it has been disconnected for longer than its idle timeout.
     Disconnected {
         is_overdue: bool,
     },
@@ -38,7 +38,7 @@ impl UnitState {
         self <= UnitState::Backlog
     }
 
-    /// Returns whether its clock counts for that of its source.
+    /// Returns whether the unit's clock contributes to its source's clock.
     pub fn is_active(self) -> bool {
         self <= UnitState::CaughtUp
     }

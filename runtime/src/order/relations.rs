@@ -5,7 +5,7 @@
 use rarog_lang::plan::{AggregateFn, Distribution, Expr, Node, NodeId, Op, Plan, Window};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the results of an operator depend on, beyond the records and their times.
+/// How an operator's results depend on the order of its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OrderNeed {
     Nothing,
@@ -32,11 +32,11 @@ pub struct InputRelations {
     sets_of: Vec<Vec<usize>>,
     /// By source, the highest need of the operators that it feeds.
     needs: Vec<OrderNeed>,
-    /// Disjoint.
+    /// The groups are disjoint.
     pub groups: Vec<OrderedGroup>,
 }
 
-/// What is certain about the order of a node's output, however its units were interleaved.
+/// The guaranteed order of a node's output, regardless of how its units were interleaved.
 #[derive(Clone)]
 enum OutputOrder {
     Unknown,
@@ -47,7 +47,7 @@ enum OutputOrder {
 }
 
 impl InputRelations {
-    /// `polled` are the sources that fetch whole tables, which have no place in the order of others.
+    /// Analyzes a plan. `polled` lists the sources that fetch whole tables, which are not ordered relative to others.
     pub fn new(plan: &Plan, sources: usize, polled: &[u32]) -> InputRelations {
         let mut relations = InputRelations {
             sets_of: vec![Vec::new(); sources],
@@ -96,7 +96,7 @@ impl InputRelations {
                 OrderNeed::Ties | OrderNeed::Arrival => relations.add_group(group),
             }
         }
-        // An operator orders its ties either all by unit or all as merged.
+        // An operator must break all ties the same way: by unit or in merge order.
         while let Some(index) =
             splittable.iter().position(|group| group.sources.iter().any(|source| relations.group_of(*source).is_some()))
         {
@@ -124,7 +124,8 @@ impl InputRelations {
         self.groups.push(group);
     }
 
-    /// Returns whether two sources feed the same stateful operator. For one source, this is about its own units.
+    /// Returns whether two sources feed the same stateful operator. If they are the same source, this applies to its
+    /// units.
     pub fn share_operator(&self, one: u32, other: u32) -> bool {
         self.sets_of.get(one as usize).is_some_and(|sets| sets.iter().any(|set| self.sets[*set].contains(&other)))
     }

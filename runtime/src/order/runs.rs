@@ -18,7 +18,7 @@ pub enum ClockRule {
     Slowest,
     /// Rows are never late, so only units that are behind count.
     Table,
-    /// A session with several topics. Its next record says nothing about the clocks of the others.
+    /// A session with several topics. Its next record does not bound the clocks of the other topics.
     PerTopic,
 }
 
@@ -27,13 +27,13 @@ pub enum ClockRule {
 pub enum Regrouping {
     #[default]
     Never,
-    /// Operators order records by time. Those that are further out of order than `tolerance` may be late, and stay.
+    /// Operators order records by time. Records more than `tolerance` out of order may be late, and are not moved.
     ByClass { tolerance: i64, keeps_ties: bool },
     /// Operators order ties by [`ClockBounds::partition`], so a chunk has one unit.
     ByUnit,
 }
 
-/// What a merge has found out about the clocks of a chunk.
+/// The bounds that a merge imposes on a chunk's clocks.
 #[derive(Clone, Debug, Default)]
 pub struct ClockBounds {
     /// Its clocks must not exceed this time.
@@ -62,21 +62,21 @@ pub struct Run {
     pub bounds: ClockBounds,
     /// The highest time of its records.
     pub highest: i64,
-    /// The lowest clock of their units as of them.
+    /// The lowest unit clock at any of its records.
     lowest: i64,
 }
 
-/// What the units of a source have in common.
+/// The combined progress of a source's units.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceProgress {
     pub state: UnitState,
     /// The highest time of its released records.
     pub reached: i64,
-    /// No unit that counts has an earlier record in order.
+    /// A lower bound on the next in-order record of every active unit.
     pub limit: i64,
-    /// The lowest time by which one of its units takes part in the merge.
+    /// The lowest merge key of its units.
     pub front: Option<i64>,
-    /// Whether it has records at hand that bound its clock.
+    /// Whether it has buffered records that bound its clock.
     has_records: bool,
 }
 
@@ -106,7 +106,7 @@ impl UnitMerge {
         all
     }
 
-    /// Releases the records that can go, in runs of at most `rows`.
+    /// Releases all unblocked records, in runs of at most `rows`.
     pub fn runs(&mut self, rows: usize, sources: usize) -> Vec<Run> {
         let mut picks = self.pick(rows, usize::MAX);
         let component = |pick: &Pick| self.components[self.units[pick.unit].class];
@@ -138,7 +138,7 @@ impl UnitMerge {
         runs
     }
 
-    /// Sets the bounds of a run from the progress after it, and moves that progress before it.
+    /// Sets a run's bounds from the progress after it, then rewinds that progress to before the run.
     fn bound(&self, run: &mut Run, later: &mut [SourceProgress]) {
         let class = &self.classes[run.class];
         let partners = || {
@@ -164,7 +164,7 @@ impl UnitMerge {
         }
     }
 
-    /// Moves the records of one component together, as far as no result depends on it.
+    /// Groups the records of one component into longer runs, where that cannot change results.
     fn regroup(&self, picks: &mut [Pick]) {
         let class = |pick: &Pick| self.units[pick.unit].class;
         let component = self.components[class(&picks[0])];
@@ -184,7 +184,8 @@ impl UnitMerge {
                 let mut next = 0;
                 while next < picks.len() {
                     let end = next + picks[next..].iter().take_while(|pick| pick.unit == picks[next].unit).count();
-                    // The first record of a streak brings all clocks to where the merge is, and the last streak may continue.
+                    // Keep such streaks in place: a streak's first record advances all clocks to the merge position,
+                    // and the last streak may continue.
                     if picks[next..end].iter().filter(|pick| stays(pick)).count() > 0 || end == picks.len() {
                         picks[start..next].sort_by_key(|pick| {
                             let rank = &self.units[pick.unit].rank;

@@ -1,4 +1,4 @@
-//! The merge against a sort, and the rules for units that are behind.
+//! Compares the merge with a sort, and tests the rules for lagging units.
 
 use super::*;
 use crate::checkpoint::simulation::world::ScheduleRandom;
@@ -111,7 +111,7 @@ fn relations(streams: &str) -> InputRelations {
 #[test]
 fn operators_that_need_order_group_their_sources() {
     let window = "merge(A, B) .partition_by(k) .window(1s)";
-    // `Some(true)`: `out_of_order` is a way out.
+    // `Some(true)` means that `out_of_order` would lift the grouping.
     for (stream, expected) in [
         (format!("{window} .aggregate(s: sum(v))"), None),
         (format!("{window} .aggregate(s: sum(v)) .remember(p: prev(s))"), None),

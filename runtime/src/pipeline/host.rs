@@ -62,15 +62,16 @@ pub(super) struct HostParts {
 pub struct PipelineHost {
     parts: HostParts,
     observer: OnceLock<Arc<dyn OutputObserver>>,
-    /// The checkpoints of a run on files record the length of the dead-letter file, so letters wait for their chunk.
+    /// Dead letters held until their chunk completes, because checkpoints of a file run record the dead-letter file's
+    /// length.
     held_letters: Mutex<BTreeMap<u64, Vec<DeadRecord>>>,
-    /// Dead letters that may still be in the file's buffer.
+    /// Whether dead letters may still be in the file's buffer.
     unwritten: AtomicBool,
-    /// Something could not be written: nothing is sent or completed any more.
+    /// Set after a write failure. Nothing is sent or completed after that.
     failed: AtomicBool,
 }
 
-/// What a host needs for checkpoints.
+/// The host's checkpoint dependencies.
 pub struct HostCheckpointing {
     pub checkpoints: Arc<Checkpoints>,
     /// Standard output, unless several pipelines share it.
@@ -109,7 +110,7 @@ impl PipelineHost {
 
     /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
     fn store(&self, seq: u64, states: OperatorStates, pause: SnapshotPause) -> Result<(), OutputLoss> {
-        // Before the flush: an output that the outbox has already written off must be among the flushed dead letters.
+        // Read the outbox before flushing, so that any output it has already dropped is among the flushed dead letters.
         let sinks = self.connectors().map(|ends| ends.undelivered(seq)).unwrap_or_default();
         let mut state = CompletedState { states, pause, sinks, ..CompletedState::default() };
         let Some(storing) = &self.parts.storing else {
@@ -169,7 +170,7 @@ impl PipelineHost {
         self.unwritten.store(true, Ordering::Release);
     }
 
-    /// Writes the dead letters so far. If that fails, so does the pipeline, and the result is `false`.
+    /// Flushes the dead letters. On error, fails the pipeline and returns `false`.
     pub(crate) fn flush_dead_letters(&self) -> bool {
         self.parts.context.dead.flush().map_err(|error| self.fail(&error.into())).is_ok()
     }
@@ -179,7 +180,7 @@ impl PipelineHost {
         self.connectors().map_or(0, |ends| ends.sent.load(Ordering::Relaxed))
     }
 
-    /// Sends and counts what a chunk has caused, and reports the chunk as completed.
+    /// Sends and counts a chunk's outputs, and reports the chunk as completed.
     fn deliver(&self, completed: &CompletedChunk, states: Option<OperatorStates>) -> Result<(), OutputLoss> {
         let seq = completed.chunk.seq;
         match &self.parts.ends {
@@ -219,7 +220,7 @@ impl Host for PipelineHost {
         if !self.failed.load(Ordering::Acquire)
             && let Err(loss) = self.deliver(&completed, states)
         {
-            // The chunk's messages are not acknowledged: they come again when there is room on the disk.
+            // The chunk's messages stay unacknowledged, so they are redelivered to the next run.
             self.fail(&loss);
         }
         self.parts.recorders.completed(&completed, |id, part| {

@@ -1,4 +1,4 @@
-//! What a pipeline on several workers or threads tells about them.
+//! Status and control methods of a pipeline that runs on several workers.
 
 use super::LivePipeline;
 use crate::distributed::{Member, Primary, WorkerShare};
@@ -20,7 +20,7 @@ impl LivePipeline {
         self.primary().map(|(member, primary)| primary.shares(member, self)).unwrap_or_default()
     }
 
-    /// Returns what keeps another worker from its part of the pipeline.
+    /// Returns why a secondary is stalled, if one is.
     pub fn trouble_of_secondaries(&self) -> Option<String> {
         self.primary().and_then(|(member, primary)| primary.trouble(member))
     }

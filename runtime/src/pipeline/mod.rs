@@ -1,4 +1,4 @@
-//! One pipeline of a live run, from its opening to its end.
+//! The lifecycle of one pipeline in a live run.
 
 pub mod host;
 mod members;
@@ -55,9 +55,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
-/// How often it is looked whether a wait is over.
+/// The poll interval of blocking waits.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long an end may take to say goodbye when nothing is left to do.
+/// The timeout for closing an idle endpoint gracefully.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// A pipeline whose sources and sinks are open or opening.
@@ -83,7 +83,7 @@ pub struct LivePipeline {
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
     member: Option<Arc<Member>>,
     notice: Option<ChangeHook>,
-    /// Does it go on from a checkpoint?
+    /// Whether the pipeline resumed from a checkpoint.
     is_resumed: bool,
     is_paused: bool,
     pub(crate) clock: Clock,
@@ -260,7 +260,8 @@ impl LivePipeline {
         watch: ConnectionWatch,
         options: PipelineOptions,
     ) -> Result<(), PipelineError> {
-        // Also while the sinks are waited for: what waits at brokers must not come late because time has run on.
+        // Mark the sources as connecting while the sinks connect, so that their clocks do not advance past queued
+        // messages.
         let unheard: Vec<u32> = sources.iter().flat_map(|end| &end.routes).map(|route| route.source).collect();
         self.intake.connected(&unheard, &ConnectionState::Connecting);
         let this = self.clone();
@@ -273,7 +274,7 @@ impl LivePipeline {
             }
             match this.open_sources(sources, &places, &watch, &options) {
                 Ok(sources) => {
-                    // Before anything can be read, so that nothing is acknowledged to nobody.
+                    // Connect before reading starts, so that no acknowledgement is dropped.
                     this.progress.connect(sources.iter().map(OpenSource::messages).collect());
                     this.intake.attach(sources);
                     if let Some(notice) = &options.notice {
@@ -315,7 +316,7 @@ impl LivePipeline {
         self.sinks.iter().filter(|open| !open.is_retired)
     }
 
-    /// Removes what servers hold for the sources; false if the run is stopped before, or it takes too long.
+    /// Removes the sources' server-side sessions. Returns `false` on a stop or timeout.
     fn forget(&self, sources: &[SourceEndpoint], options: &PipelineOptions) -> bool {
         let mut left = options.connect_timeout;
         sources.iter().all(|end| {
@@ -350,7 +351,7 @@ impl LivePipeline {
                 position: place.cloned().unwrap_or_default(),
                 plan: self.plan.clone(),
                 say: watch.speaker().into(),
-                // Whoever reads a text holds the intake, which a failure stops: it is told from another thread.
+                // Report from another thread: the reader holds the intake lock, which stopping the pipeline needs.
                 failed: Box::new(move |error| {
                     let of_text = of_text.clone();
                     thread::spawn(move || of_text.fail(error.into()));
@@ -365,7 +366,7 @@ impl LivePipeline {
                 notice: watch.notice_hook(format!("{what} (in)")),
             };
             let source = OpenSource::open(end, start, hooks, self.intake.decoder())?;
-            // Files and those that others connect to have no connection whose state could be told.
+            // Files and listeners report no connection state, so mark them as connected.
             if source.polled().is_none() && source.messages().is_none_or(|source| source.listens_on().is_some()) {
                 self.intake.connected(&sources, &ConnectionState::Connected);
             }
@@ -377,7 +378,7 @@ impl LivePipeline {
         sources.into_iter().map(open).collect()
     }
 
-    /// Tells the clocks of these sources, too, when their connection comes and goes.
+    /// Wraps a state hook so that it also updates these sources' clocks.
     fn tell_clocks(&self, sources: Vec<u32>, hook: StateHook) -> StateHook {
         let intake = Arc::downgrade(&self.intake);
         Box::new(move |state| {
@@ -634,17 +635,17 @@ impl LivePipeline {
         }
     }
 
-    /// The pipeline is to stop: waits until the thread that opens its inlets has noticed.
+    /// Joins the thread that opens the sources. A stop must have been requested.
     fn end_connecting(&self) {
         let thread = self.connecting.lock().take();
-        // One that has panicked has opened nothing.
+        // If the thread panicked, it has opened nothing.
         _ = thread.map(JoinHandle::join);
     }
 
     /// Shuts down after the dataflow has ended: waits for confirmations until the optional `deadline`, acknowledges,
     /// and closes the endpoints.
     pub fn close(&self, deadline: Option<Instant>) {
-        // It may have failed before its inlets were attached.
+        // The pipeline may have failed before its inlets were attached.
         self.intake.stop();
         // A run that is stopped leaves its outputs to the next one instead.
         if deadline.is_none() && !self.context.stop.is_requested() {
@@ -679,7 +680,7 @@ impl LivePipeline {
         }
     }
 
-    /// The last checkpoint is stored: sends what it has, and says in it what is delivered.
+    /// Sends the outputs of the final checkpoint, then marks them as delivered in it.
     fn deliver_rest(&self, flush: impl Fn(&dyn Sink)) -> Result<(), PipelineError> {
         let outboxes = || self.sinks.iter().filter_map(|open| Some((&*open.sink, open.outbox.as_ref()?)));
         for (sink, outbox) in outboxes() {
@@ -759,7 +760,7 @@ fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeSc
     }
 }
 
-/// Tells sources to sort, and sinks where the run resumes.
+/// Enables sorting in the sources, and passes the resume point to the sinks.
 fn prepare_files(
     name: &str,
     wiring: &mut Wiring,
@@ -785,7 +786,7 @@ fn prepare_files(
     Ok(())
 }
 
-/// What a checkpoint says beside the states of the operators.
+/// Collects the output files whose lengths checkpoints record.
 fn storing(
     wiring: &Wiring,
     checkpoints: Option<Arc<Checkpoints>>,
@@ -798,7 +799,7 @@ fn storing(
     })
 }
 
-/// Where it is noted why the pipeline fails, also if results cannot be brought to the disk.
+/// Creates the pipeline's failure slot, which also receives output sync errors.
 fn failure(
     context: &RunContext,
     options: &PipelineOptions,
@@ -822,7 +823,7 @@ fn failure(
     failure
 }
 
-/// Sees to it that sources and sinks hear of every checkpoint that is stored, as does who wants to know of changes.
+/// Registers a callback that notifies sources, sinks and the change hook of each stored checkpoint.
 fn tell_of_stored(
     checkpoints: &Checkpoints,
     progress: Arc<DeliveryProgress>,
@@ -849,12 +850,12 @@ fn tell_of_stored(
         if let Some(notice) = &notice {
             notice();
         }
-        // Somebody may wait for the next one.
+        // The intake may be waiting to start the next checkpoint.
         wakers.wake();
     }));
 }
 
-/// Ends the intake when the pipeline is to stop, and the pipeline when the run is.
+/// Propagates stop requests from the run to the pipeline, and from the pipeline to its intake.
 fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntake>) {
     // The intake owns the stop signal through its sinks, so a strong reference would keep all of them alive forever.
     of_pipeline.on_request(move || {
@@ -866,7 +867,7 @@ fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntak
     of_run.on_request(move || of_pipeline.request());
 }
 
-/// Hands lines on without what was read for connections.
+/// Wraps a reporter so that it redacts secrets.
 fn without(secrets: &Secrets, reporter: &Reporter) -> Reporter {
     let secrets = secrets.clone();
     let reporter = reporter.clone();

@@ -33,7 +33,7 @@ impl FilePipeline {
         let from = ReplayStart { position: file_position, checkpoints: checkpoints.clone(), ..from };
         let mut open = inputs.open(plan, context, start, from)?;
         context.output.begin(is_resumed && changes.is_none());
-        // The end of the run says why it has stopped.
+        // Failures only request a stop. The cause is reported at the end of the run.
         let stop = context.stop.clone();
         if let Some(checkpoints) = &checkpoints {
             let stop = stop.clone();

@@ -1,4 +1,4 @@
-//! What holds for the pipelines of a run, whatever their programs are.
+//! Program-independent options for the pipelines of a run.
 
 use crate::checkpoint::CheckpointSettings;
 use crate::clock::Clock;

@@ -1,7 +1,7 @@
 //! Turns a replica's share of a backup into a state that the replica can start from.
 //!
-//! The pipeline has run on since the backup was taken: brokers do not redeliver what was acknowledged meanwhile, and
-//! output files are not truncated.
+//! The pipeline has kept running since the backup: brokers do not redeliver what was acknowledged meanwhile, and output
+//! files are not truncated.
 
 use super::resume::ResumeError;
 use crate::checkpoint::{Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition};
@@ -10,7 +10,7 @@ use crate::wiring::Wiring;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// What is known of a replica that does not run because its state is lost.
+/// A replica that is down because its state is lost.
 pub struct LostState<'l> {
     /// The chunk of its last committed checkpoint.
     pub chunk: u64,
@@ -31,8 +31,9 @@ pub fn put_back(
     }
     let clients = wiring.client_ids();
     rename_sources(position, &wiring.position_names(), &clients);
-    // A running pipeline acknowledges its input and hands over its outputs before it is restored. One that has died
-    // gets messages again that the backup covers, and has not sent the outputs after its last committed checkpoint.
+    // A running pipeline acknowledges its input and hands over its outputs before it is restored. A crashed one gets
+    // redeliveries of messages that the backup covers, and has not sent the outputs after its last committed
+    // checkpoint.
     let has_sessions = position.clients == clients && clients.iter().any(|client| !client.is_empty());
     let interrupted = lost.as_ref().filter(|_| has_sessions);
     let keeps_outputs = interrupted.is_some_and(|lost| manifest.chunk >= lost.chunk);
@@ -56,8 +57,8 @@ pub fn put_back(
     Ok(state)
 }
 
-/// Gives subscriptions the names that they have in this replica, so that they keep their clocks. A name is a client id
-/// and a filter, and client ids differ between clusters and replicas.
+/// Renames stored sources to their names in this replica, so that they keep their clocks. A name is a client id and a
+/// filter, and client ids differ between clusters and replicas.
 fn rename_sources(position: &mut LivePosition, names: &[String], clients: &[String]) {
     fn filter<'n>(name: &'n str, clients: &[String]) -> Option<&'n str> {
         name.split_once(' ').filter(|(client, _)| clients.iter().any(|known| known == client)).map(|(_, filter)| filter)

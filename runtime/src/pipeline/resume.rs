@@ -73,7 +73,7 @@ pub struct LiveStart {
     pub checkpointed_at: Option<i64>,
 }
 
-/// What a pipeline reads.
+/// The input of a pipeline.
 pub enum RunInput<'r> {
     Connectors(&'r mut Wiring),
     Files(&'r Plan, &'r MergedInputs),
@@ -196,8 +196,8 @@ pub fn redistribute(
     Ok(checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })?)
 }
 
-/// Rebases a state from [`put_back`](super::restore::put_back) onto the end of this intake and adds the undelivered outputs, so that later
-/// checkpoints are newer than all that the pipeline has stored.
+/// Rebases a state from [`prepare_restore`](super::restore::prepare_restore) onto the end of this intake and adds the
+/// undelivered outputs, so that later checkpoints are newer than all that the pipeline has stored.
 pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
@@ -213,7 +213,8 @@ fn numbers(places: &[Option<usize>]) -> Vec<Option<u32>> {
     places.iter().map(|place| place.map(|place| place as u32)).collect()
 }
 
-/// Passes the stored positions to the sources. `seen` is by client of `saved`, and the result has the same by endpoint.
+/// Passes the stored positions to the sources. `seen` is indexed like `saved.clients`, and is returned reindexed by
+/// endpoint.
 pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[SeenMessages]) -> Vec<SeenMessages> {
     let resume = |end: &mut SourceEndpoint| {
         if let Some(positions) = end.setup.partitions_name().and_then(|name| saved.partitions.get(name)) {
@@ -259,7 +260,7 @@ fn resume(
     }
 }
 
-/// Gives each source the position that is stored under its name.
+/// Restores each source's position by name.
 fn take_over(
     mut resumed: LiveStart,
     saved: LivePosition,

@@ -19,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A node that sends.
+/// Builds the outputs of one sink node.
 pub struct OutputSender {
     content: OutputContent,
     firing: FiringKind,
@@ -35,10 +35,10 @@ impl OutputSender {
     }
 }
 
-/// What a host knows of the sources and sinks.
+/// The host's view of the sources and sinks.
 pub struct ConnectorEnds {
     pub plan: Arc<Plan>,
-    /// By node.
+    /// Indexed by node.
     pub senders: Vec<Option<OutputSender>>,
     pub sinks: Arc<Vec<OpenSink>>,
     pub progress: Arc<DeliveryProgress>,
@@ -53,7 +53,7 @@ pub struct ConnectorEnds {
     pub is_distributed: bool,
     /// `None` without checkpoints.
     pub outputs_changed: Option<OutputsChanged>,
-    /// Records of each source in the chunks before, for sources with positions.
+    /// The number of records in earlier chunks, for each source with positions.
     pub positions: Mutex<Vec<u64>>,
     /// The number of outputs passed to sinks.
     pub sent: AtomicU64,
@@ -86,9 +86,9 @@ impl ConnectorEnds {
         self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.checkpoint(seq)).collect()
     }
 
-    /// Asks for a checkpoint if the outputs of a chunk without a barrier need one. `holds`: some wait for it.
+    /// Requests a checkpoint if the outputs of a chunk without a barrier need one. `holds` is whether some wait for it.
     pub fn request_checkpoint(&self, completed: &CompletedChunk, holds: bool) {
-        // Without a checkpoint, a restart would fire again what time alone has fired.
+        // Without a checkpoint, a restart would repeat time-triggered outputs.
         let is_fired_by_time = completed.chunk.clocks.is_empty() && !completed.outputs.is_empty();
         if let Some(changed) = self.outputs_changed.as_ref().filter(|_| holds || is_fired_by_time) {
             changed(holds);
@@ -107,7 +107,7 @@ impl ConnectorEnds {
         first
     }
 
-    /// Gives outputs to their sinks; do some wait for a checkpoint?
+    /// Passes outputs to their sinks. Returns whether any are held for a checkpoint.
     pub fn send(&self, completed: &CompletedChunk) -> io::Result<bool> {
         let mut holds = false;
         let chunk = &completed.chunk;
@@ -169,7 +169,7 @@ impl ConnectorEnds {
             ChunkOrigin::Time => {}
         }
         let tags = match open.holding() {
-            // The outbox gives them numbers. No message waits for them.
+            // The outbox assigns the tags. No message waits for these outputs.
             Some(_) => vec![0; causes.len()],
             None => self.progress.caused(chunk.seq, causes.iter().copied()),
         };
@@ -191,7 +191,7 @@ impl ConnectorEnds {
         let mut refused = Vec::new();
         let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
         if open.holding().is_some() {
-            // Nobody waits for them.
+            // No message waits for these outputs, so dead-letter them directly.
             let undeliverable = &self.sink_reports.undeliverable;
             for refused in &refused {
                 undeliverable(&refused.output, &refused.reason);

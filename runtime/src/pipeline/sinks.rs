@@ -1,4 +1,4 @@
-//! The sinks of a pipeline: how they are opened, whom they tell of outputs, and when they let more input in.
+//! Opens the sinks of a pipeline, and sets up their delivery callbacks and backpressure.
 
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
 use crate::dead_letters::{DeadFile, RecordOrigin};
@@ -20,17 +20,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Lets input in while every sink has room for what it causes, and once nothing goes out any more.
+/// Admits input while every sink has capacity, or once the pipeline has given up on delivery.
 pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || trouble.has_given_up() || sinks.iter().all(OpenSink::has_room))
 }
 
-/// Lets the first chunk in once no sink [is draining](OpenSink::is_draining).
+/// Admits the first chunk once no sink [is draining](OpenSink::is_draining).
 pub(super) fn start_gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || trouble.has_given_up() || !sinks.iter().any(OpenSink::is_draining))
 }
 
-/// Returns the callback with which outboxes ask for a checkpoint, if the pipeline takes any.
+/// Returns the callback with which outboxes request a checkpoint, if the pipeline is checkpointed.
 pub(super) fn on_change(checkpoints: Option<&Arc<Checkpoints>>, options: &PipelineOptions) -> Option<OutputsChanged> {
     if let Some(checkpoints) = checkpoints.cloned() {
         return Some(Arc::new(move |is_awaited| checkpoints.outputs_changed(is_awaited)));
@@ -43,7 +43,7 @@ pub(super) fn on_change(checkpoints: Option<&Arc<Checkpoints>>, options: &Pipeli
     }))
 }
 
-/// Opens the sinks without waiting for servers. `left` is what an earlier run has left to deliver. The result has the
+/// Opens the sinks without waiting for servers. `left` holds the undelivered outputs of an earlier run. Returns the
 /// program's sinks in order, followed by the [retired](OpenSink::is_retired) ones.
 pub(super) fn open(
     mut sinks: Vec<SinkEndpoint>,
@@ -88,8 +88,8 @@ pub(super) fn open(
     sinks.into_iter().zip(left).enumerate().map(open_sink).collect()
 }
 
-/// Returns the sink that delivers the outputs of an earlier run: that with their client, or else with their connector,
-/// because the program may have changed.
+/// Returns the sink that delivers the outputs of an earlier run. Matches by client ID and then by connector, because
+/// the program may have changed.
 pub(crate) fn heir(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
     let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
     let of_connector = |once: bool| {
@@ -145,7 +145,7 @@ fn taken_over(
     of_sinks
 }
 
-/// Makes the outputs of another member unsent outputs of an outbox whose next number is `next`.
+/// Renumbers another member's outputs as unsent outputs of an outbox whose next sequence number is `next`.
 fn renumber(sink: &mut SinkManifest, outputs: &mut [Output], next: u64) {
     sink.client.clear();
     sink.next = sink.next.max(next);
@@ -155,8 +155,8 @@ fn renumber(sink: &mut SinkManifest, outputs: &mut [Output], next: u64) {
     }
 }
 
-/// The outbox of a sink, if its outputs are to arrive once, or if an earlier run has left some. `on_change` is `None`
-/// without the checkpoints that it needs.
+/// Creates an outbox if the sink delivers exactly once or has outputs left from an earlier run. `on_change` is `None`
+/// if the required checkpoints are disabled.
 fn outbox(
     EndpointName { connector, .. }: &EndpointName,
     setup: &dyn SinkSetup,
@@ -176,7 +176,7 @@ fn outbox(
     Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, outputs: left.outputs }, on_change))))
 }
 
-/// A checkpoint behind this chunk is stored: what waited for it goes out.
+/// Releases the outputs that were waiting for the checkpoint after `chunk`.
 pub(super) fn stored(sinks: &[OpenSink], chunk: u64, trouble: &PipelineFailure) {
     for OpenSink { sink, outbox, .. } in sinks {
         sink.checkpoint_stored(chunk);
@@ -186,7 +186,7 @@ pub(super) fn stored(sinks: &[OpenSink], chunk: u64, trouble: &PipelineFailure) 
     }
 }
 
-/// Whom sinks tell of outputs; those that cannot be delivered go to the dead letters, without the secrets of the connection.
+/// Creates the sink callbacks. Undeliverable outputs become dead letters, with connection secrets redacted.
 pub(super) fn reports(
     progress: &Arc<DeliveryProgress>,
     report: &Arc<RunReport>,

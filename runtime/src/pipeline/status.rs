@@ -1,4 +1,4 @@
-//! What is known of a pipeline's connections to the outside.
+//! The status of a pipeline's sources and sinks.
 
 use crate::secrets::Secrets;
 use crate::sink::OpenSink;

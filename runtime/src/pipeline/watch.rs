@@ -1,4 +1,4 @@
-//! Reports changes of a pipeline's connections, and ends the pipeline when one of them has failed for good.
+//! Logs connection state changes, and stops the pipeline when a connection fails permanently.
 
 use crate::error::PipelineError;
 use crate::intake::Wakers;
@@ -15,17 +15,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Records the first fatal error of a pipeline and stops it.
 pub struct PipelineFailure {
     failure: Mutex<Option<PipelineError>>,
-    /// Its brokers are not waited for any more.
+    /// Whether the pipeline has stopped waiting for its brokers.
     given_up: AtomicBool,
     stop: Arc<Stop>,
-    /// Of the whole run.
+    /// The stop signal of the whole run.
     run: Arc<Stop>,
     /// The intake's wakers.
     pub wakers: Arc<Wakers>,
-    /// Reports the failure at once, because other pipelines keep running.
+    /// Reports the failure immediately, because other pipelines keep running.
     announce: Option<Reporter>,
     label: String,
-    /// What messages must not show.
+    /// Secrets to redact from messages.
     secrets: Secrets,
 }
 
@@ -157,13 +157,13 @@ impl ConnectionWatch {
         let act = move |state: &ConnectionState| match state {
             ConnectionState::Connected => {
                 told.store(false, Ordering::Release);
-                // A source may have made a new connection by itself, to fetch what there was no room for.
+                // A source may have reconnected on purpose, to refetch messages that it had no capacity for.
                 if !up.swap(true, Ordering::AcqRel) {
                     reporter.report(&format!("{label}{what}: connected"));
                 }
             }
             ConnectionState::Disconnected(reason) => {
-                // Attempts that fail one after the other are one piece of news.
+                // Consecutive failed attempts are logged only once.
                 if up.swap(false, Ordering::AcqRel) || !told.swap(true, Ordering::AcqRel) {
                     told.store(true, Ordering::Release);
                     reporter.report(&format!("{label}{what}: not connected, trying again: {reason}"));

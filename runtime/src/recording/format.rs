@@ -1,4 +1,4 @@
-//! The lines of a recording. All but the records are comments of `.evt`.
+//! The line format of a recording. Every line other than a record is an `.evt` comment.
 //!
 //! ```text
 //! #recording {"version":1,"sources":2,"subscriptions":[…]}
@@ -38,14 +38,14 @@ pub fn is_preamble(line: &str) -> bool {
 }
 
 pub fn tagged(tag: &str, value: &impl Serialize) -> String {
-    format!("{tag}{}", serde_json::to_string(value).expect("it has no maps with odd keys"))
+    format!("{tag}{}", serde_json::to_string(value).expect("all map keys are strings"))
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// What a [`Recorder`](super::Recorder) yields.
+/// An item produced by a [`Recorder`](super::Recorder).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordingItem {
     /// A line of the recording.
@@ -54,7 +54,7 @@ pub enum RecordingItem {
     Result(String),
     /// The reason of a dead letter of the live run.
     Dead(String),
-    /// Why a replay may give other results.
+    /// A reason why a replay may produce different results.
     Warning(String),
     /// The input so far has caused exactly the results and dead letters so far.
     ChunkEnd,
@@ -101,12 +101,13 @@ pub struct RecordingHeader {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RecordedSubscription {
-    /// Its place in the program. During a handover between sessions, it has several sources.
+    /// The index in the program. During a session handover, one subscription has several sources.
     pub index: usize,
     pub source: u32,
-    /// Its connection or file.
+    /// The index of the connection or file.
     pub endpoint: usize,
-    /// Set if nothing needed clocks, so that each endpoint was one source: the source that it would have otherwise.
+    /// The source that the subscription would have with per-route clocks. Set only if the plan needed no such clocks,
+    /// so that each endpoint was one source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route: Option<u32>,
     pub connector: Arc<str>,
@@ -156,7 +157,7 @@ impl RecordingHeader {
     }
 }
 
-/// What the intake has decided about a chunk; see [`Chunk`]. Times are in ns.
+/// The metadata that the intake assigned to a chunk; see [`Chunk`]. Times are in ns.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ChunkHeader {
@@ -184,10 +185,10 @@ pub struct ChunkHeader {
     /// Clocks without records, after those of the records.
     #[serde(skip_serializing_if = "is_default")]
     pub clocks: Vec<i64>,
-    /// Set if the records are lines of a text instead of messages.
+    /// Set if the records are text lines instead of messages.
     #[serde(skip_serializing_if = "is_default")]
     pub text: Option<TextTime>,
-    /// Set if they are the fetched rows of a table.
+    /// Set if the records are fetched table rows.
     #[serde(skip_serializing_if = "is_default")]
     pub table: Option<Arc<str>>,
     /// Whether a keyed replica keeps only its own records.
@@ -200,7 +201,7 @@ pub struct ChunkHeader {
 #[serde(rename_all = "snake_case")]
 pub enum TextTime {
     At(i64),
-    /// That of the previous record, which is this for the first.
+    /// The time of the previous record, or this value for the first record.
     After(i64),
 }
 
@@ -209,7 +210,7 @@ impl ChunkHeader {
         let chunk = &decoded.chunk;
         let original = decoded.notes.clocks;
         let (of_records, others) = chunk.clocks.split_at(original.count.min(chunk.clocks.len()));
-        // The sources of a mixed chunk have their own clocks, which nothing bounds.
+        // The sources of a mixed chunk have their own, unbounded clocks.
         let of_records = if chunk.mixed.is_some() { &[] } else { of_records };
         let limits = |count: usize| (0..count as u32).map(|source| chunk.follow_limit(source)).collect();
         ChunkHeader {
@@ -257,7 +258,7 @@ impl ChunkHeader {
     }
 }
 
-/// A record of a text that has no form as JSON, such as a row of CSV with too many cells.
+/// A text record that cannot be converted to JSON, such as a CSV row with too many cells.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RejectedRecord {

@@ -1,12 +1,11 @@
-//! Records of a running pipeline as they came in, in a form that brings them in again: lines of `.evt` that hold their JSON.
+//! Serializes the input records of a running pipeline as replayable `.evt` lines that contain their JSON.
 //!
 //! ```text
 //!  sensors/oven  {"celsius":60}       ──>  @1767225600000 {"@topic":"sensors/oven","celsius":60}
 //!  sensors/oven/state  on             ──>  @1767225600000 {"@topic":"sensors/oven/state","@payload":"on"}
-//!  lines of a file, of a generator    ──>  as they are
+//!  lines from a file or generator     ──>  unchanged
 //! ```
-//! Invariant: a line gives the type, the fields and the event time that the record had; of times that only the arrival tells, the
-//! milliseconds.
+//! Invariant: a line preserves the record's type, fields and event time. Arrival times have millisecond precision.
 
 use super::format::{FOREIGN, REJECTED, RejectedRecord, TextTime, tagged};
 use crate::intake::{ObservedChunk, ObservedRecords};
@@ -20,9 +19,9 @@ use rarog_lang::plan::{MessageFormat, Plan, TABLE_MEMBER};
 use rarog_lang::topic::MARKER_TOPICS;
 use serde_json::Value;
 
-/// Fields that tell a time if no field is declared to.
+/// The default timestamp fields, used if none is declared.
 const TIMES: [&str; 3] = ["@timestamp", "timestamp", "ts"];
-/// Characters that are shown of what is no record.
+/// The maximum number of characters shown of an invalid record.
 const SHOWN_CHARS: usize = 200;
 
 /// Members of a payload that would be mistaken for those of its line.
@@ -84,7 +83,7 @@ fn plain_lines(bytes: &[u8], line: impl Fn(&str) -> String) -> Vec<String> {
     String::from_utf8_lossy(bytes).lines().filter(|line| !line.trim().is_empty()).map(line).collect()
 }
 
-/// Returns the line for a record of a text. What is not a JSON object is quoted.
+/// Returns the line for a text record. Anything other than a JSON object is quoted.
 fn text_line(record: TranslatedRecord) -> Option<String> {
     let (bytes, offset) = match record {
         TranslatedRecord::Line { bytes, offset } => (bytes, offset),
@@ -101,7 +100,7 @@ fn text_line(record: TranslatedRecord) -> Option<String> {
     }
 }
 
-/// What stands in front of an object that came then: its time, unless it tells one.
+/// Returns the arrival time prefix for an object, or an empty string if it has its own timestamp.
 fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &Decoder) -> String {
     let fields = object.and_then(|object| object.get("data")).and_then(Value::as_object);
     let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
@@ -109,7 +108,7 @@ fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &
     if object.into_iter().chain(fields).any(tells_time) { String::new() } else { format!("@{} ", now / 1_000_000) }
 }
 
-/// The line of a row that was fetched for a table.
+/// Formats a fetched table row.
 fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
     let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
     let timed = Some(&object).filter(|_| !decoder.is_by_arrival(event));
@@ -118,7 +117,7 @@ fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, de
     format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])
 }
 
-/// The line of a message. `is_verbatim` preserves the white space of a JSON object.
+/// Formats a message. `is_verbatim` preserves the whitespace of a JSON object.
 fn line(message: &Message, now: i64, decoder: &Decoder, is_verbatim: bool) -> String {
     let Message { topic, payload, is_snapshot, .. } = message;
     let object = match serde_json::from_slice(payload) {
@@ -138,7 +137,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder, is_verbatim: bool) -> St
     let object = object.filter(|object| !is_verbatim && !RESERVED.iter().any(|name| object.contains_key(*name)));
     match (object, std::str::from_utf8(payload)) {
         (Some(object), Ok(text)) => {
-            // Line breaks between members mean nothing, and there are none elsewhere in JSON.
+            // JSON has line breaks only between tokens, where they are insignificant.
             let text = text.trim().replace(['\n', '\r'], " ");
             line += if object.is_empty() { "" } else { "," };
             line += text[1..].trim_start();
@@ -156,7 +155,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder, is_verbatim: bool) -> St
     line
 }
 
-/// What is no record is left out, and can be seen.
+/// Formats an invalid record as a comment, so that it is skipped but stays visible.
 fn comment(text: &str) -> String {
     let text: String = text.chars().take(SHOWN_CHARS).collect();
     format!("# no record: {}", text.escape_debug())
@@ -175,7 +174,7 @@ mod tests {
     fn messages_with_a_null_timestamp_keep_their_arrival_time() {
         let program = "connector M = mqtt(host: \"h\")\ntable T = R .from(M, topic: \"x/+\", timestamp: null) .key(k)\n\
                        stream S = A .from(M, topic: \"a\") .emit(x)\n";
-        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("it is right"));
+        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("the input is valid"));
         assert_eq!(line(&message(br#"{"ts":5}"#), 7_000_000, &decoder, false), r#"@7 {"@topic":"x/oven","ts":5}"#);
     }
 
@@ -184,7 +183,7 @@ mod tests {
         let now = 1_767_225_600_123_456_789;
         let program =
             "connector M = mqtt(host: \"h\")\nstream S = A .from(M, topic: \"a\", time_zone: \"UTC\") .emit(x)\n";
-        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("it is right"));
+        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("the input is valid"));
         for (payload, expected) in [
             (&br#"{"celsius":60}"#[..], r#"@1767225600123 {"@topic":"x/oven","celsius":60}"#),
             (b"{}", r#"@1767225600123 {"@topic":"x/oven"}"#),

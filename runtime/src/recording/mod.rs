@@ -4,8 +4,8 @@
 //!  intake, host ──> IntakeObservers ──> Recorder ──> text ──> RecordingReader ──> Replay
 //!  secondaries ───────────┘
 //! ```
-//! Invariant: with the recorded program, a replay gives the dataflow the same chunks as the live run. It decides
-//! nothing about order or idleness.
+//! Invariant: with the recorded program, a replay feeds the dataflow the same chunks as the live run. It makes no
+//! ordering or idleness decisions of its own.
 
 mod decoder;
 mod format;

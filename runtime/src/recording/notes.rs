@@ -1,4 +1,4 @@
-//! What a recording has beside events, as comments of `.evt`: the rows that tables had, and what servers answered.
+//! Table rows and `.enrich` responses in a recording, stored as `.evt` comments.
 //!
 //! ```text
 //! #table Devices
@@ -21,15 +21,15 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The answers for each key, in the order in which they were used.
+/// The responses for each key, in order of use.
 pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<EnrichAnswer>>;
 
-/// The table rows and `.enrich` answers in a recording.
+/// The table rows and `.enrich` responses in a recording.
 #[derive(Default)]
 pub struct RecordedNotes {
     /// The rows of each table, as `.evt` lines.
     pub tables: BTreeMap<NodeId, Vec<u8>>,
-    /// The answers of each `.enrich`.
+    /// The responses of each `.enrich`.
     pub answers: BTreeMap<NodeId, RecordedAnswers>,
 }
 
@@ -46,12 +46,12 @@ struct AnswerLine {
     error: Option<Arc<str>>,
 }
 
-/// Returns whether recordings of a plan contain table rows or answers.
+/// Returns whether recordings of a plan contain table rows or `.enrich` responses.
 pub fn has_notes(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| matches!(node.op, Op::Table(_) | Op::Enrich(_)))
 }
 
-/// What an `.enrich` is called.
+/// Returns the name that identifies an `.enrich` in a recording.
 pub(crate) fn enrich_name(plan: &Plan, node: NodeId) -> String {
     let stream = plan.nodes[node as usize].stream;
     let is_like = |other: &&Node| other.stream == stream && matches!(other.op, Op::Enrich(_));
@@ -70,7 +70,7 @@ pub fn table_lines(name: Arc<str>, export: TableExport) -> impl Iterator<Item = 
     }))
 }
 
-/// The line of an answer, with its end.
+/// Formats a response as a newline-terminated line.
 pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &EnrichAnswer) -> String {
     let fields = answer.fields.clone().ok().and_then(|fields| {
         let mut json = String::new();
@@ -84,7 +84,7 @@ pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &EnrichAnswer) -
         fields,
         error: answer.fields.clone().err(),
     };
-    format!("#answer {enrich} {}\n", serde_json::to_string(&line).expect("texts and numbers can be written"))
+    format!("#answer {enrich} {}\n", serde_json::to_string(&line).expect("strings and numbers serialize"))
 }
 
 impl RecordedNotes {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// Part of the note on an operator that the snapshot does not cover.
 pub const NO_RECORDED_STATE: &str = "not recorded, starts without state";
-/// How far the header is looked for.
+/// The number of leading bytes searched for the header.
 const HEAD_BYTES: usize = 16 << 10;
 const MAX_CHUNK_BYTES: usize = CHUNK_BYTES / 8;
 
@@ -182,7 +182,7 @@ impl RecordingReader {
         self.pending.is_empty() && self.refreshing.is_empty()
     }
 
-    /// Returns the next chunk under the number `seq`, and shows its events to `shown_to`.
+    /// Returns the next chunk with sequence number `seq`, and logs its events to `shown_to`.
     pub fn next_chunk(
         &mut self,
         decoder: &Decoder,

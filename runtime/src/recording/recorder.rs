@@ -19,7 +19,7 @@ pub const MAX_STATE_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct RecordingOptions {
-    /// A larger state is left out. With `None`, any state is.
+    /// A larger state is omitted. With `None`, the state is always omitted.
     pub max_state_bytes: Option<u64>,
     /// The recording ends after this many records.
     pub max_records: u64,
@@ -67,7 +67,7 @@ impl Recorder {
         }
     }
 
-    /// Returns the next item if there is one already.
+    /// Returns the next item without waiting.
     pub fn try_next(&mut self) -> Option<RecordingItem> {
         loop {
             let item = self.items.next();
@@ -152,13 +152,13 @@ impl Recorder {
         let lines = chunk.lines[..end].iter().map(|text| RecordedLine { position: 0, text: text.clone() }).collect();
         let kept = RecordedChunk { header, lines };
         let mut plan = Plan::clone(&self.plan);
-        // They are sources already, and decoding does not use them.
+        // These are already resolved to sources, and decoding does not use them.
         for input in &mut plan.inputs {
             input.subscriptions.clear();
         }
         let decoded =
             ChunkDecoder::new(RecordedSources::new(&plan, self.header.clone())).decode(&self.decoder, &kept, 0);
-        // What time alone fires cannot be told from the results of the first record.
+        // Timer outputs are indistinguishable from the results of the first record.
         let count = Some(decoded.chunk.clocks.len() as u64).filter(|count| *count > 0)?;
         chunk.lines.truncate(end);
         chunk.header = Some(kept.header);

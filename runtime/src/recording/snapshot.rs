@@ -8,9 +8,9 @@ use rarog_dataflow::snapshot::OperatorStates;
 use rarog_lang::plan::{Op, Plan};
 use std::collections::BTreeSet;
 
-/// The bytes of the checkpoint in one line.
+/// The number of checkpoint bytes per line.
 const LINE_BYTES: usize = 3072;
-/// [`Chunk::order`](rarog_dataflow::batch::Chunk::order) has room for these chunk numbers.
+/// The limit on chunk numbers that fit in [`Chunk::order`](rarog_dataflow::batch::Chunk::order).
 const MAX_CHUNK: u64 = 1 << 48;
 
 #[derive(Default)]

@@ -6,12 +6,12 @@ use rarog_lang::topic::TopicPattern;
 use std::sync::Arc;
 
 pub struct RecordedSources {
-    /// Its inputs name the recorded sources.
+    /// The plan, with inputs that refer to the recorded sources.
     pub plan: Arc<Plan>,
     pub header: RecordingHeader,
     /// Whether the plan needs a clock for each route, which the recorded one did not.
     pub splits_routes: bool,
-    /// For each subscription of the plan, the recorded ones that stand for it.
+    /// The matching recorded subscriptions for each subscription of the plan.
     counterparts: Vec<Vec<RecordedSubscription>>,
 }
 
@@ -67,7 +67,7 @@ fn recorded_pattern(own: &Subscription, recorded: &RecordedSubscription) -> Opti
     TopicPattern::parse_as(recorded.topic.as_ref()?, own.topic.as_ref()?.syntax()).ok()
 }
 
-/// Returns the recorded subscriptions that are most like one of the plan.
+/// Returns the recorded subscriptions that best match subscription `index` of the plan.
 fn counterparts(plan: &Plan, index: usize, recorded: &[RecordedSubscription]) -> Vec<RecordedSubscription> {
     let subscription = &plan.subscriptions[index];
     let own = RecordedSubscription::unwired(plan, index);
@@ -85,7 +85,7 @@ fn counterparts(plan: &Plan, index: usize, recorded: &[RecordedSubscription]) ->
             }
         };
         let has_input = is_same || overlaps;
-        // A wider filter reads all that it overlaps, whatever their events were.
+        // A wider filter reads every subscription that it overlaps, regardless of event type.
         [
             has_input,
             has_input && has_connector,

@@ -1,10 +1,10 @@
-//! `.evt` files whose BATCH offsets go back: what stands below a BATCH is read in the order of the offsets.
+//! Reads an `.evt` file with out-of-order BATCH blocks in offset order.
 //!
 //! ```text
 //! file     BATCH 9 | a b | BATCH 0 | c | BATCH 4 | d
 //! as read  BATCH 0 | c | BATCH 4 | d | BATCH 9 | a b
 //! ```
-//! The file is looked through before it is read. Memory grows with the number of BATCH lines, and only if the offsets go back.
+//! The file is scanned first. If the offsets are out of order, memory use grows with the number of BATCH lines.
 
 use crate::chunks::ChunkCutter;
 use memchr::memmem::Finder;
@@ -17,18 +17,17 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// No bytes.
 const NOTHING: &[u8] = b"";
 
 /// A BATCH with the lines below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct BatchBlock {
-    /// ns; 0 above the first BATCH.
+    /// The time offset in ns, or 0 before the first BATCH.
     offset: i64,
-    /// Where it stands in the file.
+    /// The byte position in the file.
     start: u64,
     end: u64,
-    /// Where it stands in what is read.
+    /// The byte position in the reordered stream.
     place: u64,
 }
 
@@ -36,14 +35,14 @@ struct BatchBlock {
 #[derive(Debug)]
 pub struct BatchOrder {
     blocks: Vec<BatchBlock>,
-    /// Bytes of the file.
+    /// The file size in bytes.
     length: u64,
-    /// What its last line gets, which has no end.
+    /// The terminator to append if the last line has none.
     missing: &'static [u8],
 }
 
 impl BatchOrder {
-    /// Of a file whose offsets go back; `None`: they do not, and the file is read as it is.
+    /// Scans a file. Returns `None` if it needs no reordering.
     pub fn of(file: &File) -> io::Result<Option<BatchOrder>> {
         let mut last = 0;
         let is_sorted = each_batch(file, |offset, _| {
@@ -77,33 +76,33 @@ impl BatchOrder {
         Ok(Some(BatchOrder { blocks, length, missing }))
     }
 
-    /// Bytes of the file.
+    /// Returns the file size in bytes.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// The block that has a byte of what is read.
+    /// Returns the block that contains byte `at` of the reordered stream.
     fn block(&self, at: u64) -> &BatchBlock {
         &self.blocks[self.blocks.partition_point(|block| block.place <= at).saturating_sub(1)]
     }
 
-    /// Where a byte of what is read stands in the file.
+    /// Maps a position in the reordered stream to a file position.
     pub fn in_file(&self, at: u64) -> u64 {
         let block = self.block(at);
         (block.start + (at - block.place)).min(block.end)
     }
 }
 
-/// What stands behind the last BATCH of a file.
+/// The result of scanning a file to its end.
 struct FileEnd {
-    /// Bytes of the file.
+    /// The file size in bytes.
     length: u64,
-    /// What its last line lacks at its end.
+    /// The terminator to append if the last line has none.
     missing: &'static [u8],
 }
 
-/// Goes through the BATCH lines of a file as they will be read, with their offsets in ns and their places. `None`: it was told to
-/// stop, or whoever reads the file will say why that cannot be done.
+/// Calls `take` with the offset in ns and the byte position of each BATCH line. Returns `None` if `take` breaks or the
+/// file is malformed, which the reader reports later.
 fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>) -> io::Result<Option<FileEnd>> {
     file.seek(SeekFrom::Start(0))?;
     let mut cutter = ChunkCutter::new(Some(TextFormat::Evt), None, 0, None);
@@ -123,7 +122,7 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
         let mut places = chunk.places();
         let mut from = 0;
         while let Some(at) = batch.find(&text[from..]).map(|at| from + at) {
-            // What stands before the first line may be a byte order mark, which is blank here, and stays where it is.
+            // A leading byte order mark appears as spaces here, and must stay at the start of the file.
             let begin = || text.iter().take_while(|byte| **byte == b' ').count();
             let start = memrchr(b'\n', &text[..at]).map_or_else(begin, |before| before + 1);
             from = memchr(b'\n', &text[at..]).map_or(text.len(), |length| at + length);
@@ -144,28 +143,28 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
     }
 }
 
-/// How lines end in a text.
+/// Returns the encoded line terminator.
 fn line_end(form: Option<&TextForm>) -> &'static [u8] {
     match form.map(|form| form.encoding) {
         None => b"\n",
         Some(TextEncoding::Utf16Le) => b"\n\0",
         Some(TextEncoding::Utf16Be) => b"\0\n",
-        // It has a form of its own because its lines end like this.
+        // These encodings have a `TextForm` only because of CR line endings.
         Some(TextEncoding::Utf8 | TextEncoding::Windows1252 | TextEncoding::Ascii) => b"\r",
     }
 }
 
-/// A file that is read in this order.
+/// Reads a file in batch order.
 #[derive(Debug)]
 pub struct OrderedFile {
     file: File,
     order: Arc<BatchOrder>,
-    /// The next byte of what is read.
+    /// The position in the reordered stream.
     at: u64,
 }
 
 impl OrderedFile {
-    /// Reads from a place of what is read on.
+    /// Starts reading at position `at` of the reordered stream.
     pub fn new(file: File, order: Arc<BatchOrder>, at: u64) -> OrderedFile {
         OrderedFile { file, order, at }
     }
@@ -179,7 +178,7 @@ impl Read for OrderedFile {
             let wanted = usize::try_from(block.end - from).unwrap_or(usize::MAX).min(into.len());
             self.file.read_at(&mut into[..wanted], from)?
         } else {
-            // Behind the last line of the file.
+            // Past the last line of the file.
             let behind = usize::try_from(from - block.end).unwrap_or(usize::MAX);
             let missing = self.order.missing.get(behind..).filter(|_| block.end == self.order.length);
             missing.unwrap_or_default().read(into)?
@@ -195,9 +194,9 @@ mod tests {
 
     fn file(name: &str, text: impl AsRef<[u8]>) -> File {
         let path = std::env::temp_dir().join(format!("rarog-order-{}-{name}", std::process::id()));
-        std::fs::write(&path, text).expect("the temporary folder takes files");
-        let file = File::open(&path).expect("it is there");
-        std::fs::remove_file(path).expect("it is there");
+        std::fs::write(&path, text).expect("the temporary directory is writable");
+        let file = File::open(&path).expect("the entry exists");
+        std::fs::remove_file(path).expect("the entry exists");
         file
     }
 
@@ -205,7 +204,7 @@ mod tests {
     fn files_in_order_are_read_as_they_are() {
         let long = format!("BATCH 5\n{}BATCH 1\n", "x".repeat(3 << 20));
         for text in ["", "A { }\nBATCH 5\nB { }\nBATCH 5\nBATCH 7", "BATCH x\n@9s A { }\n@1s A { }\n", &long] {
-            assert!(BatchOrder::of(&file("same", text)).expect("it can be read").is_none(), "{text}");
+            assert!(BatchOrder::of(&file("same", text)).expect("the read succeeds").is_none(), "{text}");
         }
     }
 
@@ -223,9 +222,10 @@ mod tests {
         ];
         for form in forms {
             let file = || file("form", form(text));
-            let order = Arc::new(BatchOrder::of(&file()).expect("it can be read").expect("it goes back"));
+            let order =
+                Arc::new(BatchOrder::of(&file()).expect("the read succeeds").expect("the file is out of order"));
             let mut read = Vec::new();
-            OrderedFile::new(file(), order, 0).read_to_end(&mut read).expect("it can be read");
+            OrderedFile::new(file(), order, 0).read_to_end(&mut read).expect("the read succeeds");
             assert_eq!(String::from_utf8_lossy(&read), String::from_utf8_lossy(&form(expected)));
         }
     }
@@ -234,9 +234,11 @@ mod tests {
     fn a_line_that_is_too_long_moves_no_block() {
         let long = "x".repeat(3 << 20);
         let text = format!("BATCH 9\n{long}\nA {{ }}\nBATCH 1\nB {{ }}\n");
-        let order = Arc::new(BatchOrder::of(&file("long", &text)).expect("it can be read").expect("it goes back"));
+        let order = Arc::new(
+            BatchOrder::of(&file("long", &text)).expect("the read succeeds").expect("the file is out of order"),
+        );
         let mut read = String::new();
-        OrderedFile::new(file("long", &text), order, 0).read_to_string(&mut read).expect("it can be read");
+        OrderedFile::new(file("long", &text), order, 0).read_to_string(&mut read).expect("the read succeeds");
         assert!(read == format!("BATCH 1\nB {{ }}\nBATCH 9\n{long}\nA {{ }}\n"));
     }
 
@@ -244,19 +246,21 @@ mod tests {
     fn blocks_stand_by_their_offsets_and_know_their_places() {
         let text = "\u{feff}BATCH 7\nA { }\n  BATCH 0\nB { }\nC { }\nBATCH 7;\nD { }\nBATCH 3\nE { }";
         let expected = "\u{feff}  BATCH 0\nB { }\nC { }\nBATCH 3\nE { }\nBATCH 7\nA { }\nBATCH 7;\nD { }\n";
-        let order = Arc::new(BatchOrder::of(&file("back", text)).expect("it can be read").expect("it goes back"));
+        let order = Arc::new(
+            BatchOrder::of(&file("back", text)).expect("the read succeeds").expect("the file is out of order"),
+        );
         let read = |at: u64| {
             let mut read = Vec::new();
             let mut buffer = [0; 7];
             let mut ordered = OrderedFile::new(file("back", text), order.clone(), at);
-            while let count @ 1.. = ordered.read(&mut buffer).expect("it can be read") {
+            while let count @ 1.. = ordered.read(&mut buffer).expect("the read succeeds") {
                 read.extend_from_slice(&buffer[..count]);
             }
             String::from_utf8(read).expect("blocks are cut between lines")
         };
         assert_eq!(read(0), expected);
         for part in ["BATCH 0", "C {", "BATCH 3", "E {", "BATCH 7", "D {"] {
-            let at = expected.find(part).expect("it is in there");
+            let at = expected.find(part).expect("the substring is present");
             assert_eq!(read(at as u64), expected[at..]);
             assert!(text[order.in_file(at as u64) as usize..].starts_with(part), "{part}");
         }

@@ -25,15 +25,15 @@ pub struct FileInputs {
     pub tables: Vec<(String, PathBuf)>,
     /// The fallback directory for a table's relative path. With `None`, no connector is opened.
     pub program_folder: Option<PathBuf>,
-    /// Whether the end of the input leaves event time where it is. By default, only that of a recording does.
+    /// Whether event time stays unchanged at the end of the input. By default, this applies only to recordings.
     pub keeps_time: Option<bool>,
     /// The maximum number of records per chunk, except in a recording.
     pub batch_rows: Option<usize>,
 }
 
-/// All that a run on files needs, apart from its host.
+/// The resources for a run on files, except for the host.
 pub struct OpenInputs {
-    /// For a recording, it is wired to the recorded sources.
+    /// For a recording, the plan is wired to the recorded sources.
     pub plan: Arc<Plan>,
     pub replay: Arc<Replay>,
     pub counters: Counters,
@@ -110,7 +110,7 @@ impl FileInputs {
         Ok(OpenInputs { plan, replay: Arc::new(replay), counters, clock_mode, start, enrichment })
     }
 
-    /// Removes the states of the tables that `--table` replaces, and of what is derived from their rows.
+    /// Removes the states of the tables that `--table` replaces, and of the operators derived from them.
     fn remove_given_tables(&self, plan: &Plan, states: &mut OperatorStates) {
         let given = plan.tables().filter(|(_, name, _)| self.tables.iter().any(|(given, _)| **given == ***name));
         let mut removed: BTreeSet<_> = given.map(|(node, ..)| node).collect();

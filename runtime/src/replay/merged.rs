@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The `--input` files of a run.
 #[derive(Clone, Default)]
 pub struct MergedInputs {
-    /// Each with its declared format.
+    /// The files and their declared formats.
     pub files: Vec<(PathBuf, Option<TextFormat>)>,
     pub sorts: bool,
     /// Their [`merged_checksum`](crate::checkpoint::merged_checksum), if the run has checkpoints.
@@ -24,7 +24,7 @@ pub struct MergedInputs {
 }
 
 impl MergedInputs {
-    /// Returns the only file if it is read as it is.
+    /// Returns the only file, if neither merging nor sorting is needed.
     pub fn single(&self) -> Option<&(PathBuf, Option<TextFormat>)> {
         self.files.first().filter(|_| self.files.len() == 1 && !self.sorts)
     }
@@ -42,7 +42,7 @@ impl MergedInputs {
 pub(super) struct MergedReplay {
     records: OrderedRecords<PieceReader>,
     batch_rows: usize,
-    /// The records that have been taken.
+    /// The number of records consumed.
     pub position: u64,
     pub checksum: Option<u32>,
 }

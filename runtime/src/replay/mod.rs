@@ -1,13 +1,13 @@
-//! The intake of a replay: a file or standard input, cut into numbered chunks of whole records.
+//! The replay intake: splits a file or standard input into numbered chunks of whole records.
 //!
 //! ```text
 //! file ──read──┐
 //!              ├─► ChunkCutter ─► chunk n ─► (outside of the lock) decoder
 //! pipe ─thread─┘
 //! ```
-//! Files are read by whoever pulls. A pipe may go quiet, so a thread reads it, and what it has given is handed out as soon
-//! as nothing more is there. Invariant: the chunks, joined, are the input, but for what is behind the limit of an endless
-//! line; memory does not grow with the input.
+//! Files are read by the pulling thread. A pipe may block, so a dedicated thread reads it, and buffered records are
+//! emitted as soon as it has no more data. Invariant: the concatenated chunks equal the input, except that oversized
+//! lines are truncated. Memory use does not grow with the input.
 
 mod batch_order;
 mod inputs;
@@ -56,13 +56,13 @@ pub struct Replay {
 struct ReplayShared {
     decoder: Decoder,
     name: String,
-    /// Size of the input, if it has one.
+    /// The input size in bytes, if known.
     total: Option<u64>,
     read: AtomicU64,
     checkpoints: Option<Arc<Checkpoints>>,
     reporter: Option<Reporter>,
     shown_to: Option<Reporter>,
-    /// Of a file that is read in another order than that in which it stands.
+    /// Set if the file's batches are reordered.
     order: Option<Arc<BatchOrder>>,
     pace: Arc<EmissionPace>,
     /// Whether the end of the input leaves event time at the last event.
@@ -70,7 +70,7 @@ struct ReplayShared {
     /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
     turn: Option<Mutex<()>>,
     state: Mutex<ReplayState>,
-    /// Buffers of chunks that have been decoded.
+    /// Reusable buffers from decoded chunks.
     spare: Mutex<Vec<Vec<u8>>>,
     failure: Mutex<Option<String>>,
 }
@@ -80,16 +80,16 @@ struct ReplayState {
     source: ReplayInput,
     cutter: ChunkCutter,
     seq: u64,
-    /// The last chunk has been given.
+    /// Whether the last chunk has been emitted.
     ended: bool,
     carry_chain: TimeCarryChain,
-    /// `.evt`: offset of the last BATCH so far, ns.
+    /// The offset of the latest `.evt` BATCH, in ns.
     batch: i64,
-    /// Chunks are given in parts.
+    /// Set if chunks are split into parts.
     parts: Option<ChunkParts>,
-    /// Some parts have been given since the last barrier.
+    /// Whether any part has been emitted since the last barrier.
     given: bool,
-    /// The parts that are given are the last ones.
+    /// Whether the remaining parts are the end of the input.
     read: bool,
 }
 
@@ -122,7 +122,7 @@ enum ReplayInput {
     Recorded(Box<RecordingReader>),
 }
 
-/// The file, and its size if it has one.
+/// Opens the input and returns it with its size, if known.
 fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
     let failed = |error: std::io::Error| InputError::file(input, error);
     let file = if files::is_stdin(input) {
@@ -154,7 +154,7 @@ impl Replay {
         let failed = |error: std::io::Error| InputError::file(input, error);
         let (mut source, total) = open(input)?;
         let mut order = None;
-        // Standard input may be a file, but is taken as it comes.
+        // Standard input is never reordered, even if it is a file.
         if let (ReplayInput::File(file), Some(TextFormat::Evt), false) = (&source, format, files::is_stdin(input)) {
             order = BatchOrder::of(file).map_err(failed)?.map(Arc::new);
         }
@@ -249,11 +249,10 @@ impl Replay {
     }
 }
 
-/// What reading gave.
 enum ReadResult {
     /// Records, and whether they are the last.
     Chunk(TextChunk, bool),
-    /// Nothing at the moment.
+    /// No data is available yet.
     Nothing,
     Failed(InputError),
 }
@@ -308,7 +307,7 @@ impl ReplayShared {
         }
     }
 
-    /// Says what the input was taken for, once that is known.
+    /// Logs the detected input format once it is known.
     fn tell(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
         let mut notes = cutter.notes(&self.name, &self.decoder, None);
         if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
@@ -321,25 +320,25 @@ impl ReplayShared {
         }
     }
 
-    /// The next chunk. One that is empty and not the end only says where a checkpoint stands.
+    /// Builds the next chunk. An empty chunk before the end only carries a checkpoint barrier.
     fn cut(self: &Arc<Self>, state: &mut ReplayState, part: TextChunk, end: bool) -> PullResult {
         let checkpoints = self.checkpoints.clone().filter(|of| end || part.text.is_empty() || of.is_due());
         let barrier = if checkpoints.is_some() { Barrier::Whole } else { Barrier::None };
         let end = end && !self.keeps_time;
-        // A chunk that the live run did not have must not move a watermark, which no chunk does while tables load.
+        // A chunk that the live run did not have must not advance watermarks. Marking it as loading prevents that.
         let loading = !end && matches!(state.source, ReplayInput::Recorded(_));
         let chunk = Chunk { seq: state.seq, end, loading, barrier, ..Chunk::default() };
         state.seq += 1;
         PullResult::Chunk(Box::new(self.decoded(state, chunk, part, checkpoints)))
     }
 
-    /// The next rows of a table, until all are read.
+    /// Returns the next chunk of table rows, if any remain.
     fn next_rows(&self, state: &mut ReplayState) -> Option<PullResult> {
         let next = state.tables.next_chunk(state.seq, self.reporter.as_ref()).transpose()?;
         Some(self.yield_decoded(state, next))
     }
 
-    /// The next chunk of a recording, until all are read.
+    /// Returns the next chunk of a recording, if any remain.
     fn next_recorded(&self, state: &mut ReplayState) -> Option<PullResult> {
         let ReplayInput::Recorded(reader) = &mut state.source else { return None };
         let next = reader.next_chunk(&self.decoder, state.seq, self.shown_to.as_ref()).transpose()?;
@@ -378,7 +377,7 @@ impl ReplayShared {
         }
     }
 
-    /// The next part of what has been read, or what stands behind the last one.
+    /// Returns the next part of the current chunk, or the barrier or end marker after its last part.
     fn next_part(self: &Arc<Self>, state: &mut ReplayState) -> Option<PullResult> {
         if let Some(mut part) = state.parts.as_mut()?.next() {
             part.chunk.seq = state.seq;
@@ -399,7 +398,7 @@ impl ReplayShared {
         })
     }
 
-    /// What makes a chunk of records.
+    /// Returns a closure that decodes the chunk.
     fn decoded(
         self: &Arc<Self>,
         state: &mut ReplayState,
@@ -421,7 +420,7 @@ impl ReplayShared {
             let offset = state.position();
             let form = state.cutter.form().cloned();
             let ordered = self.order.as_ref().map(|order| order.length());
-            // Behind the last line there may be a line end that the file does not have.
+            // The reordered stream may have a final line terminator that the file lacks.
             let offset = ordered.map_or(offset, |length| offset.min(length));
             let at = FilePosition {
                 path,
@@ -459,7 +458,7 @@ impl ReplayShared {
     }
 }
 
-/// No records, where the next ones begin.
+/// Returns an empty chunk at the current position.
 fn nothing(state: &ReplayState) -> TextChunk {
     TextChunk::lines(TextSyntax::JsonLines, Vec::new(), state.position())
 }

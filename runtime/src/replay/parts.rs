@@ -1,10 +1,10 @@
-//! Gives a decoded chunk in parts, if there are timers and functions may emit any number of records: so many records and ticks at a
-//! time as their pace allows.
+//! Splits a decoded chunk into parts if the plan has timers and functions with unbounded output. The emission pace
+//! limits the records and ticks per part.
 //!
 //! ```text
 //! chunk:  r1 r2 ────40 ticks───► r3 r4        parts:  r1 r2 │ ticks │ ticks │ … │ r3 r4
 //! ```
-//! How a chunk is cut never changes what comes out.
+//! Splitting never changes the results.
 
 use rarog_dataflow::batch::{Chunk, Rows, phase};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace};
@@ -14,25 +14,24 @@ use std::sync::Arc;
 pub struct ChunkParts {
     pace: Arc<EmissionPace>,
     chunk: Option<DecodedChunk>,
-    /// First record of the chunk that has not been given.
+    /// The index of the first record not yet emitted.
     next: usize,
-    /// Latest event time of what has been given.
+    /// The latest event time emitted so far.
     clock: Option<i64>,
 }
 
 impl ChunkParts {
-    /// Nothing yet; `None`: the plan has no timers, or no such functions.
+    /// Returns `None` unless the plan has both timers and functions with unbounded output.
     pub fn new(pace: Arc<EmissionPace>) -> Option<ChunkParts> {
         pace.records().and(pace.interval())?;
         Some(ChunkParts { pace, chunk: None, next: 0, clock: None })
     }
 
-    /// What is given next, when everything before it has been.
+    /// Sets the next chunk to split. The previous one must be exhausted.
     pub fn put(&mut self, chunk: DecodedChunk) {
         (self.chunk, self.next) = (Some(chunk), 0);
     }
 
-    /// The next part.
     pub fn next(&mut self) -> Option<DecodedChunk> {
         let chunk = self.chunk.as_mut()?;
         let clocks = &chunk.chunk.clocks;
@@ -64,7 +63,7 @@ impl ChunkParts {
     }
 }
 
-/// Some of the records. What else is told of the chunk goes with the first of them.
+/// Extracts a range of records. The chunk's dead letters, counts and notes go with the first part.
 fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
     let inputs = chunk.inputs.iter().map(|rows| rows.as_ref().and_then(|rows| rows_of(rows, &records))).collect();
     let indices: Vec<u32> = records.clone().map(|record| record as u32).collect();
@@ -84,7 +83,7 @@ fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
     }
 }
 
-/// The rows of some records, which are counted from the first of these.
+/// Returns the rows of a range of records, with positions relative to the start of the range.
 fn rows_of(rows: &Rows, records: &Range<usize>) -> Option<Rows> {
     let first = |record: usize| rows.pos.partition_point(|pos| ((pos >> phase::BITS) as usize) < record) as u32;
     let picked: Vec<u32> = (first(records.start)..first(records.end)).collect();

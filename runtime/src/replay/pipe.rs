@@ -1,7 +1,7 @@
-//! A pipe, read by a thread of its own: pulling never blocks on it.
+//! Reads a pipe on a dedicated thread, so that pulling never blocks.
 //!
-//! The thread is detached, because a read that blocks cannot be ended from outside; it ends with its input, or at the first
-//! read after the pipe has been dropped.
+//! The thread is detached, because a blocking read cannot be cancelled. It exits at the end of the input, or on the
+//! first read after the pipe is dropped.
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -10,18 +10,17 @@ use std::sync::Arc;
 
 /// Bytes per read.
 const READ_BYTES: usize = 64 * 1024;
-/// Reads that may wait to be taken.
+/// The maximum number of queued reads.
 const QUEUE_READS: usize = 16;
 
-/// What a pipe has to give.
+/// The result of polling a pipe.
 #[derive(Debug)]
 pub enum PipeRead {
     Bytes(Vec<u8>),
-    /// Nothing at the moment.
+    /// No data is available yet.
     Nothing,
-    /// Nothing follows.
+    /// The end of the input.
     End,
-    /// It cannot be read.
     Failed(io::Error),
 }
 
@@ -33,7 +32,7 @@ struct Queue {
     /// No more reads follow.
     ended: bool,
     error: Option<io::Error>,
-    /// Nobody takes anything any more.
+    /// Whether the consumer has been dropped.
     dropped: bool,
     wakers: Vec<PipeWaker>,
 }
@@ -45,7 +44,7 @@ struct PipeQueue {
 }
 
 impl PipeQueue {
-    /// Puts something in and wakes; false if nobody wants it.
+    /// Updates the queue and wakes the consumer. Returns `false` if the consumer has been dropped.
     fn put(&self, change: impl FnOnce(&mut Queue)) -> bool {
         let mut queue = self.queue.lock();
         while queue.reads.len() >= QUEUE_READS && !queue.dropped {
@@ -72,12 +71,12 @@ impl Pipe {
         Ok(Pipe { shared })
     }
 
-    /// Is there nothing to take?
+    /// Returns whether the queue is empty.
     pub fn is_quiet(&self) -> bool {
         self.shared.queue.lock().reads.is_empty()
     }
 
-    /// Takes what was read first.
+    /// Takes the oldest queued read.
     pub fn take(&self) -> PipeRead {
         let mut queue = self.shared.queue.lock();
         if let Some(bytes) = queue.reads.pop_front() {
@@ -91,7 +90,7 @@ impl Pipe {
         }
     }
 
-    /// Calls this when there is something to take.
+    /// Registers a callback to invoke when data is available.
     pub fn on_data(&self, wake: PipeWaker) {
         self.shared.queue.lock().wakers.push(wake);
     }

@@ -1,10 +1,10 @@
-//! Shows the records of an input to whoever watches a run.
+//! Echoes input records to the log.
 
 use crate::reporter::{Reporter, on_one_line};
 use rarog_dataflow::text::{TextChunk, TextSyntax};
 use rarog_lang::evt::{LineContent, content};
 
-/// A line for each record, as it came.
+/// Logs each raw record on one line.
 pub fn show(part: &TextChunk, reporter: &Reporter) {
     let is_event = |record: &str| match part.syntax {
         TextSyntax::Evt => !matches!(content(record), Some(LineContent::Nothing | LineContent::Batch(_))),

@@ -1,7 +1,7 @@
-//! What a run on a file reads beside it: the rows of tables, before all events, and answers for `.enrich`.
+//! Side inputs of a run on a file: table rows, which are loaded before all events, and `.enrich` responses.
 //!
-//! A table has the file that is given for it, else the rows in a recording, else its own files. Invariant: these rows move no
-//! clock, so they make no event late.
+//! A table reads its `--table` file, falling back to recorded rows and then to its declared files. Invariant: these
+//! rows advance no clock, so they never make an event late.
 
 use crate::chunks::text_format;
 use crate::enrichment::Enrichment;
@@ -26,7 +26,7 @@ use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The sources of table rows and `.enrich` answers for a run on a file.
+/// The sources of table rows and `.enrich` responses for a run on a file.
 pub struct SideInputs<'s> {
     pub plan: &'s Plan,
     /// The input, if it is an `.evt` file.
@@ -83,7 +83,7 @@ impl SideInputs<'_> {
         Ok((texts, enrichment.with_recorded(notes.answers)))
     }
 
-    /// A plan of one end, with what stands for its variables: those of other ends need not be set.
+    /// Resolves the variables in a single-endpoint plan, so that those of other endpoints need not be set.
     fn filled(&self, end: Plan) -> Result<Plan, WiringError> {
         filled_in(&self.context.secrets, &Plan { connectors: self.plan.connectors.clone(), ..end })
     }
@@ -139,7 +139,7 @@ impl SideInputs<'_> {
         paths.into_iter().map(open).collect()
     }
 
-    /// The file that a `.from` reads, if it reads one.
+    /// Returns the file that a `.from` reads, if any.
     fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, WiringError> {
         let is_file = &*self.plan.connectors[of.connector as usize].kind == "file";
         let Some(program_folder) = self.program_folder.filter(|_| is_file) else { return Ok(None) };
@@ -153,12 +153,12 @@ impl SideInputs<'_> {
 }
 
 impl TableFiles {
-    /// Is all read?
+    /// Returns whether all files have been read.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The next rows as the chunk with this number; `None`: all are read.
+    /// Returns the next rows as chunk `seq`, or `None` once all files have been read.
     pub(super) fn next_chunk(
         &mut self,
         seq: u64,
@@ -177,7 +177,7 @@ impl TableFiles {
             let mut decoded =
                 text.decode(Chunk { seq, loading: true, restores: *is_recorded, ..Chunk::default() }, &part);
             decoded.chunk.clocks.fill(NEVER);
-            // Places are told as those of the input, unless they are part of the text.
+            // Positions are reported as offsets into the main input, so move these into the message text.
             let dead = decoded.dead.iter_mut().map(|dead| (&mut dead.position, &mut dead.detail));
             for (position, text) in
                 dead.chain(decoded.remarks.iter_mut().map(|remark| (&mut remark.position, &mut remark.text)))

@@ -1,6 +1,6 @@
-//! An intake that ends when the run is asked to stop.
+//! An intake that ends on a stop request.
 //!
-//! Ending this way is not the end of the input: no chunk says so, and windows that are open stay undecided.
+//! A stop is not the end of the input: no end chunk is emitted, and open windows do not fire.
 
 use crate::stop::Stop;
 use rarog_dataflow::rt::{Intake, PullResult};

@@ -1,4 +1,4 @@
-//! Whole replays: however the input is cut, the records are the same.
+//! End-to-end replay tests: the records do not depend on chunk boundaries.
 
 use super::*;
 use rarog_dataflow::batch::phase;
@@ -48,7 +48,7 @@ fn see(replay: &Replay) -> Seen {
 
 fn file(name: &str, content: &str) -> std::path::PathBuf {
     let path = std::env::temp_dir().join(format!("rarog-replay-{}-{name}", std::process::id()));
-    std::fs::write(&path, content).expect("the temporary folder takes files");
+    std::fs::write(&path, content).expect("the temporary directory is writable");
     path
 }
 
@@ -72,7 +72,7 @@ fn the_records_are_the_same_for_every_cut() {
     for (name, content, format) in [("a.jsonl", jsonl, TextFormat::Json), ("a.evt", evt, TextFormat::Evt)] {
         let path = file(name, &content);
         let open =
-            |rows| Replay::open(&path, Some(format), plan(), rows, ReplayStart::default()).expect("it can be read");
+            |rows| Replay::open(&path, Some(format), plan(), rows, ReplayStart::default()).expect("the read succeeds");
         let replay = open(None);
         let by_size = see(&replay);
         assert_eq!(replay.progress(), (content.len() as u64, Some(content.len() as u64)));
@@ -104,7 +104,7 @@ fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
     let path = file("emitting.evt", &lines.collect::<String>());
     let open = |plan: Arc<Plan>, pace: Arc<EmissionPace>| {
         let from = ReplayStart { pace, ..ReplayStart::default() };
-        Replay::open(&path, Some(TextFormat::Evt), plan, None, from).expect("it can be read")
+        Replay::open(&path, Some(TextFormat::Evt), plan, None, from).expect("the read succeeds")
     };
     let whole = see(&open(plan(), Arc::default()));
     assert_eq!(whole.0.len(), 300);
@@ -126,7 +126,7 @@ fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
             ticks += usize::from(chunk.ticks.is_some());
             clock = now;
         }
-        // From 149 s to 500 s there are 351.
+        // There are 351 ticks between 149 s and 500 s.
         assert_eq!(ticks, 350 / most);
     }
     std::fs::remove_file(path).expect("it was written");
@@ -136,7 +136,7 @@ fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
 fn memory_does_not_grow_with_a_table() {
     let rows: String = (0..40_000).map(|i| format!("A;{i};{}\n", "p".repeat(40))).collect();
     let path = file("long.csv", &format!("type;i;pad\n{rows}"));
-    let replay = Replay::open(&path, None, plan(), None, ReplayStart::default()).expect("it can be read");
+    let replay = Replay::open(&path, None, plan(), None, ReplayStart::default()).expect("the read succeeds");
     assert_eq!(see(&replay).0.len(), 40_000);
     assert!(replay.inner.spare.lock().len() < 3, "buffers are used again");
     std::fs::remove_file(path).expect("it was written");
@@ -155,7 +155,7 @@ fn chunks_decoded_out_of_order_by_threads_give_the_same() {
         .collect();
     let path = file("threads.jsonl", &content);
     let open = || {
-        Replay::open(&path, Some(TextFormat::Json), plan(), Some(3), ReplayStart::default()).expect("it can be read")
+        Replay::open(&path, Some(TextFormat::Json), plan(), Some(3), ReplayStart::default()).expect("the read succeeds")
     };
     let expected: Vec<i64> = see(&open()).0.iter().map(|(_, time, _)| *time).collect();
     let replay = open();
@@ -182,7 +182,7 @@ fn a_pipe_wakes_its_reader_and_ends() {
     let woken = Mutex::new(woken);
     pipe.on_data(Box::new(move || _ = woken.lock().send(())));
     assert!(matches!(pipe.take(), PipeRead::Nothing));
-    writer.write_all(b"hello\n").expect("somebody reads");
+    writer.write_all(b"hello\n").expect("the pipe is open");
     wakes.recv_timeout(Duration::from_secs(60)).expect("the pipe has data");
     assert!(matches!(pipe.take(), PipeRead::Bytes(bytes) if bytes == b"hello\n"));
     drop(writer);
@@ -202,7 +202,7 @@ fn what_cannot_be_read_is_said() {
 fn memory_does_not_grow_with_merged_inputs() {
     let path = file("merged.jsonl", &"{\"type\":\"A\",\"i\":1}\n".repeat(100));
     let inputs = MergedInputs { files: vec![(path.clone(), None); 2], sorts: false, checksum: None };
-    let replay = Replay::merged(&inputs, &plan(), Some(10), ReplayStart::default()).expect("it can be read");
+    let replay = Replay::merged(&inputs, &plan(), Some(10), ReplayStart::default()).expect("the read succeeds");
     assert_eq!(see(&replay).0.len(), 200);
     assert!(replay.inner.spare.lock().len() < 3);
     std::fs::remove_file(path).expect("it was written");

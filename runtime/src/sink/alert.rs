@@ -1,4 +1,5 @@
-//! What `.alert` posts: `{"text","event_type":"alert","stream"}`, the message with the fields of the record in it.
+//! The request body of `.alert`: `{"text","event_type":"alert","stream"}`, with record fields interpolated into the
+//! text.
 
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;

@@ -1,4 +1,4 @@
-//! What goes out: open sinks, and what becomes of the outputs that they were given.
+//! Open sinks and the handling of their delivery outcomes.
 
 pub mod alert;
 pub mod content;
@@ -21,7 +21,7 @@ pub struct OpenSink {
     pub outbox: Option<Arc<Outbox>>,
     /// Whether it only delivers the outputs of a member that the pipeline no longer has.
     pub is_retired: bool,
-    /// Whether new outputs of a key may take another sink than those in the checkpoint, and so must wait for them.
+    /// Whether new outputs must wait for the checkpointed ones, because the same key may now go to a different sink.
     pub drains_first: bool,
 }
 

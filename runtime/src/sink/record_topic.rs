@@ -1,4 +1,4 @@
-//! Topics that depend on the record: the fields in them are filled in.
+//! Topic templates that interpolate record fields.
 
 use parking_lot::Mutex;
 use rarog_connectors::output_topic::{OutputTopic, TemplateKind, TopicError};
@@ -11,7 +11,7 @@ use rarog_lang::value::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Characters of a value that a message shows.
+/// The maximum number of characters of a value in an error message.
 const SHOWN_CHARS: usize = 80;
 
 /// A record has no valid topic. Its output becomes a dead letter.
@@ -104,7 +104,7 @@ fn topic(kind: TemplateKind, parts: &[EvaluatedPart<'_>], row: usize) -> Result<
     Ok(topic.finish()?)
 }
 
-/// A value in quotes, as far as it is short.
+/// Truncates and quotes a value.
 fn shown(text: &str) -> String {
     let short: Cow<'_, str> = match text.char_indices().nth(SHOWN_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),

@@ -28,7 +28,7 @@ impl MessageEnvelope<'_> {
         self.0.place.is_some() || !self.0.headers.is_empty()
     }
 
-    /// Returns what a recording stores of it, if anything.
+    /// Returns the metadata to store in a recording, if any.
     pub fn recorded(&self) -> Option<RecordedEnvelope> {
         self.has_content().then(|| RecordedEnvelope {
             key: self.key().map(RecordedBytes::new),

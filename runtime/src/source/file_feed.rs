@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 /// The interval at which followed files are checked for new lines, and their path for new files.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Chunks that may wait to be taken.
+/// The maximum number of queued chunks.
 const CHUNK_QUEUE: usize = 2;
 
 pub(super) enum FeedItem {
@@ -37,17 +37,17 @@ pub(super) enum FeedItem {
 /// The receiving end. Dropping it ends the thread.
 pub(super) struct FileFeed {
     items: Mutex<Receiver<FeedItem>>,
-    /// The records that a chunk may have.
+    /// The maximum number of records per chunk.
     most: Arc<AtomicUsize>,
-    /// Whether the thread has sent all that followed files have.
+    /// Whether the thread has reached the end of all followed files.
     is_at_end: Arc<AtomicBool>,
-    /// Whether nothing was left to take the last time.
+    /// Whether the last `take` found no remaining input.
     pub is_caught_up: bool,
     /// Whether its records come with their event times.
     pub has_times: bool,
 }
 
-/// What the thread starts with.
+/// The configuration of the reader thread.
 pub(super) struct FeedStart {
     pub set: FileSet,
     /// The files to read, if several workers divide them.
@@ -62,7 +62,7 @@ pub(super) struct FeedStart {
 impl FileFeed {
     pub fn start(start: FeedStart) -> io::Result<FileFeed> {
         let (sender, items) = sync_channel(CHUNK_QUEUE);
-        // The first chunk is cut before the intake has said how large it may be.
+        // The first chunk is built before the intake has set a size limit.
         let most = Arc::new(AtomicUsize::new(1));
         let is_at_end = Arc::new(AtomicBool::new(false));
         let out =
@@ -117,7 +117,7 @@ impl FeedStart {
         FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| say(line)))
     }
 
-    /// A rotated file has the format of the name that it had.
+    /// A rotated file has the format of its original name.
     fn format(&self, path: &Path) -> Option<TextFormat> {
         self.set
             .format
@@ -271,7 +271,7 @@ impl<'s> FileTracker<'s> {
     }
 }
 
-/// Returns the files beside `path` that rotation may have made of it: those that start with its stem, or that are `wanted`.
+/// Returns possible rotated copies of `path`: files in its directory that start with its stem or satisfy `wanted`.
 fn siblings(set: &FileSet, path: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let folder = path.parent().unwrap_or(Path::new(""));
     let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();

@@ -1,4 +1,4 @@
-//! A batch of records from files, which a merge with other units releases piece by piece.
+//! A buffered batch of file records, which the unit merge releases incrementally.
 
 use crate::checkpoint::FileProgress;
 use rarog_dataflow::decode::TimedRecord;
@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// Consecutive records of a source.
 pub(super) struct FileBatch {
     pub records: Vec<TimedRecord>,
-    /// The position of each file after them.
+    /// The position in each file after the records.
     pub positions: Vec<FileProgress>,
-    /// For each position, the file as its records name it.
+    /// For each position, the file that its records refer to.
     pub files: Vec<Option<Arc<SourceFile>>>,
 }
 
@@ -25,9 +25,9 @@ struct FilePlace {
 
 #[derive(Default)]
 pub(super) struct HeldText {
-    /// Each with the place after it.
+    /// Each record with the file position after it.
     records: VecDeque<(TimedRecord, Option<FilePlace>)>,
-    /// The position of each file before them.
+    /// The position in each file before the records.
     pub positions: Vec<FileProgress>,
 }
 
@@ -50,7 +50,7 @@ impl HeldText {
         held
     }
 
-    /// Returns the previous place in that file.
+    /// Sets a file's position and returns the previous one.
     fn move_to(&mut self, mut place: FilePlace) -> FilePlace {
         let position = &mut self.positions[place.file];
         std::mem::swap(&mut position.offset, &mut place.offset);

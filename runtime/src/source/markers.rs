@@ -1,4 +1,4 @@
-//! Markers: messages that separate what this pipeline takes of a session from what the replicas before or after it do.
+//! Marker messages, which separate this pipeline's part of a session from those of earlier and later replicas.
 
 use rarog_lang::topic::MARKER_TOPICS;
 
@@ -66,7 +66,7 @@ mod tests {
         assert_eq!(
             uses(SessionMarkers::default()),
             [Taken, Skipped, Taken, Skipped, Taken],
-            "who reads all topics gets them"
+            "wildcard subscribers receive markers too"
         );
     }
 }

@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeScope {
     All,
-    /// One of several workers: those of an ordered group or of one source. The sequencer aligns the others.
+    /// A member merges the units of one ordered group or one source. The sequencer aligns the others.
     Member,
-    /// A keyed replica: those of one endpoint.
+    /// A keyed replica merges the units of one endpoint.
     Replica,
 }
 
-/// The circumstances of a poll.
+/// The parameters of a poll.
 pub struct PollContext<'c> {
     pub rows: usize,
     pub wall: i64,
@@ -35,24 +35,24 @@ pub struct PollContext<'c> {
 }
 
 struct MergedEndpoint {
-    /// Each has a source of its own, even if the plan has joined them because it needs no clocks.
+    /// Each route has its own source, even if the plan has joined them because it needs no clocks.
     routes: Vec<SourceRoute>,
-    /// The sources among them that meet another unit.
+    /// The sources that share an operator with another unit.
     related: Vec<u32>,
     connector: Arc<str>,
     session_rank: Option<UnitRank>,
     timer: MessageTimer,
-    /// Its only unit, or that of each partition.
+    /// The endpoint's single unit, or one per partition.
     units: Vec<usize>,
-    /// They stand for its partitions until these are known.
+    /// Placeholder units, used until the partitions are known.
     placeholders: Vec<usize>,
-    /// The messages of a session that are at hand.
+    /// The buffered messages of a session.
     messages: VecDeque<Message>,
 }
 
 struct UnitInfo {
     name: String,
-    /// Its index at its endpoint.
+    /// The unit's index within its endpoint.
     partition: usize,
     held_since: Option<Instant>,
 }
@@ -68,21 +68,21 @@ struct MergeRules {
 pub struct MergedSources {
     merge: UnitMerge,
     rules: MergeRules,
-    /// `None` for those that are read on their own.
+    /// `None` for endpoints that bypass the merge.
     endpoints: Vec<Option<MergedEndpoint>>,
-    /// By unit.
+    /// Indexed by unit.
     infos: Vec<UnitInfo>,
-    /// By source.
+    /// The idle timeout of each source.
     idle: Vec<Duration>,
-    /// By source with partitions, the clock that operators have been told.
+    /// The clock last announced to operators, for each partitioned source.
     announced: Vec<Option<i64>>,
     has_clocks: bool,
 }
 
-/// What the units of a source say about it.
+/// The progress of a source, derived from its units.
 pub struct MergedProgress {
     pub source: u32,
-    /// `None` if they add nothing to what its connection and its silence say.
+    /// `None` if the connection state and idle time already determine the state.
     pub state: Option<UnitState>,
     pub front: Option<i64>,
 }
@@ -248,12 +248,12 @@ impl MergedSources {
         self.endpoints[endpoint].is_some()
     }
 
-    /// Returns whether messages have left their session and wait here.
+    /// Returns whether any messages from the endpoint's session are buffered here.
     pub fn holds_messages(&self, endpoint: usize) -> bool {
         self.endpoints[endpoint].as_ref().is_some_and(|endpoint| !endpoint.messages.is_empty())
     }
 
-    /// Updates the units of an endpoint, and takes the next records of those that have none at hand.
+    /// Updates the units of an endpoint, and refills those with empty buffers.
     pub fn poll(&mut self, index: usize, source: &mut OpenSource, context: &PollContext<'_>) {
         let Some(mut endpoint) = self.endpoints[index].take() else { return };
         match source {
@@ -277,7 +277,7 @@ impl MergedSources {
     fn update(&mut self, unit: usize, times: Vec<RecordTime>, state: UnitState, context: &PollContext<'_>) {
         let unit = &mut self.merge.units[unit];
         unit.state = state;
-        // More may have arrived since the records at hand were taken.
+        // More records may have arrived since the buffer was filled.
         unit.state = unit.overall_state();
         unit.times.extend(times);
         unit.is_paused = self.merge.classes[unit.class].sources.iter().any(|source| (context.is_paused)(*source));
@@ -349,7 +349,7 @@ impl MergedSources {
         }
     }
 
-    /// Takes the records that can go, and the clocks that have advanced without one, each with its endpoint.
+    /// Takes the releasable records and the clock-only advances, each with its endpoint.
     pub fn release(
         &mut self,
         sources: &mut [OpenSource],
@@ -402,7 +402,7 @@ impl MergedSources {
     fn take(&mut self, Run { class, picks, mut bounds, highest, .. }: Run, source: &mut OpenSource) -> Vec<ChunkBody> {
         let class = &self.merge.classes[class];
         if self.rules.scope == MergeScope::Replica {
-            // It may drop the messages that have moved the clock.
+            // A replica may drop the messages that advanced the clock.
             bounds.follows = None;
         } else {
             for source in &class.sources {
@@ -457,7 +457,7 @@ enum UnitKind<'k> {
     /// A session or text.
     Whole,
     Placeholder,
-    /// With its clock.
+    /// A partition and its clock.
     Partition(&'k PartitionId, i64),
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 const READINGS_LIMIT: usize = 4096;
 
-/// It has a decoder of its own, so that warnings and the state of codecs are left to the real one.
+/// Uses a separate decoder, so that it does not affect the main decoder's warnings or codec state.
 pub struct MessageTimer {
     decoder: Decoder,
     readings: HashMap<Arc<str>, Arc<TopicReading>>,
@@ -32,7 +32,7 @@ impl MessageTimer {
         }
     }
 
-    /// Returns the time of events without a timestamp. Its odd nanoseconds tell them from the others.
+    /// Returns the time for events without a timestamp. The odd nanosecond value distinguishes them from other events.
     pub fn arrival(wall: i64) -> i64 {
         wall | 1
     }

@@ -1,4 +1,4 @@
-//! A text that a pipeline reads by itself: the bytes of a file or of standard input, or lines of a generator, as records.
+//! Text sources: reads records from a file, standard input or a generator.
 
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
 use super::held_text::{FileBatch, HeldText};
@@ -29,7 +29,7 @@ pub struct TextRecords {
     pub source: u32,
     /// Whether records without a timestamp get their arrival time, instead of the time of the previous record.
     pub by_arrival: bool,
-    /// `.evt`: the offset of the last BATCH, unless `part` tells it.
+    /// The offset of the last `.evt` BATCH, unless `part` contains it.
     pub batch: Option<i64>,
     pub bounds: ClockBounds,
 }
@@ -44,19 +44,19 @@ pub struct TextStart {
     pub failed: Box<dyn Fn(InputError) + Send + Sync>,
 }
 
-/// A text that is being read.
+/// An open text source.
 pub struct OpenText {
     input: TextInput,
     start: TextStart,
-    /// The source of the plan that it belongs to.
+    /// The index of the plan's source.
     source: u32,
-    /// How its records are read.
+    /// How to decode the records.
     reading: Arc<TopicReading>,
     /// Whether records without a timestamp get their arrival time.
     is_live: bool,
-    /// It has given all there is.
+    /// Whether the input is exhausted.
     is_over: bool,
-    /// It cannot be read, which ends the pipeline.
+    /// Whether a read has failed, which ends the pipeline.
     has_failed: bool,
     subscriptions: Vec<u32>,
     /// Created when it is first merged with other units.
@@ -182,7 +182,7 @@ impl OpenText {
         }
     }
 
-    /// Returns what follows the records that were taken or offered.
+    /// Returns the state of the input after the records taken or offered so far.
     pub fn state(&self) -> UnitState {
         match &self.input {
             _ if self.is_over => UnitState::Ended,
@@ -192,7 +192,7 @@ impl OpenText {
         }
     }
 
-    /// Takes the available records without blocking, at most `most` if given.
+    /// Takes up to `limit` available records without blocking.
     pub fn take(&mut self, most: Option<usize>) -> Option<TextRecords> {
         Some(match self.read(most)? {
             TextPart::Chunk(part, form) => {
@@ -203,7 +203,7 @@ impl OpenText {
         })
     }
 
-    /// Reads more records if all that it offered before are released, and returns their times.
+    /// Reads more records once all previously offered ones are released, and returns their times.
     pub(super) fn offer(&mut self, wall: i64) -> Vec<RecordTime> {
         while self.held.is_empty()
             && let Some(part) = self.read(None)

@@ -1,7 +1,7 @@
-//! A source that gives all rows of a table again and again. Each text becomes a refresh:
+//! A source that periodically fetches all rows of a table. Each fetched text becomes a refresh:
 //!
 //! ```text
-//!  begin │ rows │ rows │ … │ end        the table removes what has not come between the two
+//!  begin │ rows │ rows │ … │ end        the table removes rows that the refresh does not contain
 //! ```
 //! Invariant: a text that cannot be read in full removes nothing.
 
@@ -38,11 +38,11 @@ pub struct PolledTable {
     say: Box<dyn Fn(&str) + Send + Sync>,
     /// The text that is being read.
     text: Option<TableText>,
-    /// When the last one came, ns.
+    /// The arrival time of the last text, in ns.
     came: i64,
-    /// The hash of the last one.
+    /// The hash of the last text.
     known: Option<(u64, u64)>,
-    /// What was said of the form of texts.
+    /// The format notes that were last logged.
     said: Vec<String>,
 }
 
@@ -96,7 +96,7 @@ impl PolledTable {
                 self.say_incomplete("it is empty (to indicate no rows, use a header alone or [])");
                 return None;
             }
-            // Lines of `.evt`, and so recordings, have milliseconds.
+            // `.evt` lines, and therefore recordings, have millisecond precision.
             self.came = now - now % 1_000_000;
             let decoder = self.decoder.clone();
             let reading = self.reading.clone();
@@ -135,7 +135,7 @@ impl PolledTable {
         (self.say)(&format!("warning: {why}; no row of table {} is removed", self.table.name));
     }
 
-    /// A table that has other sources, too, keeps what these gave it.
+    /// Returns `None` if the table has other sources, whose rows must be kept.
     fn command(&self, command: TableCommand) -> Option<RefreshPart> {
         let event =
             json!({"event_type": self.table.event, TABLE_MEMBER: self.table.name, CHANGE_MEMBER: command.name()});
@@ -145,13 +145,13 @@ impl PolledTable {
     /// Decodes the part that was taken last.
     pub fn decode(&mut self, chunk: Chunk, part: &RefreshPart) -> DecodedChunk {
         let mut decoded = match part {
-            RefreshPart::Rows(rows) => self.text.as_mut().expect("rows are of a text").decode(chunk, rows),
+            RefreshPart::Rows(rows) => self.text.as_mut().expect("a refresh is in progress").decode(chunk, rows),
             RefreshPart::Command(line) => {
                 DecodedChunk { records: 0, ..self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0) }
             }
         };
         if self.table.is_only_source {
-            // Behind its end the table is complete up to when the text came, whatever times its rows have.
+            // After the end command, the table is complete up to the text's arrival time, regardless of row timestamps.
             decoded.chunk.clocks.fill(NEVER);
             decoded.chunk.clocks.extend(self.text.is_none().then_some(self.came));
         }

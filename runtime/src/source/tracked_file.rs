@@ -23,7 +23,7 @@ pub(super) fn id_of(path: &Path) -> Option<FileId> {
 }
 
 pub(super) struct TrackedFile {
-    /// Where it was last seen.
+    /// The last known path.
     pub path: PathBuf,
     pub id: FileId,
     /// Kept open only if the file is followed.
@@ -31,9 +31,9 @@ pub(super) struct TrackedFile {
     offset: u64,
     head: Vec<u8>,
     tail: Vec<u8>,
-    /// Since when it has neither matched the path nor grown.
+    /// The time since which the file has neither matched the path nor grown.
     pub rotated: Option<Instant>,
-    /// Whether what was read is no longer in the file.
+    /// Whether previously read bytes are no longer in the file.
     pub is_truncated: bool,
 }
 
@@ -65,7 +65,7 @@ impl TrackedFile {
         FileProgress { path: self.path.display().to_string(), inode: self.id.1, head, ..progress }
     }
 
-    /// Returns whether it has the content that a position refers to.
+    /// Returns whether the file at `path` has the content that `progress` refers to.
     pub fn has(path: &Path, progress: &FileProgress) -> bool {
         let has = || {
             let file = File::open(path)?;
@@ -95,7 +95,7 @@ impl ByteSource for TrackedFile {
             Some(file) => {
                 let available = file.metadata()?.len().saturating_sub(self.offset);
                 let bytes = read(file, self.offset, available.min(READ_BYTES as u64))?;
-                // Checked after the read, so that bytes from a new content are never taken for the old one's.
+                // Check after the read, so that new content is never mistaken for the old.
                 let marked = self.tail.len() as u64;
                 self.is_truncated =
                     read(file, self.offset - marked, marked)? != self.tail || read(file, 0, marked)? != self.head;

@@ -1,5 +1,5 @@
-//! The threads that run dataflows. Pipelines for one thread (*narrow*) share a few, but for those that may need seconds for one
-//! record: each of them has a thread to itself. A pipeline for several (*wide*) has threads of its own.
+//! The threads that run dataflows. Single-threaded (*narrow*) pipelines share a pool, but one that may take seconds per
+//! record gets a dedicated thread. Multi-threaded (*wide*) pipelines have their own threads.
 //!
 //! Sources and sinks are opened elsewhere. Invariants: a narrow pipeline goes to the thread with the fewest pipelines.
 //! The end or failure of a pipeline does not affect others on its thread.
@@ -20,14 +20,14 @@ pub struct OpenedPipeline {
 }
 
 pub struct WorkerPool {
-    /// Threads that narrow pipelines share, at the most.
+    /// The maximum number of shared threads.
     limit: usize,
     shared: Mutex<Vec<SharedThread>>,
 }
 
 struct SharedThread {
     thread: WorkerThread,
-    /// Held by each of its pipelines.
+    /// The reference count tracks the number of pipelines on the thread.
     load: Arc<()>,
 }
 

@@ -1,4 +1,4 @@
-//! Dropping one pipeline while its neighbours go on, narrow and wide; which thread gets one.
+//! Tests thread assignment, and that dropping a narrow or wide pipeline does not affect others.
 
 use super::*;
 use crate::replay::stoppable::StoppableIntake;
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// Everything is put out as it came.
+/// A pass-through plan.
 fn plan() -> Arc<Plan> {
     let column = ColumnDef { name: "i".into(), ty: Type::Any, keep_null: false, hidden: false };
     let input = Input { event: "A".into(), ..Input::default() };
@@ -29,7 +29,7 @@ fn plan() -> Arc<Plan> {
     })
 }
 
-/// An intake that gives what it is given, until it is told that nothing follows.
+/// An intake that yields pushed lines until it reaches `END`.
 struct Feed {
     decoder: Decoder,
     state: Mutex<(VecDeque<&'static str>, u64, TimeCarryChain)>,
@@ -70,7 +70,7 @@ impl Intake for Feed {
     }
 }
 
-/// Tells how many rows came out.
+/// Reports the number of output rows.
 struct Counting(Mutex<Sender<usize>>);
 
 impl Host for Counting {
@@ -85,7 +85,7 @@ impl Host for Counting {
 
 type Outside = (Arc<Feed>, Receiver<usize>);
 
-/// A pipeline, and its outside.
+/// Returns a pipeline with its input and output handles.
 fn open() -> (OpenedPipeline, Outside) {
     open_plan(plan())
 }
@@ -106,7 +106,7 @@ fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, Outside) {
     (OpenedPipeline { job, stop }, (feed, rows))
 }
 
-/// A record goes in, and comes out.
+/// Asserts that a record passes through the pipeline.
 #[track_caller]
 fn passes((feed, rows): &Outside) {
     feed.give("{\"type\":\"A\",\"i\":1}\n");
@@ -141,7 +141,7 @@ fn a_pipeline_is_dropped_and_its_neighbours_go_on() {
     }
 }
 
-/// Only what a function lets pass that never ends by itself.
+/// A plan whose filter calls a non-terminating function.
 fn endless() -> Arc<Plan> {
     let forever = Stmt::While(Expr::Const(Value::Bool(true)), vec![]);
     let function = Function { name: "f".into(), body: vec![forever], ..Function::default() };
@@ -158,7 +158,7 @@ fn a_record_that_takes_long_keeps_nobody_waiting() {
         let workers = WorkerPool { limit: 1, ..WorkerPool::new() };
         let (opened, busy) = open_plan(endless());
         let busy_run = workers.start(opened, width).expect("it starts");
-        // Each takes seconds: together they would outlast what its neighbour is waited for.
+        // Each record takes seconds, so together they exceed the timeout for the other pipeline.
         for _ in 0..1000 {
             busy.0.give("{\"type\":\"A\",\"i\":1}\n");
         }
@@ -166,7 +166,7 @@ fn a_record_that_takes_long_keeps_nobody_waiting() {
         let run = workers.start(opened, 1).expect("it starts");
         passes(&outside);
         busy_run.drop_now();
-        assert!(busy.1.try_recv().is_err(), "nothing of what was dropped is complete");
+        assert!(busy.1.try_recv().is_err(), "the dropped pipeline completes no chunk");
         run.drop_now();
     }
 }
@@ -178,7 +178,7 @@ fn a_pipeline_goes_to_the_thread_with_the_fewest() {
     let loads = || workers.shared.lock().iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();
     let mut runs = vec![start(), start(), start()];
     assert_eq!(loads(), [2, 1]);
-    // The first of the first thread and the third go.
+    // Drop both pipelines of the first thread.
     for index in [2, 0] {
         runs.remove(index).drop_now();
     }

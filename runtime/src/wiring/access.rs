@@ -1,4 +1,4 @@
-//! Holds what a program opens against what the policy of a worker allows.
+//! Checks a program's endpoints against the worker's access policy.
 
 use super::Wiring;
 use crate::error::PolicyViolations;
@@ -14,7 +14,7 @@ impl Wiring {
         let mut refusals = Vec::new();
         for (connector, resources) in sources.chain(sinks).chain(requests) {
             let is_declared = self.plan.connectors.iter().any(|of_plan| of_plan.name == *connector);
-            // Statements that need no connector have sinks that are called as they are.
+            // The sink of a statement without a connector is named after the statement.
             let end = if is_declared { format!("connector {connector}") } else { format!(".{connector}") };
             for refusal in resources.into_iter().filter_map(|resource| policy.check(resource).err()) {
                 let refusal = (end.clone(), refusal);

@@ -1,6 +1,5 @@
-//! Finds what is wrong with the sources and sinks of a program that compiles, such as an invalid topic or a `.from` on
-//! a connector that cannot be read. It opens nothing, and checks them one by one, so that each problem has its place in
-//! the program.
+//! Validates the sources and sinks of a compiled program, for example for an invalid topic or a `.from` on a write-only
+//! connector. Nothing is opened. Endpoints are checked one by one, so that each diagnostic has a source span.
 
 use super::filled_in;
 use crate::error::{PipelineError, WiringError};
@@ -16,9 +15,9 @@ use rarog_lang::plan::{Connector, Op, Plan};
 use rarog_lang::span::Span;
 use rarog_lang::value::Value;
 
-/// The code of these problems.
+/// The diagnostic code for endpoint errors.
 const CODE: &str = "E0600";
-/// The same where a program is only checked, for kinds of connectors that are checked leniently.
+/// The warning code that a check uses instead for leniently checked connector kinds.
 const CODE_OF_CHECK: &str = "W0600";
 
 /// Checks that a worker can use a connector in at least one way.
@@ -37,7 +36,7 @@ fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     let client = ClientIdentity::of_run("");
     let uses = [settings];
     let mut warnings = Warnings::default();
-    // A `.from` may say which rows.
+    // A `.from` may specify the table.
     let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
     match (kind.requests(&uses[0]), kind.polled(&of_table)) {
         (Ok(_), _) | (_, Some(Ok(_))) if kind.declaration().sink.is_empty() => return Ok(()),
@@ -94,14 +93,14 @@ fn problems_of(secrets: &Secrets, plan: &Plan) -> Vec<Diagnostic> {
     let problem = |(end, span): (Plan, Span)| refusal(secrets, &end).map(|why| Diagnostic::new(CODE, span, why));
     let found: Vec<Diagnostic> = ends(plan).filter_map(problem).collect();
     if found.is_empty() {
-        // Each of them can be opened, and perhaps not all together.
+        // Endpoints that are valid individually may still conflict.
         refusal(secrets, plan).map(|why| Diagnostic::new(CODE, Span::default(), why)).into_iter().collect()
     } else {
         found
     }
 }
 
-/// Plans with one end each, and where that stands.
+/// Returns a single-endpoint plan and the source span for each endpoint.
 fn ends(plan: &Plan) -> impl Iterator<Item = (Plan, Span)> {
     let bare = || Plan { connectors: plan.connectors.clone(), ..Plan::default() };
     let sources = plan.subscriptions.iter().zip(readers(plan));
@@ -111,7 +110,7 @@ fn ends(plan: &Plan) -> impl Iterator<Item = (Plan, Span)> {
     sources.chain(sinks.map(move |node| (Plan { nodes: vec![node.clone()], ..bare() }, node.span)))
 }
 
-/// By subscription, where the first node stands that reads it.
+/// Returns, for each subscription, the span of the first node that reads it.
 fn readers(plan: &Plan) -> Vec<Span> {
     let mut spans = vec![Span::default(); plan.subscriptions.len()];
     for node in plan.nodes.iter().rev() {

@@ -1,6 +1,6 @@
-//! The plan with what stands for the variables and files that it names, to open its ends.
+//! Resolves the variables and secret files in a plan, so that its endpoints can be opened.
 //!
-//! Invariant: it goes no further than to these ends. What runs, and what is shown and stored of it, is the plan as it is written.
+//! Invariant: only endpoints see the resolved plan. The plan that is run, displayed and stored stays unresolved.
 
 use crate::error::WiringError;
 use crate::secrets::{SecretError, Secrets};

@@ -1,7 +1,7 @@
-//! From a plan to the ends that a live run opens: which sources for which subscriptions, which sinks for which outputs.
+//! Plans the endpoints of a live run: the source for each subscription and the sink for each output.
 //!
-//! Pure. Each kind of connector says by itself which uses of it share a connection; here they get the numbers that the plan
-//! and checkpoints go by.
+//! This module is pure. Each connector kind decides which of its uses share a connection. This module assigns the
+//! indices by which the plan and checkpoints refer to them.
 
 mod access;
 pub mod ends;
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tables::{RequestEndpoint, TableRoute};
 
-/// What sinks of `.alert` are called, which have no connector.
+/// The name of `.alert` sinks, which have no connector.
 const ALERT: &str = "alert";
 /// The default idle timeout, after which a silent source no longer holds back watermarks.
 pub const DEFAULT_IDLE: Duration = Duration::from_secs(10);
@@ -131,7 +131,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(redact)?;
     let mut idle: Vec<Option<i64>> = vec![None; sources.iter().flat_map(|end| &end.routes).count()];
     for route in sources.iter().flat_map(|end| &end.routes) {
-        // Of several the longest: nobody's records may be late because others wait less.
+        // Use the longest timeout, so that one subscription's shorter timeout cannot make another's records late.
         idle[route.source as usize] =
             route.subscriptions.iter().filter_map(|of| plan.subscriptions[*of as usize].idle).max();
     }
@@ -154,7 +154,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         .filter(|route| route.is_for_tables())
         .map(|route| route.source)
         .collect();
-    // Messages are told apart by the topics that they really have.
+    // Messages are routed by the resolved topics.
     let topics = opened.subscriptions.iter().map(|subscription| subscription.topic.clone());
     for (subscription, topic) in named.subscriptions.iter_mut().zip(topics) {
         subscription.topic = topic;
@@ -171,7 +171,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
 /// A planned source, whose routes name subscriptions of the plan.
 type PlannedConnection = (&'static str, PlannedSource);
 
-/// Lets each kind plan its subscriptions; in the order in which the plan needs the sources first.
+/// Plans the sources of each connector kind, and returns them in order of first use.
 fn planned_sources(
     client: &ClientIdentity,
     plan: &Plan,
@@ -219,13 +219,13 @@ fn planned_sources(
     Ok(planned)
 }
 
-/// The number of a connector in the plan, and the parameters of one use of it.
+/// A connector's index in the plan, and the parameters of one use.
 type ConnectorUse<'p> = (u32, &'p Constants);
 
-/// Uses of one kind, with their numbers among all.
+/// The uses of one connector kind, with their global indices.
 type UsesOfKind = (&'static dyn ConnectorKind, Vec<(usize, ConnectorSettings)>);
 
-/// Uses of connectors by their kinds.
+/// Groups connector uses by kind.
 fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Result<Vec<UsesOfKind>, WiringError> {
     let mut kinds: BTreeMap<usize, UsesOfKind> = BTreeMap::new();
     let mut places: Vec<&str> = Vec::new();
@@ -242,7 +242,7 @@ fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Res
     Ok(kinds.into_values().collect())
 }
 
-/// Numbers the routes in the order in which the plan needs them first.
+/// Numbers the routes in order of first use.
 fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Plan) -> Vec<SourceEndpoint> {
     let first = |subscriptions: &[usize]| subscriptions.iter().min().copied();
     let mut order: Vec<Option<usize>> =
@@ -268,15 +268,15 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
         let payloads = payloads.clone().filter(|_| setup.is_divisible());
         let name = EndpointName { connector, kind, comes_in: true };
         let MarkerTopics { begins_behind, ends_at, stands_by, .. } = client.markers.clone();
-        // Whoever begins knows by its checkpoint whether the marker has come.
+        // A starting pipeline learns from its checkpoint whether the marker has arrived.
         let markers = SessionMarkers { begins_behind: begins_behind.filter(|_| stands_by), ends_at, stands_by };
         SourceEndpoint { name, setup, routes, payloads, markers, files: None }
     };
     planned.into_iter().map(&mut end).collect()
 }
 
-/// Makes one source of all that comes in by one end: nobody asks for their clocks, and chunks need not end where the topic
-/// changes.
+/// Merges all routes of an endpoint into one source, for plans that need no per-route clocks. A chunk can then span
+/// several topics.
 fn join_routes(sources: &mut [SourceEndpoint]) {
     for end in sources {
         let Some(first) = end.routes.first().map(|route| route.source) else { continue };
@@ -289,7 +289,7 @@ fn join_routes(sources: &mut [SourceEndpoint]) {
 /// A sink, and the nodes that send to it.
 type SharedSink = (SinkEndpoint, Vec<(usize, Destination)>);
 
-/// What the nodes of a plan send to, and how.
+/// Plans the sinks, and the destination of each output node.
 fn sinks(
     client: &ClientIdentity,
     plan: &Plan,
@@ -353,7 +353,7 @@ fn row_settings(row: &RowShape) -> NamedSettings {
     settings
 }
 
-/// The connector and the parameters of a node that sends.
+/// Returns the connector and parameters of a `.to` node.
 fn sends(plan: &Plan, node: usize) -> Option<ConnectorUse<'_>> {
     match &plan.nodes[node].op {
         Op::Send { connector, params, .. } => Some((*connector, params)),
@@ -361,7 +361,7 @@ fn sends(plan: &Plan, node: usize) -> Option<ConnectorUse<'_>> {
     }
 }
 
-/// The parts of the topic of a node that sends, if records have topics of their own.
+/// Returns the topic template of a `.to` node, which is empty if the topic is fixed.
 fn topic_parts(plan: &Plan, node: usize) -> Vec<TopicPart> {
     match &plan.nodes[node].op {
         Op::Send { topic, .. } => topic.clone(),
@@ -396,8 +396,8 @@ impl Wiring {
         names
     }
 
-    /// Returns for each source the index of its stored position. One that has taken over from other sessions continues
-    /// the one that has come furthest.
+    /// Returns the index of each source's stored position. A source that has taken over other sessions resumes from the
+    /// one with the latest clock.
     pub fn stored_places(&self, stored: &[SourcePosition]) -> Vec<Option<usize>> {
         let names = self.position_names();
         let mut places: Vec<_> = names.iter().map(|name| stored.iter().position(|of| of.name == *name)).collect();

@@ -1,4 +1,4 @@
-//! The ends of a plan that tables and `.enrich` have.
+//! Plans the endpoints of tables and `.enrich`.
 
 use super::{EndpointName, PlannedConnection, Wiring};
 use crate::error::WiringError;
@@ -61,7 +61,7 @@ pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollS
     }
 }
 
-/// The source of such a `.from`, which has this number.
+/// Plans the source for subscription `number`, if it polls a table.
 pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnection>, WiringError> {
     let of = &plan.subscriptions[number];
     let Some((setup, table)) = poll_setup(plan, of)?.zip(of.table.as_ref()) else { return Ok(None) };
@@ -72,7 +72,8 @@ pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnect
     Ok(Some((kind.declaration().name, PlannedSource { connector: settings.connector, setup, routes })))
 }
 
-/// The table that a `.from` stands in. `has_snapshot`: a broker may send a snapshot of rows for it.
+/// Returns the table that a `.from` feeds, if any. `has_snapshot` means that the broker may send a snapshot of its
+/// rows.
 pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Option<TableRoute> {
     let of = &plan.subscriptions[subscription as usize];
     let given = of.table.as_ref()?;

@@ -1,4 +1,4 @@
-//! What programs open: ends that are shared, sources that are one, and what cannot be opened.
+//! Tests for endpoint sharing, source numbering and invalid endpoints.
 
 use super::*;
 use rarog_connectors::access::AccessPolicy;
@@ -24,7 +24,7 @@ fn send(connector: u32, params: &[(&str, &str)]) -> Node {
     Node { op, inputs: vec![], layout: 0, stream: 0, span: Span::default() }
 }
 
-/// A node that goes by clocks.
+/// A node that needs source clocks.
 fn clocked() -> Node {
     Node {
         op: Op::Distinct { by: vec![], within: Some(1), per_window: false, corrected: None, forgets: false },
@@ -134,7 +134,7 @@ fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
     let wiring = wired(&plan);
     assert_eq!((wiring.sources.len(), numbers(&wiring.sources[0])), (1, vec![0, 1]));
     let sinks: Vec<_> = wiring.sending.iter().flatten().map(|sending| sending.sink).collect();
-    assert_eq!(sinks, [0, 1, 0, 2, 2], "alerts are given up sooner than records");
+    assert_eq!(sinks, [0, 1, 0, 2, 2], "alerts stop retrying sooner than records");
     plan.connectors.push(connector("i", "http", &[("port", "8080"), ("token", "t")]));
     plan.subscriptions.push(from("D", 1, &[]));
     assert!(
@@ -145,7 +145,7 @@ fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
 
 #[test]
 fn variables_are_filled_in_for_the_ends_alone() {
-    // Every test process has a PATH, which is no name of a host.
+    // `PATH` is always set, but it is not a valid host name.
     let params = [("host", "h"), ("client_id", "${PATH}"), ("password", "a${b c}")];
     let plan = Plan {
         connectors: vec![
@@ -211,7 +211,7 @@ fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
     };
     assert_eq!(wired(&plan).restrict(&AccessPolicy::default()), Ok(()));
     let none = ["none".to_owned()];
-    let policy = AccessPolicy::new(&["none".into()], &none, &none).expect("it can be read");
+    let policy = AccessPolicy::new(&["none".into()], &none, &none).expect("the read succeeds");
     let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed").to_string();
     let refusals = refusal.split("; ").map(|refusal| refusal.split(" is not allowed").next().unwrap_or_default());
     assert_eq!(
@@ -238,7 +238,7 @@ fn a_policy_sees_what_variables_stand_for() {
         nodes: vec![send(0, &[])],
         ..Plan::default()
     };
-    let policy = AccessPolicy::new(&["none".into()], &[], &[]).expect("it can be read");
+    let policy = AccessPolicy::new(&["none".into()], &[], &[]).expect("the read succeeds");
     let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed").to_string();
     let path = std::env::var("PATH").expect("every test process has one");
     assert!(refusal.contains(&format!("the file /{path} is not allowed")), "{refusal}");

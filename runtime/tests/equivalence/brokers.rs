@@ -56,12 +56,12 @@ impl Log {
 pub struct Brokers {
     pub topics: Vec<Topic>,
     pub fault: Option<NetworkFault>,
-    /// Those of the current run, by worker and endpoint.
+    /// The connections of the current run, by worker and endpoint.
     pub connections: BTreeMap<(usize, usize), Arc<Connection>>,
     origin: Option<i64>,
     clock: Clock,
     published: Vec<Record>,
-    /// By client id or partition.
+    /// Keyed by client ID or partition.
     logs: BTreeMap<String, Arc<Mutex<Log>>>,
 }
 

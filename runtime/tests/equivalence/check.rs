@@ -1,4 +1,4 @@
-//! Runs a case, and judges its results.
+//! Runs a case and checks its results.
 
 use crate::brokers::topic_name;
 use crate::case::features::Property;
@@ -70,7 +70,7 @@ pub fn plan(case: &Case) -> Arc<Plan> {
     Arc::new(compiled.plan.unwrap_or_else(|| panic!("{}{:?}", program(case), compiled.diagnostics)))
 }
 
-/// An error says before its first colon what kind of failure it is.
+/// In an error, the text before the first colon identifies the kind of failure.
 pub fn check(case: &Case) -> Result<(), String> {
     write_files(case);
     let verdict = catch_unwind(|| run_and_judge(case)).unwrap_or_else(|_| Err("the simulation panicked".into()));

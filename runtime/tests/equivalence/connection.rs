@@ -43,7 +43,7 @@ impl Reader {
 pub struct ConnectionInner {
     state: ConnectionState,
     readers: Vec<Reader>,
-    /// The first has receipt 1.
+    /// The released records, whose receipts count from 1.
     released: Vec<ReleasedRecord>,
     acknowledged: BTreeSet<Receipt>,
 }

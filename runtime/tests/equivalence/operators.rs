@@ -1,4 +1,5 @@
-//! Holds the generator to the operators of the language. A new operator does not compile here until it is listed.
+//! Checks that the generator covers the language's operators. A new operator is a compile error until it is listed
+//! here.
 
 use crate::case::Case;
 use crate::check::plan;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub struct Collector {
     encoders: Vec<Option<ResultEncoder>>,
-    /// Each with the number of its chunk.
+    /// Each line with its chunk number.
     lines: Mutex<Vec<(u64, String)>>,
 }
 
@@ -29,7 +29,7 @@ impl Collector {
         }
     }
 
-    /// Forgets what a restart at this chunk produces again, as an exactly-once sink does.
+    /// Discards the output that a restart at this chunk produces again, as an exactly-once sink does.
     pub fn roll_back(&self, first_chunk: u64) {
         self.lines.lock().retain(|(chunk, _)| *chunk < first_chunk);
     }

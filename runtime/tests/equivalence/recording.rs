@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub struct Recording {
     pub recorder: Recorder,
-    /// The number of results and dead letters before it.
+    /// The number of results and dead letters before the recording started.
     pub earlier_lines: usize,
 }
 

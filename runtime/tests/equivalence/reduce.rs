@@ -1,4 +1,4 @@
-//! Makes a failing case smaller, and describes it.
+//! Shrinks and describes a failing case.
 
 use crate::case::Case;
 use crate::case::schedule::{DisturbanceKind, Layout, Shutdown, Step};

@@ -1,4 +1,4 @@
-//! Takes the steps of a case on simulated brokers and a virtual clock.
+//! Executes the steps of a case on simulated brokers and a virtual clock.
 //!
 //! The seed decides when each unit connects and fetches. The operating system decides how threads interleave in between.
 
@@ -34,10 +34,10 @@ pub struct Simulation<'c> {
     pub clock: Arc<VirtualClock>,
     pub brokers: Arc<Mutex<Brokers>>,
     pub collector: Arc<Collector>,
-    /// The one that the next placement resumes from.
+    /// The checkpoint that the next placement resumes from.
     pub checkpoint: Option<SharedContent>,
     placement: Option<Placement>,
-    /// It waits for its pipelines, so it is dropped after the placement.
+    /// The pool waits for its pipelines on drop, so it must be dropped after the placement.
     pub pool: WorkerPool,
     recording: Option<Recording>,
     layout: Layout,
@@ -112,7 +112,7 @@ impl Simulation<'_> {
         let _gate = self.placement.as_ref().map(|placement| placement.activity.gate.write());
         self.clock.advance(Duration::from_millis((time - self.now).try_into().unwrap()));
         self.now = time;
-        // A reducer that removes a step leaves the choices of later ones as they were.
+        // Reseed, so that removing a step during shrinking does not change the choices of later steps.
         self.random = Random(self.case.seed ^ ((time as u64) << 32));
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Simulation<'_> {
 
     fn record(&mut self) -> Result<(), String> {
         let is_due = self.recording.is_none() && self.case.recorded_from.is_some_and(|from| from <= self.now);
-        // Files are read at any time, so the results before the recording could not be told from those in it.
+        // Files are read asynchronously, so recorded results could not be distinguished from earlier ones.
         if let Some(placement) = self.placement.as_ref().filter(|placement| is_due && !placement.reads_files()) {
             placement.catch_up()?;
             let earlier_lines = self.collector.lines().len();

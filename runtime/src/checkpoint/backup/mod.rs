@@ -4,7 +4,7 @@
 //! "rarogbk1" │ number of copies │ length │ copy │ length │ copy │ …
 //!      8     │        8         │   8    │      │
 //! ```
-//! A single copy is stored without this frame. The manifest of each copy says which keys it holds.
+//! A single copy is stored without this frame. Each copy's manifest records which keys it holds.
 //!
 //! Invariant: a change to any byte is detected, and so is a missing copy.
 
@@ -62,12 +62,12 @@ pub enum BackupError {
 pub struct Backup {
     /// By replica number; never empty.
     copies: BTreeMap<usize, Checkpoint>,
-    /// The layout of any one of them. `None`: they are copies of replicas, and were written before 0.3.0.
+    /// The layout of any one copy. `None` for replica copies written before 0.3.0.
     layout: Option<ReplicaLayout>,
 }
 
 impl Backup {
-    /// Parses a file. Several copies must be those of all replicas.
+    /// Parses a backup file. If it has several copies, they must cover all replicas.
     pub fn read(file: &[u8]) -> Result<Backup, BackupError> {
         let mut copies = BTreeMap::<usize, Checkpoint>::new();
         let mut layout = None::<ReplicaLayout>;
@@ -132,7 +132,7 @@ fn origin(manifest: &Manifest) -> (&str, usize, Option<ReplicaLayout>) {
     }
 }
 
-/// Verifies that a copy is that of the replica with this layout, and records the layout in it unless it is known.
+/// Verifies that a copy belongs to the replica with this layout, and records the layout if the copy lacks it.
 pub fn label(copy: Arc<[u8]>, layout: &ReplicaLayout) -> Result<Arc<[u8]>, BackupError> {
     let mut checkpoint = Checkpoint::read(&copy)?;
     let (_, replica, known) = origin(&checkpoint.manifest);
@@ -183,7 +183,7 @@ fn word(rest: &mut &[u8]) -> Result<u64, CheckpointFormatError> {
     Ok(u64::from_le_bytes(*word))
 }
 
-/// `replica 1`, `replicas 0, 1 and 3`.
+/// Formats a list such as `replica 1` or `replicas 0, 1 and 3`.
 fn replica_list(replicas: &[usize]) -> String {
     let numbers: Vec<String> = replicas.iter().map(usize::to_string).collect();
     match numbers.split_last() {

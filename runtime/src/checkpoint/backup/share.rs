@@ -31,12 +31,12 @@ pub struct RestoreTarget<'t> {
     pub force: bool,
 }
 
-/// What a replica gets from a backup.
+/// One replica's share of a backup.
 pub struct BackupShare {
     /// `None`: the backup has none of its keys, and it keeps its current state.
     pub checkpoint: Option<Checkpoint>,
     pub fit: StateFit,
-    /// What the restored state lacks, for the user.
+    /// Warnings about state that is missing from the restore.
     pub warnings: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ impl Backup {
         Ok(BackupShare { checkpoint, fit, warnings })
     }
 
-    /// Says which keys are missing, or may be.
+    /// Returns a warning about keys that are or may be missing.
     fn lack(&self) -> Option<String> {
         let held = replica_list(&self.numbers());
         let missing = self.missing();
@@ -131,7 +131,7 @@ impl Backup {
         target.has_legacy_routing() && !(fits_bins && bins.len() >= TELLING_BINS)
     }
 
-    /// Whether a target that has no copy of its own is restored. Fails if that would be wrong.
+    /// Returns whether to restore a target that has no copy of its own. Fails if that would misroute or discard keys.
     fn is_for(
         &self,
         target: &RestoreTarget<'_>,
@@ -167,7 +167,7 @@ impl Backup {
         self.missing().is_empty() || (has_owner && self.layout.as_ref().is_some_and(by_bins))
     }
 
-    /// Names the operators whose state cannot follow its keys.
+    /// Returns a warning that names the operators whose state cannot be redistributed by key.
     fn undivided(
         &self,
         program: &StatefulProgram,

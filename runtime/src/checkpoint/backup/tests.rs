@@ -49,7 +49,7 @@ fn copy(layout: &ReplicaLayout, bins: impl IntoIterator<Item = u8>) -> Vec<u8> {
 
 fn file(copies: &[Vec<u8>]) -> Vec<u8> {
     let mut file = Vec::new();
-    write(&mut file, &copies.iter().map(Vec::as_slice).collect::<Vec<_>>()).expect("memory takes it");
+    write(&mut file, &copies.iter().map(Vec::as_slice).collect::<Vec<_>>()).expect("in-memory writes cannot fail");
     file
 }
 

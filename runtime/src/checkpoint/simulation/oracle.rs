@@ -42,7 +42,7 @@ pub struct CheckpointOracle {
     acknowledged: BTreeSet<usize>,
     outputs: Vec<ObservedOutput>,
     completed: Option<u64>,
-    /// Barriers that ask for changes and are not encoded yet.
+    /// Incremental barriers that are not encoded yet.
     links: VecDeque<u64>,
     /// The outputs in each encoded checkpoint that has a complete state.
     contents: BTreeMap<u64, BTreeSet<usize>>,

@@ -1,4 +1,4 @@
-//! The surroundings of the state machine, with every interleaving decided by a seed.
+//! The simulated environment of the state machine. A seed determines every interleaving.
 
 use super::oracle::{CheckpointOracle, Verdict, Violation, require};
 use crate::checkpoint::chain::CheckpointChain;
@@ -59,7 +59,7 @@ impl ScheduleRandom {
     }
 }
 
-/// What a thread does without interruption.
+/// An atomic step of a simulated thread.
 enum ThreadStep {
     Apply(CheckpointInput),
     Execute(CheckpointAction),
@@ -101,7 +101,7 @@ fn id(output: &Output) -> usize {
 pub struct SimulatedPipeline {
     machine: CheckpointMachine,
     hold: DeliveryHold<usize, CheckpointInput>,
-    /// With an exactly-once sink.
+    /// Present if there is an exactly-once sink.
     outbox: Option<Outbox>,
     oracle: CheckpointOracle,
     random: ScheduleRandom,

@@ -1,4 +1,4 @@
-//! Decides whether one of the exceptions in docs/guarantees.md applies to a case. It never looks at results.
+//! Decides whether one of the exceptions in docs/guarantees.md applies to a case, without inspecting its results.
 
 use super::features::Property;
 use super::input::{Record, RecordKind};

@@ -12,13 +12,13 @@
 pub enum Property {
     /// Its results wait for the watermark.
     Fires,
-    /// The same only with `out_of_order`.
+    /// Its results wait for the watermark only with `out_of_order`.
     Sorts,
     /// Its results depend on the order of its input, or at least on that of equal times.
     Ordered,
-    /// Only the order of its results does.
+    /// Only the order of its results depends on the input order.
     KeepsOrder,
-    /// A result is due to the watermark or to the next record of its key, whichever comes first.
+    /// A result is triggered by the watermark or by the next record of its key, whichever comes first.
     Races,
     /// Each input record is late, or is counted once in the field `n`.
     Counts,

@@ -14,7 +14,7 @@ impl Case {
         let random = &mut Random(seed);
         let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
         let is_history = !case.is_untimed && random.percent(12);
-        // Few cases would be read by several workers, and be disturbed meanwhile, by chance.
+        // Bias towards cases with both several readers and faults, which would otherwise be rare.
         let is_parallel = !case.is_untimed && random.percent(22);
         case.draw_topics(random, is_history, is_parallel);
         case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
@@ -160,7 +160,7 @@ impl Case {
         let mut at = self.start.max(FIRST_EVENT);
         let mut layout = self.layout;
         for _ in 0..random.pick(&[0, 1, 1, 1, 2, 3]) {
-            // Otherwise it is interrupted while it catches up.
+            // Otherwise, the restart interrupts the catch-up after the previous start.
             if random.percent(65) {
                 at = random.within(at..=end.max(at));
             }

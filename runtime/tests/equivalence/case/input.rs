@@ -11,7 +11,7 @@ pub enum RecordKind {
     /// A row that exists before the first start. MQTT retains it.
     InitialRow,
     FutureRow,
-    /// It becomes a dead letter.
+    /// A record that becomes a dead letter.
     Invalid,
 }
 
@@ -27,7 +27,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns it as JSON, with a timestamp if there is an `origin` in ms since the Unix epoch.
+    /// Serializes the record as JSON. It has a timestamp if `origin` is given, in ms since the Unix epoch.
     pub fn payload(&self, origin: Option<i64>) -> String {
         let Record { topic, key, value, id, .. } = self;
         let time = self.time + if self.kind == RecordKind::FutureRow { TEN_YEARS } else { 0 };

@@ -47,14 +47,14 @@ pub struct Case {
     pub table_options: &'static str,
     pub out_of_order: i64,
     pub idle: Option<i64>,
-    /// Whether payloads lack their times. There is then one connector, which is MQTT.
+    /// Whether payloads have no timestamps. If so, there is a single MQTT connector.
     pub is_untimed: bool,
     /// Only the order within each unit matters; see [`Case::merged`].
     pub records: Vec<Record>,
     /// The time of the first start.
     pub start: i64,
     pub layout: Layout,
-    /// Records within this time are published at once.
+    /// Records within this interval are published together.
     pub burst: i64,
     pub disturbances: Vec<Disturbance>,
     /// From this time on, each run is recorded and replayed.

@@ -17,13 +17,13 @@ pub struct Stage {
     pub other: usize,
 }
 
-/// What a program needs to know of the place where it runs.
+/// The environment-specific parts of a program.
 pub struct Environment<'e> {
     /// Returns the declaration of a connector, such as `mqtt(host: "…")`, given its index.
     pub connector: &'e dyn Fn(usize) -> String,
     /// Returns the name of a topic, or the glob of its files.
     pub topic: &'e dyn Fn(usize) -> String,
-    /// Follows each `.emit`.
+    /// Text appended to each `.emit`.
     pub sink: &'e str,
     /// Whether a stream `Seen<topic>` emits the id of each event.
     pub echoes_input: bool,

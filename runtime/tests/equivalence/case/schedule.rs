@@ -1,4 +1,4 @@
-//! The way in which a case runs, and the steps that a runner takes for it.
+//! The layout and faults of a case, and the steps that a runner executes.
 
 use super::input::{Record, RecordKind};
 use super::{Case, FIRST_EVENT};
@@ -22,10 +22,10 @@ impl Default for Layout {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// With a final checkpoint.
+    /// A graceful stop with a final checkpoint.
     Stop,
     Crash,
-    /// It stops, and then runs without sources.
+    /// The pipeline stops, and then runs without sources.
     Pause,
 }
 
@@ -53,7 +53,7 @@ pub enum DisturbanceKind {
     Network(NetworkFault),
 }
 
-/// Only those of different kinds overlap.
+/// A restart or network fault. Only disturbances of different kinds overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disturbance {
     pub at: i64,
@@ -65,7 +65,7 @@ pub struct Disturbance {
 pub enum Step {
     /// The pipeline processes all that it can, and then the wall clock advances to this time.
     Advance(i64),
-    /// The pipeline processes all that it can, and then these records arrive at once.
+    /// The pipeline processes all that it can, and then these records arrive together.
     Publish(Vec<Record>),
     Start(Layout),
     Shutdown(Shutdown),
