@@ -1,12 +1,12 @@
-//! From VPL and the cluster's connectors to what a worker is told to run.
+//! Compiles VPL against the cluster's connectors, and builds install orders for workers.
 //!
 //! ```text
 //!   source + connectors ──> ProgramCompiler ──> CompiledProgram ──┬──> REST: diagnostics, graphs
 //!                               (cache)                           └──> order(state, pipeline): what a placement runs
 //! ```
-//! A name that a program uses and does not declare is looked up among the connectors when the plan is built; no text is put in
-//! front of the program, so lines and columns are the user's. Invariant: no plan holds a secret of a connector of the cluster;
-//! an order carries them beside the plan.
+//! Undeclared connector names are resolved against the cluster's connectors when the plan is built. No text is
+//! prepended to the program, so lines and columns match the user's source. Invariant: no plan contains a secret of a
+//! cluster connector; an order carries secrets separately.
 
 use crate::api::types::{DiagnosticSeverity, DiagnosticView, InjectedEvent};
 use crate::model::ids::PipelineKey;
@@ -30,37 +30,37 @@ use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
-/// Bytes of program text whose plans are kept.
+/// The maximum total source size of the cached plans.
 pub const CACHE_BYTES: usize = 16 << 20;
 
-/// Plans that are kept.
+/// The maximum number of cached plans.
 pub const CACHE_PROGRAMS: usize = 1024;
 
 /// A program that compiles.
 #[derive(Debug)]
 pub struct CompiledProgram {
     pub plan: Arc<Plan>,
-    /// Does it keep something of earlier records? If not, any worker can go on where another one stopped.
+    /// Whether it keeps state between records. If not, any worker can resume it without a state transfer.
     pub stateful: bool,
     /// The connectors of the cluster that it uses, by name, as they were when it was compiled.
     pub connectors: BTreeMap<String, ConnectorSpec>,
-    /// What is to be said of it all the same.
     pub warnings: Vec<DiagnosticView>,
 }
 
-/// What this process is told of connectors; it cannot open one.
+/// Connector metadata and validation hooks for this process, which cannot open connectors itself.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectorRules {
-    /// The kinds that there are; empty: connectors of any kind are taken, with any parameters.
+    /// The known connector kinds. If empty, any kind with any parameters is accepted.
     pub kinds: &'static [ConnectorKindInfo],
     /// The payload formats that workers have, apart from the built-in ones.
     pub codecs: &'static [CodecInfo],
-    /// Says what keeps the ends of a plan from being opened, and opens nothing.
+    /// Validates the endpoints of a plan without opening them.
     pub of_plan: fn(&Plan) -> Vec<Diagnostic>,
-    /// Says why a connector can neither give records nor take them.
+    /// Fails if a connector is usable neither as a source nor as a sink.
     pub of_connector: fn(&plan::Connector) -> Result<(), String>,
-    /// Says which of so many replicas has the state of a record, if they divide it as operators do. It gets the partition key and
-    /// the record's fields, and the record's event type if replicas route records rather than messages.
+    /// Returns the replica that owns a record's state, if replicas partition state as operators do. It receives the
+    /// partition key, the record's fields and the replica count, and the event type if replicas route records rather
+    /// than messages.
     pub replica: ReplicaRule,
 }
 
@@ -68,7 +68,7 @@ pub struct ConnectorRules {
 pub type ReplicaRule = fn(&Plan, &str, Option<&str>, &Map<String, Value>, u16) -> u16;
 
 impl Default for ConnectorRules {
-    /// Takes everything.
+    /// Accepts every connector and plan.
     fn default() -> ConnectorRules {
         ConnectorRules {
             kinds: &[],
@@ -80,7 +80,7 @@ impl Default for ConnectorRules {
     }
 }
 
-/// Compiles, and remembers what it compiled lately.
+/// A compiler with a cache of recent programs.
 #[derive(Debug, Default)]
 pub struct ProgramCompiler {
     cache: Mutex<Cache>,
@@ -96,12 +96,12 @@ struct Cache {
 }
 
 impl ProgramCompiler {
-    /// One that remembers nothing.
+    /// Creates a compiler with an empty cache.
     pub fn new(rules: ConnectorRules) -> ProgramCompiler {
         ProgramCompiler { cache: Mutex::default(), rules }
     }
 
-    /// Compiles a program that is to be deployed: it must also be possible to open its ends.
+    /// Compiles a program for deployment, which also validates its endpoints.
     pub fn admit(
         &self,
         source: &Arc<str>,
@@ -116,7 +116,7 @@ impl ProgramCompiler {
         Err([&program.warnings[..], &problems(&unfit, &[text])].concat())
     }
 
-    /// Everything that is to be said of a program, and its plan also if this build does not run something of it yet.
+    /// Returns all diagnostics of a program, and its plan even if it uses features that this build cannot run.
     pub fn inspect(
         &self,
         source: &str,
@@ -128,16 +128,15 @@ impl ProgramCompiler {
         (compiled.plan.or(compiled.draft), problems)
     }
 
-    /// Fails with everything that is wrong with a connector that is to be registered: it must give records or take some.
+    /// Validates a connector for registration and reports all errors. It must be usable as a source or sink.
     pub fn check_connector(&self, spec: &ConnectorSpec) -> Result<(), String> {
-        // With its secrets: they may name variables that no worker reads.
+        // Include the secrets, because they may refer to variables that workers cannot read.
         let connector = with_secrets(self.rules.kinds, spec);
         let connector = connector.map_err(|wrong| format!("connector {}: {}", spec.name, wrong.join("; ")))?;
         (self.rules.of_connector)(&connector)
     }
 
-    /// Compiles a program, or says everything that is wrong with it. What was compiled before counts for as long as the
-    /// connectors that it uses stay what they were.
+    /// Compiles a program, or returns all its diagnostics. A cached result is valid while its connectors are unchanged.
     pub fn compile(
         &self,
         source: &Arc<str>,
@@ -154,7 +153,7 @@ impl ProgramCompiler {
         Ok(program)
     }
 
-    /// What the worker of a pipeline's present placement is to be told.
+    /// Builds the install order for a pipeline's current placement.
     pub fn order(&self, state: &ClusterState, key: &PipelineKey) -> Result<InstallOrder, String> {
         let group = state.groups.get(&key.group).ok_or_else(|| format!("there is no group {}", key.group))?;
         let unknown = || format!("there is no pipeline {key}");
@@ -193,7 +192,7 @@ impl ProgramCompiler {
         })
     }
 
-    /// The replica for a record that is put in from outside: the one that gets such records by itself. `None`: any.
+    /// Returns the replica for an injected event, by the same routing as for source input. `None` means any replica.
     pub fn replica(&self, state: &ClusterState, key: &PipelineKey, event: &InjectedEvent) -> Option<u16> {
         let replicas = state.pipeline(key)?.replicas;
         let field = state.partition_key(key)?;
@@ -210,7 +209,7 @@ impl ProgramCompiler {
         source: &str,
         connectors: &BTreeMap<String, StoredConnector>,
     ) -> (Compiled, Vec<plan::Connector>) {
-        // All were checked when they were stored; one that an older build stored and this one refuses is as good as missing.
+        // Connectors were validated when stored. One from an older build that this build rejects is treated as missing.
         let registered = connectors.values().filter_map(|connector| registered(self.rules.kinds, &connector.spec).ok());
         let registered: Vec<_> = registered.collect();
         let options = CompileOptions {
@@ -247,7 +246,7 @@ impl Cache {
     }
 }
 
-/// The connector as plans have it: typed, and without its secrets. Fails with everything that is wrong with it.
+/// Converts a connector to its typed plan form without secrets, or returns all its errors.
 pub fn registered(kinds: &[ConnectorKindInfo], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
     let mut connector = with_secrets(kinds, spec)?;
     connector.params.retain(|(name, _)| !SECRET_PARAMS.contains(&&**name));
@@ -259,8 +258,8 @@ fn with_secrets(kinds: &[ConnectorKindInfo], spec: &ConnectorSpec) -> Result<pla
     registered_connector(kinds, &spec.name, &spec.connector_type, params)
 }
 
-/// Does something long on the thread that asks, after the runtime has moved to others what that thread has to do besides:
-/// heartbeats and probes do not wait for a compiler. A runtime of one thread, as simulations have it, waits.
+/// Runs slow work on the calling thread after moving its other tasks away, so that compiling does not delay heartbeats
+/// and probes. A single-threaded runtime, as in simulations, simply blocks.
 fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
@@ -303,7 +302,7 @@ pub fn problems(diagnostics: &[Diagnostic], sources: &[SourceText]) -> Vec<Diagn
     diagnostics.iter().map(problem).collect()
 }
 
-/// The placement whose state the present one goes on with.
+/// Returns the placement whose state the current one inherits.
 fn last_run(state: &ClusterState, key: &PipelineKey) -> Option<Predecessor> {
     let pipeline = state.pipeline(key)?;
     let run = pipeline.last_run.as_ref()?;
@@ -315,12 +314,12 @@ fn last_run(state: &ClusterState, key: &PipelineKey) -> Option<Predecessor> {
     Some(Predecessor { epoch: run.epoch, worker: run.worker.clone(), keeps_state, acknowledges_late })
 }
 
-/// The marker in front of what the replicas of an incarnation take, by the first of them.
+/// Returns the start marker topic of an incarnation, given its first replica.
 fn marker(state: &ClusterState, first: &PipelineKey) -> Option<String> {
     Some(marker_topic(state.pipeline(first)?.id, first.incarnation))
 }
 
-/// How the present placement goes on with the state of other replicas.
+/// Describes how the current placement takes over the state of earlier replicas.
 fn takeover(state: &ClusterState, key: &PipelineKey) -> Option<Takeover> {
     let predecessors = state.predecessors(key);
     let marker = marker(state, &first(key, key.incarnation)).filter(|_| !predecessors.is_empty())?;
@@ -335,7 +334,7 @@ fn takeover(state: &ClusterState, key: &PipelineKey) -> Option<Takeover> {
     Some(Takeover { marker, states, marks: key.replica == 0, partition_key })
 }
 
-/// The checkpoint that the present placement goes on from.
+/// Returns the checkpoint that the current placement resumes from.
 fn checkpoint(state: &ClusterState, key: &PipelineKey) -> Option<CheckpointSource> {
     let committed = state.checkpoints.get(key)?;
     Some(CheckpointSource { id: committed.id, copies: committed.copies.clone() })
@@ -348,7 +347,7 @@ mod tests {
     use crate::model::spec::{GroupSpec, PipelineSpec};
     use crate::model::state::{Phase, PipelineGroup, PipelineState, Placement};
 
-    /// As deployment scripts write it.
+    /// A program as deployment scripts generate it.
     const PROGRAM: &str = "event SensorReading:\n    sensor_id: str\n    temperature: float\n\
         stream Input = SensorReading\n    .from(mqtt_1, topic: \"e2e/input/1\")\n\
         stream HighTemp = Input\n    .where(temperature > 50.0)\n\
@@ -423,7 +422,7 @@ mod tests {
     #[test]
     fn diagnostics_have_the_lines_of_the_text() {
         let text = PROGRAM.replace("temperature > 50.0", "temprature > 50.0").replace(".to(mqtt_1", ".to(mqtt_9");
-        let problems = ProgramCompiler::default().compile(&text.into(), &broker()).expect_err("it is wrong");
+        let problems = ProgramCompiler::default().compile(&text.into(), &broker()).expect_err("the program is invalid");
         let places: Vec<_> = problems.iter().map(|problem| (problem.line, problem.column, &*problem.code)).collect();
         assert_eq!(places, [(7, 12, "E0206"), (9, 9, "E0204")]);
         assert!(problems.iter().all(|problem| problem.hint.is_some()), "{problems:?}");
@@ -437,7 +436,7 @@ mod tests {
         let first = compiler.compile(&source, &known).expect("it compiles");
         known.remove("other");
         assert!(Arc::ptr_eq(&first, &compiler.compile(&source, &known).expect("it compiles")));
-        let spec = &mut known.get_mut("mqtt_1").expect("it is there").spec;
+        let spec = &mut known.get_mut("mqtt_1").expect("the entry exists").spec;
         spec.params.insert("host".into(), "elsewhere".into());
         let second = compiler.compile(&source, &known).expect("it compiles");
         assert_eq!(second.connectors["mqtt_1"].params["host"], "elsewhere");
@@ -466,8 +465,8 @@ mod tests {
         state.connectors.clear();
         let gone = compiler.order(&state, &key).expect_err("its connector is gone");
         assert!(gone.contains("E0204 in line 5: unknown connector mqtt_1"), "{gone}");
-        let group = Arc::make_mut(state.groups.get_mut(&key.group).expect("it is there"));
-        group.pipelines.get_mut(&key).expect("it is there").placement = None;
+        let group = Arc::make_mut(state.groups.get_mut(&key.group).expect("the entry exists"));
+        group.pipelines.get_mut(&key).expect("the entry exists").placement = None;
         assert!(compiler.order(&state, &key).expect_err("it is not placed").ends_with("has no placement"));
     }
 }

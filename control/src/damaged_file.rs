@@ -1,13 +1,13 @@
-//! Puts files aside that cannot be used, so that one of them keeps nothing else from running, and nothing is lost.
+//! Quarantines corrupt files, so that they neither block startup nor get lost.
 
 use crate::seams::Disk;
 
-/// What names of JSON files end with, and what they end with once a file was set aside.
+/// The suffix of JSON files.
 pub const ENDING: &str = ".json";
-/// See [`ENDING`].
+/// The suffix of quarantined files.
 pub const DAMAGED: &str = ".damaged.json";
 
-/// Renames a file, and logs why and what follows.
+/// Renames a corrupt file, and logs the reason and the consequence.
 pub fn set_aside(disk: &dyn Disk, name: &str, bytes: &[u8], why: &str, then: &str) {
     let place = disk.place();
     let aside = format!("{}{DAMAGED}", name.strip_suffix(ENDING).unwrap_or(name));

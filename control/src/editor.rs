@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 
 pub const EDITOR_BASE: &str = "/api/v1/editor";
 
-/// Trials, and analyses, that run at the same time.
+/// The maximum number of concurrent trials, and separately of analyses.
 const PARALLEL: usize = 2;
 
 /// Runs programs in a process that has limits on time and memory.

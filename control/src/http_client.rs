@@ -1,12 +1,12 @@
-//! A small HTTP/1.1 client over [`Net`]: requests with whole bodies, connections that are used again.
+//! A small HTTP/1.1 client over [`Net`], with buffered bodies and connection pooling.
 //!
-//! It follows no redirects and repeats nothing by itself, but for requests that a connection closed by the other side had not
-//! taken. A connection over TLS is dear to both sides: one that comes about, or gets its answer, when nobody waits any more is kept
-//! for the next request. Otherwise peers that are late for lack of CPU would spend it on ever new handshakes.
+//! It follows no redirects, and retries only requests that a closed pooled connection never sent. TLS handshakes are
+//! expensive for both sides, so a TLS connection is pooled even if its handshake or response completes after the caller
+//! has timed out. Otherwise, CPU-starved peers would spend their time on repeated handshakes.
 //!
-//! Invariant: an error says [`HttpError::NotSent`] only when the other side cannot have seen the request.
-//! (The client of hyper-util tells failed connects from everything else. A request that a closing connection had not taken would
-//! count as perhaps seen.)
+//! Invariant: [`HttpError::NotSent`] is returned only if the server cannot have seen the request. (The hyper-util
+//! client distinguishes only connect errors, so a request that a closing connection never sent would count as possibly
+//! seen.)
 
 mod streamed_response;
 
@@ -28,39 +28,39 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Bytes of an answer's body at the most, unless [`HttpClient::with_body_limit`] says otherwise.
+/// The default size limit of a response body; see [`HttpClient::with_body_limit`].
 pub const BODY_LIMIT_BYTES: usize = 64 << 20;
 
 /// The default time limit for the DNS lookup and the TCP and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time that an answer over TLS may be late before its connection is given up, ms.
+/// How long past the deadline a TLS connection waits for its response before it is dropped.
 const LATE_MS: u64 = 5_000;
 
-/// Idle connections that are kept for one server.
+/// The maximum number of idle connections per server.
 const IDLE_PER_SERVER: usize = 8;
 
-/// Servers for which idle connections are kept.
+/// The maximum number of servers with idle connections.
 const IDLE_SERVERS: usize = 256;
 
-/// Time after which an idle connection is not used any more, s.
+/// The time after which an idle connection expires.
 const IDLE_S: u64 = 20;
 
-/// A connection that takes requests.
+/// An established connection.
 struct HttpConnection {
     requests: SendRequest<Full<Bytes>>,
-    /// Why it has ended, if it has: a request that comes after that hears only that it has.
+    /// The error that closed the connection, if any. Later requests would otherwise see only a generic error.
     end: Arc<OnceLock<String>>,
 }
 
 impl HttpConnection {
-    /// What a request is told that failed on it.
+    /// Returns the error message for a request that failed on this connection.
     fn reason(&self, error: &hyper::Error) -> String {
         self.end.get().cloned().unwrap_or_else(|| with_causes(error))
     }
 }
 
-/// Whether TLS is spoken, and `host:port`.
+/// Whether TLS is used, and `host:port`.
 type ServerKey = (bool, String);
 
 /// Sends requests to any server. Clones share their connections.
@@ -68,13 +68,13 @@ type ServerKey = (bool, String);
 pub struct HttpClient {
     net: Arc<dyn Net>,
     idle: Arc<Mutex<BTreeMap<ServerKey, Vec<IdleConnection>>>>,
-    /// Who makes a handshake with a server.
+    /// The handshake lock of each server.
     turns: Arc<Mutex<BTreeMap<ServerKey, Arc<HandshakeTurn>>>>,
     body_limit_bytes: usize,
     connect_timeout: Duration,
 }
 
-/// There is one handshake with a server at a time.
+/// Allows one TLS handshake per server at a time.
 type HandshakeTurn = tokio::sync::Mutex<()>;
 
 /// A connection that waits for its next request.
@@ -83,7 +83,7 @@ struct IdleConnection {
     since: Instant,
 }
 
-/// What a server answered, whatever its status.
+/// A response with any status.
 #[derive(Clone, Debug)]
 pub struct HttpResponse {
     pub status: StatusCode,
@@ -92,54 +92,43 @@ pub struct HttpResponse {
     pub body: Bytes,
 }
 
-/// Why there is no answer.
+/// A request that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpError {
     /// The server has not seen the request: it may be sent again.
     #[error("{url}: {reason}; the request was not sent")]
-    NotSent {
-        /// Where it was to go.
-        url: String,
-        /// Why it did not.
-        reason: String,
-    },
-    /// The request was sent, or part of it; nobody knows what became of it.
+    NotSent { url: String, reason: String },
+    /// The request was at least partly sent, and its outcome is unknown.
     #[error("{url}: {reason}; the outcome of the request is unknown")]
-    Unknown {
-        /// Where it went.
-        url: String,
-        /// What happened instead of an answer.
-        reason: String,
-    },
+    Unknown { url: String, reason: String },
 }
 
 impl HttpError {
-    /// May the server have seen the request?
+    /// Returns whether the server may have seen the request.
     pub fn may_have_been_sent(&self) -> bool {
         matches!(self, HttpError::Unknown { .. })
     }
 
-    /// What went wrong, without the URL.
+    /// Returns the error message without the URL.
     pub fn reason(&self) -> &str {
         let (HttpError::NotSent { reason, .. } | HttpError::Unknown { reason, .. }) = self;
         reason
     }
 }
 
-/// Where a connection goes, taken from a URL.
+/// A parsed base URL.
 #[derive(Clone)]
 pub(crate) struct ServerUrl {
-    /// Whether TLS is spoken there.
+    /// Whether TLS is used.
     secure: bool,
     /// `host:port`.
     pub(crate) authority: String,
-    /// What stands before every path; empty or without a slash at its end.
+    /// The path prefix, without a trailing slash.
     prefix: String,
 }
 
 impl HttpClient {
-    /// A client without connections.
     pub fn new(net: Arc<dyn Net>) -> HttpClient {
         HttpClient {
             net,
@@ -150,7 +139,7 @@ impl HttpClient {
         }
     }
 
-    /// The same with another limit for bodies of answers.
+    /// Sets the size limit of response bodies.
     pub fn with_body_limit(mut self, bytes: usize) -> HttpClient {
         self.body_limit_bytes = bytes;
         self
@@ -162,8 +151,8 @@ impl HttpClient {
         self
     }
 
-    /// Sends a request and waits for the whole answer. `base_url` is `http[s]://host[:port][/prefix]`; `timeout` covers
-    /// connecting, sending and the answer.
+    /// Sends a request and waits for the full response. `base_url` is `http[s]://host[:port][/prefix]`; `timeout`
+    /// covers connecting, sending and receiving.
     pub async fn request(
         &self,
         base_url: &str,
@@ -188,7 +177,7 @@ impl HttpClient {
                     (sender.map_err(&not_sent)?, true)
                 }
             };
-            // A connection that has just been closed gives the request back.
+            // A connection that has just closed returns the request unsent.
             match timeout_at(deadline, self.exchange(&target, sender, request, deadline)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(ExchangeError::GivenBack(_, reason))) if is_fresh => return Err(not_sent(reason)),
@@ -199,8 +188,8 @@ impl HttpClient {
         }
     }
 
-    /// A bare connection to where a URL leads, without TLS in any case: for who only wants to see it end. The system takes it
-    /// for a process that is there, however busy that is.
+    /// Opens a plain TCP connection, never TLS, for callers that only watch for it to close. The kernel accepts it
+    /// while the server process exists, however busy that is.
     pub async fn open(&self, base_url: &str) -> Result<BoxStream, String> {
         let target = ServerUrl::parse(base_url)?;
         self.net.connect(&target.authority).await.map_err(|error| error.to_string())
@@ -212,7 +201,7 @@ impl HttpClient {
         let request = build(&target, Method::GET, path, headers, Bytes::new())?;
         let stream = target.connect(&*self.net).await.map_err(|error| error.to_string())?;
         let (mut requests, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| with_causes(&error))?;
-        // It ends with the upgrade, or with its sender.
+        // The task ends on the upgrade, or when the sender is dropped.
         tokio::spawn(connection.with_upgrades());
         let response = requests.send_request(request).await.map_err(|error| with_causes(&error))?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -227,7 +216,7 @@ impl HttpClient {
             return self.begin(target).await;
         }
         let turn = self.turn(target).lock_owned().await;
-        // Perhaps one has come about for somebody who did not wait for it.
+        // A handshake whose caller timed out may have completed in the meantime.
         if let Some(sender) = self.take(target) {
             return Ok(sender);
         }
@@ -277,17 +266,17 @@ impl HttpClient {
         }
     }
 
-    /// A new connection that takes a request.
+    /// Opens a new connection and waits until it is ready.
     async fn begin(&self, target: &ServerUrl) -> Result<HttpConnection, String> {
         let stream = target.connect(&*self.net).await.map_err(|error| error.to_string())?;
         let (requests, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let mut sender = HttpConnection { requests, end: Arc::default() };
         let end = sender.end.clone();
-        // Ends with its sender, or when the server closes.
+        // The task ends when the sender is dropped or the server closes the connection.
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection ended");
-                // It ends once.
+                // This is the only writer.
                 _ = end.set(with_causes(&error));
             }
         });
@@ -326,9 +315,9 @@ impl HttpClient {
 
 /// How an exchange failed.
 enum ExchangeError {
-    /// The connection did not take the request.
+    /// The request was not sent, and can be retried.
     GivenBack(Box<Request<Full<Bytes>>>, String),
-    /// Nobody knows.
+    /// The outcome is unknown.
     Lost(String),
 }
 
@@ -350,14 +339,14 @@ async fn exchange(
     let (head, body) = response.into_parts();
     let body = Limited::new(body, limit_bytes).collect().await;
     let body = body.map_err(|error| ExchangeError::Lost(format!("cannot read the response: {error}")))?.to_bytes();
-    // The connection takes the next request only when it has seen the end of the body.
+    // The connection can be reused only after it has read the end of the body.
     if let Err(error) = sender.requests.ready().await {
         tracing::trace!(%error, "cannot reuse a connection");
     }
     Ok(HttpResponse { status: head.status, headers: head.headers, body })
 }
 
-/// An error with all that is behind it, which the text of the HTTP library leaves out.
+/// Formats an error with its source chain, which hyper's message omits.
 fn with_causes(error: &hyper::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -386,7 +375,7 @@ fn build(
 }
 
 impl ServerUrl {
-    /// Takes a URL apart; the error says what it is to look like.
+    /// Parses a URL. The error describes the expected form.
     pub(crate) fn parse(base_url: &str) -> Result<ServerUrl, String> {
         let misfit = || "a URL must have the form http://host:port or https://host:port".to_owned();
         let uri: Uri = base_url.parse().map_err(|_| misfit())?;
@@ -401,12 +390,12 @@ impl ServerUrl {
         Ok(ServerUrl { secure, authority, prefix })
     }
 
-    /// A connection to it.
+    /// Connects to the server, with TLS if required.
     pub(crate) async fn connect(&self, net: &dyn Net) -> io::Result<BoxStream> {
         if self.secure { net.connect_secure(&self.authority).await } else { net.connect(&self.authority).await }
     }
 
-    /// The server as a request names it: signatures cover it, and have no port if it is the usual one.
+    /// Returns the `Host` header. The default port is omitted, as request signatures expect.
     fn host(&self) -> &str {
         let usual = if self.secure { ":443" } else { ":80" };
         self.authority.strip_suffix(usual).unwrap_or(&self.authority)
@@ -427,7 +416,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(5);
 
-    /// A server that gives each connection to a function.
+    /// Starts a server that passes each connection to a handler.
     async fn serve<F, T>(on_connection: F) -> String
     where
         F: Fn(usize, tokio::net::TcpStream) -> T + Send + 'static,
@@ -445,7 +434,7 @@ mod tests {
         format!("http://{address}")
     }
 
-    /// Reads a request without a body; `None`: the client has closed.
+    /// Reads a request without a body. Returns `None` if the client has closed the connection.
     async fn read_head(stream: &mut tokio::net::TcpStream) -> Option<String> {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -523,7 +512,7 @@ mod tests {
         .await;
         let client = HttpClient::new(Arc::new(TcpNet));
         for _ in 0..3 {
-            let answer = get(&client, &format!("{url}/p/"), "/x?y=1").await.expect("it answers");
+            let answer = get(&client, &format!("{url}/p/"), "/x?y=1").await.expect("the request succeeds");
             assert_eq!((answer.status, &answer.body[..]), (StatusCode::CREATED, &b"0"[..]));
         }
     }
@@ -538,7 +527,7 @@ mod tests {
         .await;
         let client = HttpClient::new(Arc::new(TcpNet));
         for _ in 0..3 {
-            get(&client, &url, "/").await.expect("it answers");
+            get(&client, &url, "/").await.expect("the request succeeds");
             let deadline = Instant::now() + PATIENCE;
             let closed = || client.idle.lock().values().flatten().all(|idle| idle.sender.requests.is_closed());
             while !closed() {
@@ -555,9 +544,9 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             format!("http://{}", listener.local_addr().expect("it is bound"))
         };
-        assert!(!get(&client, &refused, "/").await.expect_err("nobody listens").may_have_been_sent());
+        assert!(!get(&client, &refused, "/").await.expect_err("the connection is refused").may_have_been_sent());
         for wrong in ["https://127.0.0.1:1", "127.0.0.1:1", "http://", "http://a b", "http://u@h"] {
-            assert!(!get(&client, wrong, "/").await.expect_err("it is no URL").may_have_been_sent(), "{wrong}");
+            assert!(!get(&client, wrong, "/").await.expect_err("the URL is invalid").may_have_been_sent(), "{wrong}");
         }
         let closes = serve(|_, mut stream| async move {
             read_head(&mut stream).await;

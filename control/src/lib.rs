@@ -1,4 +1,4 @@
-//! rarog-control: what decides where pipelines run and keeps them running.
+//! The control plane of rarog, which places pipelines on workers and keeps them running.
 //!
 //! ```text
 //!   REST, CLI ──> coordinator ──> raft ──> model (ClusterState, apply, reconcile)
@@ -7,10 +7,10 @@
 //!                               │
 //!                    the binary implements it with dataflow and connectors
 //! ```
-//! The crate links neither timely nor the client of a broker: pipelines run behind the trait [`agent::engine::Engine`]. Of brokers it
-//! knows what has to outlive a worker: the client ids of pipelines ([`model::names`]), and their sessions with the topics that they
-//! subscribe to, so that somebody can remove them ([`model::state`]). So whatever decides can be tested with an engine that runs
-//! nothing, and in a simulation: sockets, disks, clocks and randomness are behind [`seams`].
+//! The crate links neither timely nor any broker client: pipelines run behind the trait [`agent::engine::Engine`]. It
+//! tracks only the broker state that must outlive a worker: the pipelines' client IDs ([`model::names`]), and their
+//! sessions and subscriptions, so that these can be removed later ([`model::state`]). All decision logic can therefore
+//! be tested with a fake engine and in simulation; [`seams`] abstracts sockets, disks, clocks and randomness.
 
 pub mod agent;
 pub mod api;

@@ -1,6 +1,6 @@
-//! Which operators of an edited pipeline go on with what they hold.
+//! Determines which operators of an edited pipeline keep their state.
 //!
-//! Whoever shows it before a deployment and whoever refuses the deployment for it ask here.
+//! Used both to preview a deployment and to reject one that would lose state.
 
 use crate::model::spec::PipelineSpec;
 use rarog_lang::describe;
@@ -10,27 +10,27 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What becomes of the state of an operator.
+/// The effect of an edit on an operator's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StateChange {
-    /// It goes on with it.
+    /// The state is kept.
     Kept,
-    /// It is lost.
+    /// The state is lost.
     Lost,
-    /// The replicas that there are before keep it, though others get the records that belong to it.
+    /// The state stays on the existing replicas, although its records are now routed to others.
     Split,
-    /// There is none so far.
+    /// The operator starts without state.
     New,
 }
 
-/// An operator that keeps something of earlier records.
+/// An operator that keeps state across records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StatefulOperator {
     /// The stream that it is part of.
     pub stream: String,
     pub does: String,
-    /// What becomes of its state.
+    /// The effect of the edit on its state.
     pub state: StateChange,
     /// Where the state that is kept differs from what the edited operator would have collected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -38,7 +38,7 @@ pub struct StatefulOperator {
 }
 
 impl StatefulOperator {
-    /// Does it lose what it holds, or a part of it?
+    /// Returns whether the operator loses all or part of its state.
     pub fn is_lost(&self) -> bool {
         matches!(self.state, StateChange::Lost | StateChange::Split)
     }
@@ -48,8 +48,8 @@ impl StatefulOperator {
     }
 }
 
-/// The operators with state when a pipeline is changed to another spec, each spec with its plan. `goes_on`: replicas in another number, or
-/// by another key, go on with the state of those before them.
+/// Returns the state changes from one pipeline spec and plan to another. `can_rescale` means that state is migrated
+/// when the replica count or the partition key changes.
 pub fn of_pipeline(
     old: &PipelineSpec,
     old_plan: &Plan,
@@ -66,15 +66,15 @@ pub fn of_pipeline(
     compare(old_plan, plan, Some([old, new].map(division)))
 }
 
-/// Among which replicas the records of a pipeline are divided.
+/// Returns how a pipeline's records are partitioned among its replicas.
 fn division(spec: &PipelineSpec) -> ReplicaDivision<'_> {
     ReplicaDivision { replicas: spec.replicas.into(), field: spec.partition_key.as_deref() }
 }
 
-/// An operator with state, and how that is named.
+/// A stateful operator's node, stream name and description.
 type NamedOperator = (NodeId, String, String);
 
-/// The operators with state, and their identities.
+/// Returns the stateful operators and their identities.
 fn with_state(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
     let nodes = (0..).zip(&plan.nodes).zip(identities(plan));
     let named = nodes.filter(|((_, node), _)| node.op.remembers_records()).map(|((number, node), identity)| {
@@ -90,12 +90,12 @@ pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
     operators.map(|(_, stream, does)| format!("{stream}: {does}")).collect()
 }
 
-/// The operators with state of a program, then those that are new in another one that takes its place.
+/// Returns the stateful operators of `old`, followed by those that `new` adds.
 pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
     compare(old, new, None)
 }
 
-/// `divisions`: replicas take the place of others, and go on with their state.
+/// `divisions` holds the old and new partitioning if the pipeline is being rescaled.
 fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
     let (old, old_ids) = with_state(old);
     let (new, ids) = with_state(plan);
@@ -176,7 +176,7 @@ mod tests {
             let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, goes_on);
             all.iter().map(|it| it.state).collect()
         };
-        assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica goes on with what has no key");
+        assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica keeps the unkeyed state");
         assert_eq!(states(3, 1, true), [StateChange::Split; 2]);
         assert_eq!(states(3, 3, false), [StateChange::Kept; 2]);
         assert_eq!(states(1, 3, false), [StateChange::Lost, StateChange::Lost, StateChange::New, StateChange::New]);

@@ -1,4 +1,4 @@
-//! Numbers as people read them, in commands and on pages alike.
+//! Human-readable number formatting for the CLI and the UI.
 
 /// `1 worker`, `2 workers`.
 pub fn counted(count: usize, word: &str) -> String {
@@ -15,13 +15,13 @@ pub fn short(number: f64) -> String {
     }
 }
 
-/// `12 %`; of what is below one a digit more.
+/// Formats a ratio as `12 %`, with one decimal below 10 %.
 pub fn percent(share: f64) -> String {
     let percent = share * 100.0;
     if percent > 0.0 && percent < 9.95 { format!("{percent:.1} %") } else { format!("{percent:.0} %") }
 }
 
-/// `512 B`, `1.2 MB`; `-`: not known.
+/// Formats a size as `512 B` or `1.2 MB`, or `-` if unknown.
 pub fn size(bytes: Option<u64>) -> String {
     match bytes {
         None => "-".into(),
@@ -31,7 +31,7 @@ pub fn size(bytes: Option<u64>) -> String {
     }
 }
 
-/// `850 ms`, `12 s`, `3 h`; `-`: not known.
+/// Formats a duration as `850 ms`, `12 s` or `3 h`, or `-` if unknown.
 pub fn span(ms: Option<i64>) -> String {
     let Some(ms) = ms else { return "-".into() };
     match ms.unsigned_abs() {

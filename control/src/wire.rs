@@ -1,21 +1,21 @@
-//! What a coordinator and the agent of a worker say to each other over their WebSocket.
+//! The WebSocket protocol between a coordinator and a worker's agent.
 //!
 //! ```text
 //!  agent ── Hello ──────────────────> coordinator      (its home: any member)
 //!        <───────────────── Welcome ──                 or Refused, and the socket is closed
 //!        <── Ping ── Pong ─────────────>               both ways, every ping interval
-//!        <── Install, Remove, Release ──               what the replicated state says of this worker, when it changes
-//!        ── Clients ── <── Recorded ────               before a pipeline makes new sessions at brokers
+//!        <── Install, Remove, Release ──               when this worker's placements change
+//!        ── Clients ── <── Recorded ────               before a pipeline creates broker sessions
 //!        ── Owner ──── <── Owned ───────               before it connects and before it publishes
 //!        ── Report ────────────────────>
 //!        ── Leaving ── <── Alone ──────                before its process ends; Release and Remove follow, or Alone
-//!        <── Peers ───────────────────                 where copies of checkpoints go, when that changes
-//!        ── Checkpoints <── Committed ─                stored checkpoints are to count
+//!        <── Peers ───────────────────                 when the checkpoint replication targets change
+//!        ── Checkpoints <── Committed ─                commits stored checkpoints
 //!        <── Bury ──── Buried ─────────>
 //! ```
-//! One JSON object per text frame, tagged by `type`. Orders repeat what is in the state: one that is lost comes again with the
-//! next socket, one that comes twice changes nothing. Invariant: an agent acts on an order only if its epoch is not older
-//! than one that it has seen for that pipeline.
+//! Each text frame holds one JSON object, tagged by `type`. Orders are derived from the cluster state and are
+//! idempotent, and a lost one is resent on reconnect. Invariant: an agent ignores an order whose epoch is older than
+//! one it has seen for that pipeline.
 
 use crate::api::types::PipelineSpread;
 use crate::model::command::NewCheckpoint;
@@ -31,14 +31,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Version of this protocol; a coordinator refuses others and names both.
+/// The protocol version. A coordinator rejects any other with an error that names both versions.
 pub const PROTOCOL: u16 = 2;
 
-/// A worker that says in its hello that it stores checkpoints is registered with at least this version. The frames for that are sent
-/// only to those who know them.
+/// The minimum version registered for a worker whose hello announces checkpoint storage. Checkpoint frames are sent
+/// only to such workers.
 pub const CHECKPOINT_PROTOCOL: u16 = 3;
 
-/// The same of one that goes on with the states of other replicas.
+/// The minimum version for a worker that supports rescaling.
 pub const RESCALING_PROTOCOL: u16 = 4;
 
 /// The same for a worker that supports [`InstallOrder::routes_records`].
@@ -47,101 +47,95 @@ pub const RECORD_ROUTING_PROTOCOL: u16 = 5;
 /// The same for a worker that supports [`InstallOrder::parallelism`] and [`InstallOrder::is_paused`].
 pub const PARALLELISM_PROTOCOL: u16 = 6;
 
-/// Where agents call.
+/// The path that agents connect to.
 pub const AGENT_PATH: &str = "/api/v1/cluster/agent";
 
-/// Bytes of one frame at the most, either way.
+/// Maximum frame size in either direction.
 pub const FRAME_LIMIT_BYTES: usize = 64 << 20;
 
-/// From an agent.
+/// A message from an agent to its coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ToCoordinator {
     /// The first frame.
     Hello(Hello),
-    /// The answer to a ping, and what the worker does.
+    /// The response to a ping, with the worker's metrics.
     Pong {
         /// The ping's number.
         number: u64,
         metrics: WorkerMetrics,
     },
-    /// Is the coordinator there?
+    /// A liveness check.
     Ping {
-        /// A number for the pong.
+        /// Echoed in the pong.
         number: u64,
     },
-    /// What became of a placement.
+    /// Reports a placement's phase.
     Report(HeldPlacement),
-    /// These sessions are about to be made.
+    /// Registers broker sessions before they are created.
     Clients {
-        /// A number for the answer.
+        /// Echoed in the response.
         request: u64,
         pipeline: PipelineKey,
-        /// The placement.
         epoch: EpochNumber,
         /// By client id.
         clients: BTreeMap<String, ClientSession>,
     },
-    /// Is this placement the newest one of its pipeline? Answered after a linearizable read.
+    /// Checks whether this is the pipeline's latest placement, using a linearizable read.
     Owner {
-        /// A number for the answer.
+        /// Echoed in the response.
         request: u64,
         pipeline: PipelineKey,
-        /// The placement.
         epoch: EpochNumber,
     },
-    /// These sessions of tombstones are gone.
-    Buried {
-        /// Their names.
-        sessions: Vec<String>,
-    },
-    /// The worker's process is about to end, and waits a moment for others to take what it runs.
+    /// Reports that these tombstoned sessions were removed.
+    Buried { sessions: Vec<String> },
+    /// The worker is shutting down and waits briefly for other workers to take over its pipelines.
     Leaving,
-    /// These checkpoints are stored, and are to count.
+    /// Requests a commit of these stored checkpoints.
     Checkpoints {
-        /// A number for the answer.
+        /// Echoed in the response.
         request: u64,
         checkpoints: Vec<NewCheckpoint>,
     },
-    /// Copies of checkpoints of these pipelines are here. Which of them are gone? Answered after a linearizable read.
+    /// Lists the pipelines with checkpoint copies on this worker, to find out which were deleted. Uses a linearizable
+    /// read.
     Copies {
-        /// A number for the answer.
+        /// Echoed in the response.
         request: u64,
         pipelines: Vec<PipelineKey>,
     },
     /// The worker is about to close this socket on purpose.
     Farewell {
-        /// Why, for the log.
+        /// Logged by the coordinator.
         reason: String,
     },
 }
 
-/// Who calls.
+/// A worker's registration request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Hello {
     /// [`PROTOCOL`].
     pub protocol: u16,
-    /// Its name.
     pub worker: WorkerId,
-    /// Its process.
+    /// Identifies the worker's process.
     pub instance: Uuid,
     /// The cluster whose placements it holds, if it holds some.
     pub cluster: Option<Uuid>,
-    /// Proof that it may register, if the cluster asks for one; also the key that its REST interface asks for.
+    /// Authenticates the registration if the cluster requires it. Also the key of the worker's REST API.
     pub api_key: Option<Secret>,
-    /// Where its REST interface is reached.
+    /// The address of the worker's REST API.
     pub address: String,
-    /// What it can carry.
     pub capacity: Capacity,
-    /// The placements that it holds, those included that it knows from before a restart and that nobody has confirmed.
+    /// The worker's placements, including unconfirmed ones from before a restart.
     pub held: Vec<HeldPlacement>,
-    /// Was this process welcomed before? Then another process of that name that is known is the newer one.
+    /// Whether this process has registered before. If so, any other known process with the same name is newer.
     #[serde(default)]
     pub welcomed: bool,
-    /// Does it store checkpoints, its own and those of others?
+    /// Whether it stores its own and other workers' checkpoints.
     #[serde(default)]
     pub stores_checkpoints: bool,
-    /// Does it go on with the states of other replicas?
+    /// Whether it can take over the state of other replicas.
     #[serde(default)]
     pub rescales: bool,
     /// Whether it supports [`InstallOrder::routes_records`].
@@ -159,7 +153,6 @@ pub struct Hello {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HeldPlacement {
     pub pipeline: PipelineKey,
-    /// The placement.
     pub epoch: EpochNumber,
     pub phase: Phase,
     /// See [`crate::model::state::Placement::note`].
@@ -167,16 +160,14 @@ pub struct HeldPlacement {
     pub note: Option<String>,
 }
 
-/// What a worker does; not replicated.
+/// A worker's live metrics, which are not replicated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WorkerMetrics {
-    /// Records taken in since the process started, over all pipelines.
+    /// Records received by all pipelines since the process started.
     pub events_processed: u64,
-    /// Pipelines that run.
     pub pipelines_running: u32,
-    /// By pipeline.
     pub pipelines: Arc<[PipelineMetrics]>,
-    /// Are those left out, because it was asked to? What was said of them before holds on.
+    /// Whether `pipelines` was omitted on request, in which case the previous values still apply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
     /// Why the worker cannot write to its disk, if it cannot.
@@ -186,20 +177,20 @@ pub struct WorkerMetrics {
     pub memory: Option<crate::api::types::WorkerMemory>,
 }
 
-/// What each pipeline does is told so often, not with every sign of life, where there are more than [`FEW_PIPELINES`]: writing and
-/// reading that is most of what a coordinator does.
+/// With more than [`FEW_PIPELINES`], per-pipeline metrics are sent at this interval instead of with every heartbeat,
+/// because encoding and decoding them dominates a coordinator's load.
 pub const DETAILS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See [`DETAILS_INTERVAL`].
 pub const FEW_PIPELINES: usize = 32;
 
 impl WorkerMetrics {
-    /// Leaves out what each pipeline does.
+    /// Omits the per-pipeline metrics.
     pub fn abridge(&mut self) {
         (self.pipelines, self.is_brief) = (Arc::default(), true);
     }
 
-    /// Takes what was left out from what was said before.
+    /// Fills in omitted per-pipeline metrics from the previous report.
     pub fn complete(&mut self, before: Option<&WorkerMetrics>) {
         if std::mem::take(&mut self.is_brief) {
             self.pipelines = before.map(|before| before.pipelines.clone()).unwrap_or_default();
@@ -207,32 +198,32 @@ impl WorkerMetrics {
     }
 }
 
-/// What a pipeline does.
+/// A pipeline's live metrics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PipelineMetrics {
     pub pipeline: PipelineKey,
-    /// Records taken in by this placement.
+    /// Records received by this placement.
     pub events_in: u64,
-    /// Records put out by it.
+    /// Records emitted by this placement.
     pub events_out: u64,
-    /// Dead letters of it: what could not be read, was too late or was refused.
+    /// Number of unreadable, late or rejected records.
     #[serde(default)]
     pub dead_letters: u64,
-    /// What was wrong with the first of those that have the most frequent reason.
+    /// The error of the first dead letter with the most frequent reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_example: Option<String>,
-    /// Its connections.
     pub connectors: Vec<ConnectorHealth>,
-    /// The servers that `.enrich` asks. One is connected unless its last requests have failed; that degrades nothing.
+    /// The servers that `.enrich` queries. Each counts as connected unless its latest requests failed, which does not
+    /// degrade the pipeline.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<ConnectorHealth>,
-    /// Bytes of its last checkpoint, with all that this shares with earlier ones: what its next placement has to read.
+    /// Size of the last checkpoint, including data shared with earlier ones. The next placement must read this much.
     #[serde(default)]
     pub checkpoint_bytes: u64,
-    /// What this placement had to read, if nobody had prepared it.
+    /// The checkpoint that this placement restored, unless it was preloaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredState>,
-    /// Earlier versions do not say.
+    /// Not sent by earlier versions.
     #[serde(default)]
     pub load: PipelineLoad,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -240,26 +231,26 @@ pub struct PipelineMetrics {
 }
 
 impl PipelineMetrics {
-    /// Its connections, and then the servers that it asks.
+    /// Returns the connectors, followed by the `.enrich` servers.
     pub fn all_connectors(&self) -> impl Iterator<Item = &ConnectorHealth> {
         self.connectors.iter().chain(&self.requests)
     }
 }
 
-/// What a pipeline costs, and how far it is.
+/// A pipeline's resource usage and progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PipelineLoad {
-    /// When all its metrics were read, by a clock of its process that never goes back and begins above 0.
+    /// The sample time, on a monotonic per-process clock that starts above 0.
     pub at_ms: u64,
-    /// The placement that has counted them.
+    /// The placement that the metrics belong to.
     pub epoch: EpochNumber,
-    /// Time that its operators have worked.
+    /// Total processing time of the operators.
     pub busy_us: u64,
-    /// How far its event time is behind the time of day; `None`: nothing waits for event time.
+    /// The lag of event time behind the wall clock, or `None` if no operator uses event time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<i64>,
-    /// What its operators held when that was last measured.
+    /// The most recently measured size of the operator state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
     /// Unix time and size of the last checkpoint that this placement has stored.
@@ -270,12 +261,11 @@ pub struct PipelineLoad {
     pub records_without_key: Option<u64>,
 }
 
-/// A checkpoint that a placement has begun with.
+/// Statistics of the checkpoint restore at the start of a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredState {
-    /// Its size.
     pub bytes: u64,
-    /// Until the pipeline took records, ms.
+    /// Time until the pipeline accepted records.
     pub took_ms: u64,
 }
 
@@ -300,20 +290,20 @@ pub struct ConnectorHealth {
     pub seconds_since_last_message: u64,
 }
 
-/// From a coordinator.
+/// A message from a coordinator to an agent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ToAgent {
-    /// The worker is registered, and this socket is its life line.
+    /// The worker is registered, and its liveness is tracked through this socket.
     Welcome {
         cluster: Uuid,
-        /// The coordinator that answers.
+        /// The responding coordinator.
         node: CoordinatorId,
-        /// All coordinators, where a worker may call: `http://host:port`.
+        /// The URLs of all coordinators: `http://host:port`.
         coordinators: Vec<String>,
         /// Time between pings, ms.
         ping_interval_ms: u64,
-        /// Can checkpoints be committed here?
+        /// Whether this coordinator supports checkpoint commits.
         #[serde(default)]
         commits_checkpoints: bool,
     },
@@ -323,62 +313,63 @@ pub enum ToAgent {
         code: String,
         message: String,
     },
-    /// Is the worker there?
+    /// A liveness check.
     Ping {
-        /// A number for the pong.
+        /// Echoed in the pong.
         number: u64,
-        /// May the pong leave out what each pipeline does? Earlier versions do not say, and do not heed it.
+        /// Whether the pong may omit per-pipeline metrics. Earlier versions neither send nor honor this.
         #[serde(default)]
         is_brief: bool,
     },
-    /// The coordinator is there.
+    /// The response to a ping.
     Pong {
         /// The ping's number.
         number: u64,
-        /// Has it been able to reach a majority within its limit? A worker leaves one that has not.
+        /// Whether the coordinator has reached a quorum recently. If not, the worker disconnects.
         has_quorum: bool,
     },
-    /// Run this.
+    /// Starts a placement.
     Install(Box<InstallOrder>),
-    /// Stop this, if its epoch is not newer.
+    /// Stops a placement, unless its epoch is newer.
     Remove {
         pipeline: PipelineKey,
-        /// The epoch up to which it is to be gone.
+        /// The newest epoch to remove.
         epoch: EpochNumber,
     },
-    /// Stop taking in, finish, and hand the state to another worker.
+    /// Stops intake, drains the pipeline and transfers its state to another worker.
     Release {
         pipeline: PipelineKey,
-        /// The placement.
         epoch: EpochNumber,
-        /// Where the REST interface of the successor is reached.
+        /// The address of the successor's REST API.
         successor: String,
-        /// The key that it asks for.
+        /// The successor's API key.
         api_key: Option<Secret>,
-        /// Does the successor begin with the newest checkpoint? Then nothing has to be brought to it.
+        /// Whether the successor restores the latest checkpoint, so that no state transfer is needed.
         #[serde(default)]
         restores: bool,
     },
-    /// The worker is about to end, and there is no other one that could take what it runs.
+    /// The response to `Leaving` if no other worker can take over the pipelines.
     Alone,
-    /// The clients of a request are recorded, or why not.
+    /// The response to `Clients`, with a reason if they were not recorded.
     Recorded { request: u64, refused: Option<String> },
-    /// The answer to a question for the owner.
+    /// The response to an ownership check.
     Owned { request: u64, verdict: OwnershipVerdict },
-    /// The other workers that live and store checkpoints.
+    /// The other live workers that store checkpoints.
     Peers { peers: Vec<PeerWorker> },
-    /// What became of stored checkpoints.
+    /// The result of a checkpoint commit.
     Committed {
         request: u64,
-        /// The pipelines whose checkpoints do not count, because others have taken them over; `None`: nobody could decide. Ask again.
+        /// The pipelines whose checkpoints were rejected because their placements are superseded. `None` means that the
+        /// commit failed and should be retried.
         overruled: Option<Vec<PipelineKey>>,
     },
-    /// The answer to a question for pipelines that are gone.
+    /// The response to `Copies`.
     Gone {
         request: u64,
-        /// Those that are; none if nobody could tell.
+        /// The deleted pipelines. Empty if the read failed.
         pipelines: Vec<PipelineKey>,
-        /// Of others the last committed checkpoint, if other workers are to have it: this one needs nothing up to it any more.
+        /// For the remaining pipelines, the last committed checkpoint if it is assigned to other workers. This worker
+        /// can delete its copies up to that checkpoint.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         outdated: Vec<(PipelineKey, CheckpointId)>,
     },
@@ -393,82 +384,80 @@ pub enum ToAgent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OwnershipVerdict {
-    /// It is.
+    /// The placement is current.
     Owner,
-    /// It was overruled, or the pipeline is gone: stop.
+    /// The placement was replaced or the pipeline deleted, so it must stop.
     Superseded,
-    /// Nobody could tell: no leader, no majority. Ask again.
+    /// There is no leader or no quorum. Retry.
     Unknown,
 }
 
-/// A worker as another one sees it.
+/// Connection details of another worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerWorker {
     pub worker: WorkerId,
-    /// Where its REST interface is reached.
+    /// The URL of its REST API.
     pub url: String,
-    /// The key that it asks for.
     pub api_key: Option<Secret>,
-    /// Is it to stay? One that is being drained gives copies and gets none.
+    /// False while the worker is draining: it still serves checkpoint copies but receives no new ones.
     pub stays: bool,
 }
 
-/// The checkpoint that a pipeline goes on from.
+/// The checkpoint that a pipeline resumes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointSource {
-    /// The newest one that is known to count. There may be newer ones that do, if coordinators were away.
+    /// The latest checkpoint known to be committed. Newer valid ones may exist if the coordinators were unavailable.
     pub id: CheckpointId,
-    /// The workers that were to store it. A majority of them has.
+    /// The workers assigned to store it. A majority of them has a copy.
     pub copies: Vec<WorkerId>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InstallOrder {
     pub pipeline: PipelineKey,
-    /// The placement.
     pub epoch: EpochNumber,
-    /// What brokers and outputs know the pipeline by.
+    /// The pipeline's id as seen by brokers and in outputs.
     pub id: Uuid,
     /// See [`crate::model::state::PipelineState::incarnation`].
     pub incarnation: u64,
-    /// Replicas among which records are divided.
+    /// The number of replicas among which records are partitioned.
     pub replicas: u16,
-    /// The field by which they are divided.
+    /// The field by which records are partitioned.
     pub partition_key: Option<String>,
-    /// Name of the group, for people.
+    /// The group's display name.
     pub group_name: String,
-    /// VPL, for people.
+    /// The VPL source, for display.
     pub source: Arc<str>,
-    /// The plan; connectors of the cluster are in it without their secrets.
+    /// The plan, without the secrets of cluster connectors.
     pub plan: Arc<Plan>,
     /// By name, the connectors of the cluster that the plan uses, with all their parameters.
     pub connectors: BTreeMap<String, ConnectorSpec>,
-    /// What earlier placements of this incarnation have made at brokers.
+    /// The broker sessions created by earlier placements of this incarnation.
     pub clients: BTreeMap<String, ClientSession>,
-    /// The last placement that took records, whose state this one goes on with.
+    /// The last placement that processed records. This placement resumes from its state.
     pub last_run: Option<Predecessor>,
-    /// The checkpoint that this one goes on from, unless that placement has left a newer state here.
+    /// The checkpoint to resume from, unless the previous placement left a newer state on this worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointSource>,
-    /// Are records divided among the replicas as operators divide their state? Otherwise by a hash of the field as JSON.
+    /// Whether records are partitioned by the same bins as operator state. Otherwise the field's JSON is hashed.
     #[serde(default)]
     pub divides_by_bins: bool,
     /// Whether each record is routed after decoding, which implies `divides_by_bins`. Otherwise whole messages are routed.
     #[serde(default)]
     pub routes_records: bool,
-    /// The replicas whose state this one goes on with, if there is no checkpoint of its own.
+    /// The replicas whose state this one takes over if it has no checkpoint of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<Takeover>,
-    /// The topic of the marker at which it ends, for others to go on with its state.
+    /// The topic of the marker at which this replica stops, so that new replicas can take over its state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_at: Option<String>,
-    /// Its state is to be in the memory of the worker alone.
+    /// Whether the state is kept only in the worker's memory.
     #[serde(default)]
     pub is_in_memory: bool,
-    /// Time between two checkpoints, unless somebody waits for one; `None`: as the worker has it.
+    /// The interval between checkpoints unless one is requested earlier. `None` uses the worker's default.
     #[serde(default)]
     pub checkpoint_interval: Option<Duration>,
-    /// What its state may take as it is stored, in bytes; `None`: what the worker has.
+    /// The limit on the serialized state size in bytes. `None` uses the worker's default.
     #[serde(default)]
     pub max_state: Option<u64>,
     #[serde(default)]
@@ -478,20 +467,20 @@ pub struct InstallOrder {
     pub is_paused: bool,
 }
 
-/// How a replica goes on with the state of those before it; see [`crate::model::rescaling`].
+/// How a replica takes over the state of its predecessors; see [`crate::model::rescaling`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
-    /// The topic of the marker behind which it begins.
+    /// The topic of the marker after which it starts.
     pub marker: String,
-    /// Their last checkpoints; `None`: they have not ended, and it stands by.
+    /// The predecessors' final checkpoints. `None` while they are still running and this replica is on standby.
     pub states: Option<Vec<ReplicaCheckpoint>>,
-    /// Does it publish the marker when it stands by?
+    /// Whether this replica publishes the marker once it is on standby.
     pub marks: bool,
-    /// The field by which they divided records.
+    /// The predecessors' partition key.
     pub partition_key: Option<String>,
 }
 
-/// The last checkpoint of a replica that has ended for others.
+/// The final checkpoint of a replica that stopped for rescaling.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaCheckpoint {
     /// The replica.
@@ -507,20 +496,21 @@ impl InstallOrder {
         self.id == self.pipeline.group
     }
 
-    /// Does it only make its sessions, and wait for the replicas before it?
+    /// Returns whether the replica only opens its sessions and waits for its predecessors.
     pub fn stands_by(&self) -> bool {
         self.checkpoint.is_none() && self.takes_over.as_ref().is_some_and(|takeover| takeover.states.is_none())
     }
 }
 
-/// A placement that took records before another one does.
+/// An earlier placement that processed records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub epoch: EpochNumber,
     pub worker: WorkerId,
-    /// That worker keeps the state and can go on with it: who has not got it does not begin without it.
+    /// Whether that worker still has the state and can resume from it. If so, no successor starts without the state.
     pub keeps_state: bool,
-    /// It has acknowledged only what a checkpoint covers: if there is none, all of its input comes again.
+    /// Whether it acknowledged only checkpointed input. If so, and there is no checkpoint, all its input is
+    /// redelivered.
     #[serde(default)]
     pub acknowledges_late: bool,
 }

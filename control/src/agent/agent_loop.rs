@@ -1,6 +1,6 @@
 //! The task that makes all decisions about the pipelines of a worker.
 //!
-//! It handles waiting messages in batches, stores what they have changed, and only then answers.
+//! It handles queued messages in batches, and persists the resulting changes before it replies.
 
 use super::assignment_store::{AssignmentChanges, AssignmentStore, StoredAssignments};
 use super::assignments::Assignments;
@@ -23,49 +23,49 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, interval};
 
-/// Messages that may wait for the agent loop; who brings more waits.
+/// The capacity of the agent loop's inbox. Senders wait while it is full.
 pub const INBOX: usize = 1024;
-/// Messages that are taken, while there are some, before what they have changed is stored.
+/// The maximum number of messages handled before changes are persisted.
 const BATCH: usize = 256;
-/// How often it is looked what is due.
+/// The interval at which deadlines are checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// How long a worker that is stopped waits at most until others have taken over all its pipelines.
+/// The maximum time that a stopping worker waits for other workers to take over all its pipelines.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(4);
-/// How long it waits at most for the next pipeline to be taken over.
+/// The maximum wait for the next pipeline to be taken over.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(1_500);
 
-/// Who has brought a state and waits to hear whether it is kept.
+/// Reports to the sender of a state whether it was accepted.
 type DeliveryReply = oneshot::Sender<Result<(), String>>;
 
 /// A message to the agent loop.
 pub enum AgentMessage {
-    /// A socket to a coordinator is up. `frames` takes what is to be sent over it; `said` has the placements that the
-    /// coordinator was told of in the first frame.
+    /// A coordinator connection is up. `frames` is its send queue, and `reported` holds the placements listed in its
+    /// first frame.
     Up {
         cluster: Uuid,
         frames: mpsc::Sender<ToCoordinator>,
         said: Vec<HeldPlacement>,
-        /// Can checkpoints be committed there?
+        /// Whether the coordinator supports checkpoint commits.
         commits_checkpoints: bool,
     },
     /// A frame from the coordinator.
     Frame(ToAgent),
-    /// The socket has ended, and there is no other.
+    /// The coordinator connection has closed and has no replacement.
     Down,
-    /// A state has come from another worker.
+    /// A state has arrived from another worker.
     State {
         pipeline: PipelineKey,
         epoch: EpochNumber,
         state: Arc<[u8]>,
-        /// Says whether it is kept, or why not.
+        /// Receives whether the state was accepted, or the reason for rejecting it.
         kept: DeliveryReply,
     },
-    /// A placement that waits for its state is to start from a backup.
+    /// Starts a placement that is waiting for its state from a backup instead.
     Backup { pipeline: PipelineKey, epoch: EpochNumber, state: Arc<[u8]>, started: DeliveryReply },
 }
 
-/// What the agent loop works with.
+/// The dependencies of the agent loop.
 pub struct AgentParts {
     pub questions: CoordinatorQuestions,
     pub replicator: CheckpointReplicator,
@@ -84,13 +84,13 @@ pub struct AgentParts {
 pub struct AgentLoop {
     parts: AgentParts,
     assignments: Assignments,
-    /// What is to be stored; after an error of the disk it waits for the next change.
+    /// Changes not yet persisted. After a disk error, they are retried with the next change.
     unsaved: AssignmentChanges,
-    /// Answers to those who have brought states.
+    /// Pending replies to state deliveries.
     answers: Vec<(DeliveryReply, Result<(), String>)>,
-    /// Where frames go, while there is a socket.
+    /// The send queue of the coordinator connection, if there is one.
     frames: Option<mpsc::Sender<ToCoordinator>>,
-    /// While others take over what runs here, because this worker is to end.
+    /// Set while this worker hands over its pipelines before shutting down.
     leaving: Option<Departure>,
     began: Instant,
     delivered: (mpsc::Sender<HandoverResult>, mpsc::Receiver<HandoverResult>),
@@ -98,10 +98,10 @@ pub struct AgentLoop {
     prepared: (mpsc::Sender<PreparationResult>, mpsc::Receiver<PreparationResult>),
 }
 
-/// A worker that ends when others run what it has run.
+/// The progress of a shutdown that waits for pipelines to be handed over.
 struct Departure {
     began: Duration,
-    /// Pipelines that were left when the last one went, and when.
+    /// The number of remaining pipelines, and when it last decreased.
     left: (usize, Duration),
 }
 
@@ -169,7 +169,7 @@ impl AgentLoop {
         }
     }
 
-    /// What can be taken without waiting, by the same precedence.
+    /// Returns the next ready step without waiting, with the same priorities as `run`.
     fn next_waiting(&mut self) -> Option<AgentStep> {
         let event = self.parts.events.try_recv().map(AgentStep::Event);
         let message = event.or_else(|_| self.parts.inbox.try_recv().map(AgentStep::Message));
@@ -177,13 +177,13 @@ impl AgentLoop {
     }
 
     async fn take(&mut self, next: AgentStep) {
-        // Many messages must not keep a thread from what else goes on in the worker.
+        // Yield, so that a burst of messages cannot starve the worker's other tasks.
         consume_budget().await;
         let (now, now_ms) = self.now();
         match next {
             AgentStep::Leave(_) => {}
             AgentStep::HandOver => self.hand_over(now),
-            // Nobody could take over what runs here.
+            // No other worker can take over these pipelines.
             AgentStep::Message(AgentMessage::Frame(ToAgent::Alone)) => {
                 self.leaving = Some(Departure { began: now, left: (0, now) })
             }
@@ -215,15 +215,15 @@ impl AgentLoop {
         }
     }
 
-    /// Asks for others to take over what runs here.
+    /// Requests that other workers take over this worker's pipelines.
     fn hand_over(&mut self, now: Duration) {
-        // Without a socket nobody hears it, and the pause ends at once.
+        // If the request cannot be sent, there is nothing to wait for.
         let heard = self.frames.as_ref().is_some_and(|frames| frames.try_send(ToCoordinator::Leaving).is_ok());
         let count = if heard { self.assignments.count() } else { 0 };
         self.leaving = Some(Departure { began: now, left: (count, now) });
     }
 
-    /// Is it time to end, because nothing runs here any more or nobody takes it?
+    /// Returns whether the shutdown can proceed, because no pipeline remains or the handover has stalled.
     fn has_left(&mut self) -> bool {
         let (now, _) = self.now();
         let count = self.assignments.count();
@@ -239,29 +239,29 @@ impl AgentLoop {
         (uptime(self.began), self.parts.clock.now_ms())
     }
 
-    /// Frames go there from now on. What was decided before is for whoever was there before.
+    /// Replaces the send queue, after flushing pending frames to the previous connection.
     async fn connect(&mut self, frames: Option<mpsc::Sender<ToCoordinator>>) {
         self.settle().await;
         self.frames = frames;
     }
 
-    /// What has changed is stored, shown and answered, in this order.
+    /// Persists changes, publishes the status and sends replies, in this order.
     async fn settle(&mut self) {
         self.store_changes().await;
         self.post();
         for (asker, answer) in self.answers.drain(..) {
-            // Who brought a state may have given up.
+            // The sender may have stopped waiting.
             _ = asker.send(answer);
         }
         for frame in self.assignments.take_outbox() {
-            // Without a socket, or when it takes no more, the next Hello says all that matters.
+            // Frames can be dropped if the connection is down or full, because the next Hello resynchronizes.
             let Some(frames) = &self.frames else { continue };
             match frames.try_send(frame) {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => self.frames = None,
                 Err(TrySendError::Full(_)) => {
                     tracing::warn!("the send queue to the coordinator is full: dropping the connection");
-                    // It ends when nobody can send over it any more.
+                    // The connection closes when its last sender is dropped.
                     self.parts.questions.give_up(frames);
                     self.frames = None;
                 }
@@ -278,13 +278,13 @@ impl AgentLoop {
             let delivered = self.delivered.0.clone();
             tokio::spawn(async move {
                 let result = handover::deliver(&http, &handover).await;
-                // The agent loop has gone with the process.
+                // Fails only if the process is shutting down.
                 _ = delivered.send((handover, result)).await;
             });
         }
     }
 
-    /// Looks for the checkpoint of a pipeline that is to begin here.
+    /// Fetches the checkpoint of a pipeline that is starting on this worker.
     fn restore(&self, request: WaitingPlacement) {
         let engine = self.assignments.engine.clone();
         let sources = self.parts.copies.clone();
@@ -294,7 +294,7 @@ impl AgentLoop {
         tokio::spawn(async move { restore(request, &sources, &prepared, &*engine, &replicator, &told).await });
     }
 
-    /// Has the successor of a pipeline get ready.
+    /// Prepares the target worker of a migration.
     fn prepare(&self, planned: PlannedMove) {
         let sources = self.parts.copies.clone();
         let replicator = self.parts.replicator.clone();
@@ -302,7 +302,7 @@ impl AgentLoop {
         let prepared = self.prepared.0.clone();
         tokio::spawn(async move {
             let result = preparations::prepare(&planned, &http, &sources, &replicator).await;
-            // The agent loop has gone with the process.
+            // Fails only if the process is shutting down.
             _ = prepared.send((planned, result)).await;
         });
     }
@@ -315,7 +315,7 @@ impl AgentLoop {
         self.unsaved.add(changes);
         match self.parts.store.save_aside(self.unsaved.clone()).await {
             Ok(()) => self.unsaved = AssignmentChanges::default(),
-            // What is not kept comes again from a coordinator; refusing to run it would be worse.
+            // Keep running: a coordinator resends assignments that were not persisted.
             Err(error) => tracing::error!(%error, "cannot persist the worker's placements"),
         }
     }
@@ -353,14 +353,14 @@ impl AgentLoop {
     }
 }
 
-/// Waits for true; for ever if nobody can say so any more.
+/// Waits until the value is `true`. Never returns if the sender is dropped first.
 pub async fn is_true(watched: &mut watch::Receiver<bool>) {
     if watched.wait_for(|is| *is).await.is_err() {
         std::future::pending().await
     }
 }
 
-/// Waits for something; for ever if nobody can say so any more.
+/// Waits until the value is `Some`. Never returns if the sender is dropped first.
 pub async fn is_some<T>(watched: &mut watch::Receiver<Option<T>>) {
     if watched.wait_for(Option::is_some).await.is_err() {
         std::future::pending().await

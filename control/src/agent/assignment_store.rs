@@ -1,14 +1,14 @@
-//! What a worker keeps on disk of its assignments, so that it knows them after a restart.
+//! Persists a worker's assignments across restarts.
 //!
 //! ```text
-//!   agent.json          the cluster that they are of
+//!   agent.json          the cluster ID
 //!   assignment-….json   one for each pipeline: its newest assignment
-//!   epochs.log          a line for each pipeline that is gone: the newest epoch seen of it
+//!   epochs.log          a line for each removed pipeline: its newest known epoch
 //! ```
 //! After a restart no assignment runs until a coordinator has ordered it again.
 //!
 //! Invariants:
-//! - A file is replaced as a whole or not at all.
+//! - A file is replaced atomically.
 //! - A damaged file is renamed and logged, and the others are still used.
 //! - An epoch is durable before its assignment is removed.
 //! - An `agent.json` of version 2 contains everything. While it exists no other file counts, so its conversion into the
@@ -26,64 +26,62 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The file with the cluster.
+/// The file that holds the cluster ID.
 const CLUSTER: &str = "agent.json";
-/// The file with the epochs of pipelines that are gone.
+/// The file that holds the epochs of removed pipelines.
 const EPOCHS: &str = "epochs.log";
-/// What the names of files with an assignment begin with.
+/// The name prefix of assignment files.
 const ASSIGNMENT: &str = "assignment-";
 
-/// Version of the files.
+/// The file format version.
 const VERSION: u32 = 3;
 /// The version that had everything in `agent.json`.
 const ALL_IN_ONE: u32 = 2;
 
-/// Lines of the log over which it is written anew, with the latest of them.
+/// The number of lines above which the epoch log is compacted.
 const EPOCH_LINES_LIMIT: usize = 2 * EPOCHS_REMEMBERED;
 
-/// What a worker knows when it starts.
+/// The assignments loaded at startup.
 #[derive(Clone, Debug, Default)]
 pub struct StoredAssignments {
-    /// The cluster that they are of.
+    /// The cluster that the assignments belong to.
     pub cluster: Option<Uuid>,
     /// The newest assignment of each pipeline.
     pub orders: BTreeMap<PipelineKey, Arc<InstallOrder>>,
-    /// The newest epoch seen of each pipeline, those that are gone included.
+    /// The newest known epoch of each pipeline, including removed ones.
     pub newest: NewestEpochs,
 }
 
-/// What is to be stored.
+/// A batch of changes to persist.
 #[derive(Clone, Debug, Default)]
 pub struct AssignmentChanges {
-    /// The worker belongs to this cluster now.
+    /// Set if the worker has joined a cluster.
     pub cluster: Option<Uuid>,
-    /// What has become of pipelines.
     pub pipelines: BTreeMap<PipelineKey, AssignmentChange>,
 }
 
 impl AssignmentChanges {
-    /// Is there nothing to store?
     pub fn is_empty(&self) -> bool {
         self.cluster.is_none() && self.pipelines.is_empty()
     }
 
-    /// Newer ones take the place of these.
+    /// Merges in newer changes, which take precedence.
     pub fn add(&mut self, newer: AssignmentChanges) {
         self.cluster = newer.cluster.or(self.cluster);
         self.pipelines.extend(newer.pipelines);
     }
 }
 
-/// What has become of a pipeline.
+/// A change to a pipeline's assignment.
 #[derive(Clone, Debug)]
 pub enum AssignmentChange {
-    /// This is its assignment now.
+    /// The pipeline's new assignment.
     Assigned(Arc<InstallOrder>),
-    /// It is gone, and this was its newest epoch.
+    /// The pipeline was removed. Holds its newest epoch.
     Gone(EpochNumber),
 }
 
-/// The folder of a worker, as far as its assignments are concerned. Clones are the same store.
+/// The assignment files in a worker's data directory. Clones share the same store.
 #[derive(Clone)]
 pub struct AssignmentStore {
     disk: Arc<dyn Disk>,
@@ -91,12 +89,11 @@ pub struct AssignmentStore {
 }
 
 impl AssignmentStore {
-    /// Of a folder.
     pub fn new(disk: Arc<dyn Disk>) -> AssignmentStore {
         AssignmentStore { disk, epoch_lines: Arc::default() }
     }
 
-    /// What was stored; nothing at the first start.
+    /// Loads the stored assignments. There are none on the first start.
     pub fn load(&self) -> io::Result<StoredAssignments> {
         let cluster = self.load_cluster()?;
         let orders = self.assignment_files()?.into_iter().filter_map(|name| self.load_assignment(&name));
@@ -104,15 +101,15 @@ impl AssignmentStore {
         let mut newest = NewestEpochs::default();
         let held = orders.values().map(|order| (order.pipeline.clone(), order.epoch));
         for (pipeline, epoch) in self.epochs()?.into_iter().chain(held) {
-            // An older one says nothing new.
+            // Stale epochs are ignored.
             _ = newest.admit(&pipeline, epoch, |key| orders.contains_key(key));
         }
         Ok(StoredAssignments { cluster, orders, newest })
     }
 
-    /// Stores what has changed; all of it is durable then. After an error any part of it may be stored.
+    /// Persists the changes durably. After an error, any subset of them may have been stored.
     pub fn save(&self, changes: &AssignmentChanges) -> io::Result<()> {
-        // Assignments of one cluster under the name of another would keep the worker out of both.
+        // Save the cluster first: assignments stored under another cluster's ID would lock the worker out of both.
         if let Some(cluster) = changes.cluster {
             self.save_cluster(Some(cluster))?;
         }
@@ -131,7 +128,7 @@ impl AssignmentStore {
         self.disk.replace_all(changes.pipelines.iter().map(file).collect::<io::Result<_>>()?)
     }
 
-    /// The same, leaving the thread to others while the disk is waited for.
+    /// Like `save`, but does not block the async runtime.
     pub async fn save_aside(&self, changes: AssignmentChanges) -> io::Result<()> {
         if !self.disk.blocks() {
             return self.save(&changes);
@@ -141,12 +138,12 @@ impl AssignmentStore {
         saved.unwrap_or_else(|error| Err(io::Error::other(error)))
     }
 
-    /// The assignments are of this cluster; `None`: of whichever the worker calls next.
+    /// Persists the cluster ID. With `None`, the worker joins the next cluster that it connects to.
     pub fn save_cluster(&self, cluster: Option<Uuid>) -> io::Result<()> {
         self.disk.replace(CLUSTER, &sealed(&ClusterFile { cluster })?)
     }
 
-    /// Forgets everything.
+    /// Deletes all stored data.
     pub fn clear(&self) -> io::Result<()> {
         let names = self.assignment_files()?.into_iter().chain([EPOCHS.to_owned(), CLUSTER.to_owned()]);
         self.disk.replace_all(names.map(|name| (name, None)).collect())
@@ -184,7 +181,7 @@ impl AssignmentStore {
         let mut pipelines: BTreeMap<_, _> = gone.collect();
         pipelines.extend(all.orders.into_iter().map(|(pipeline, order)| (pipeline, AssignmentChange::Assigned(order))));
         self.save(&AssignmentChanges { cluster: None, pipelines })?;
-        // Up to here the one file counts, and from here on the others do.
+        // The commit point: this replaces the legacy file and makes the new files authoritative.
         self.save_cluster(cluster)
     }
 
@@ -193,7 +190,7 @@ impl AssignmentStore {
         Ok(self.disk.list()?.into_iter().filter(is_one).collect())
     }
 
-    /// One that cannot be used is said, and must not keep the others from running.
+    /// Loads one assignment. An unusable file is logged and skipped, so that the other pipelines still run.
     fn load_assignment(&self, name: &str) -> Option<Arc<InstallOrder>> {
         let bytes = match self.disk.read(name) {
             Ok(bytes) => bytes?,
@@ -210,7 +207,7 @@ impl AssignmentStore {
         order.map_err(|why| set_aside(&*self.disk, name, &bytes, &why, COMES_AGAIN)).ok()
     }
 
-    /// The lines of the log in their order: of one pipeline the last is the newest. Those that a power cut has broken are left out.
+    /// Returns the log entries, oldest first. Lines torn by a power failure are skipped.
     fn epochs(&self) -> io::Result<Vec<(PipelineKey, EpochNumber)>> {
         let bytes = self.disk.read(EPOCHS)?.unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -236,7 +233,7 @@ impl AssignmentStore {
         if before + lines.len() > EPOCH_LINES_LIMIT { self.shorten_epochs() } else { Ok(()) }
     }
 
-    /// Leaves the newest line of each pipeline, and of them the latest.
+    /// Keeps only the newest entry per pipeline, for the most recently removed pipelines.
     fn shorten_epochs(&self) -> io::Result<()> {
         let mut seen = BTreeSet::new();
         let mut lines = Vec::new();
@@ -252,26 +249,26 @@ impl AssignmentStore {
     }
 }
 
-/// What follows when the file of an assignment cannot be used.
+/// The log note on the consequence of an unusable assignment file.
 const COMES_AGAIN: &str = "the cluster will send its pipeline again";
 
-/// What every file with JSON looks like.
+/// The envelope of every JSON file.
 #[derive(Serialize, Deserialize)]
 struct SealedFile {
     version: u32,
     crc: u32,
-    /// JSON, as a text so that its checksum is over what is read.
+    /// The JSON content, stored as a string so that the checksum covers exactly what is read.
     #[serde(rename = "kept")]
     content: String,
 }
 
-/// What is in `agent.json`.
+/// The content of `agent.json`.
 #[derive(Serialize, Deserialize)]
 struct ClusterFile {
     cluster: Option<Uuid>,
 }
 
-/// What was in it in version 2.
+/// The content of `agent.json` in version 2.
 #[derive(Deserialize)]
 struct AllInOneFile {
     cluster: Option<Uuid>,
@@ -290,7 +287,7 @@ fn sealed(content: &impl Serialize) -> io::Result<Vec<u8>> {
     serde_json::to_vec(&file).map_err(io::Error::other)
 }
 
-/// The version of a file, and its content, which is what was written.
+/// Verifies a file's checksum, and returns its version and content.
 fn unsealed(bytes: &[u8]) -> Result<(u32, String), String> {
     let SealedFile { version, crc, content } = parsed(std::str::from_utf8(bytes).map_err(|error| error.to_string())?)?;
     if crc32fast::hash(content.as_bytes()) != crc {
@@ -309,13 +306,13 @@ fn other_version(version: u32) -> String {
 
 /// `assignment-GROUP-NAME@INCARNATION#REPLICA.json`
 fn file_name(pipeline: &PipelineKey) -> String {
-    // Coordinators let no other characters into names.
+    // Coordinators allow no other characters in names.
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@#".contains(c);
     let key: String = pipeline.to_string().chars().map(|c| if fits(c) { c } else { '-' }).collect();
     format!("{ASSIGNMENT}{key}{ENDING}")
 }
 
-/// It begins with the end of the line before it, so that one that was cut off breaks no other.
+/// Formats a log entry. It starts with a newline, so that a torn line cannot corrupt the next one.
 fn epoch_line(pipeline: &PipelineKey, epoch: EpochNumber) -> String {
     let text = format!("{epoch} {pipeline}");
     format!("\n{:08x} {text}", crc32fast::hash(text.as_bytes()))

@@ -1,10 +1,10 @@
-//! What is stored, with a disk that fails at every moment and damage in every file.
+//! Assignment store tests, which inject a failure at every write and corruption in every file.
 
 use super::*;
 use crate::agent::test_order::{key, order};
 use crate::seams::memory::MemoryDisk;
 
-/// What a worker of an earlier release has stored, which ran two pipelines.
+/// The file of a worker that ran two pipelines on an earlier release.
 const ALL_IN_ONE_FILE: &[u8] = include_bytes!("../../../tests/stored/cluster/worker/agent.json");
 
 fn assigned(name: &str, epoch: EpochNumber) -> (PipelineKey, AssignmentChange) {
@@ -25,23 +25,23 @@ fn disk() -> Arc<MemoryDisk> {
     let store = AssignmentStore::new(disk.clone());
     let cluster = Some(Uuid::from_u128(7));
     let first = AssignmentChanges { cluster, ..changes([assigned("a", 1), assigned("b", 2), assigned("c", 3)]) };
-    store.save(&first).expect("memory takes it");
-    store.save(&changes([gone("c", 4)])).expect("memory takes it");
+    store.save(&first).expect("in-memory writes cannot fail");
+    store.save(&changes([gone("c", 4)])).expect("in-memory writes cannot fail");
     disk
 }
 
 fn load(disk: &Arc<MemoryDisk>) -> StoredAssignments {
-    AssignmentStore::new(disk.clone()).load().expect("damage is no error")
+    AssignmentStore::new(disk.clone()).load().expect("corruption is not an error")
 }
 
-/// Of `a` to `d`, the epoch of the assignment, if there is one, and the newest one seen.
+/// Returns the assigned epoch, if any, and the newest known epoch of pipelines `a` to `d`.
 fn epochs(stored: &StoredAssignments) -> [(Option<EpochNumber>, EpochNumber); 4] {
     let epoch = |key: &PipelineKey| stored.orders.get(key).map(|order| order.epoch);
     ["a", "b", "c", "d"].map(key).map(|key| (epoch(&key), stored.newest.of(&key)))
 }
 
 fn shown(stored: &StoredAssignments) -> String {
-    let orders = serde_json::to_string(&stored.orders).expect("it is plain");
+    let orders = serde_json::to_string(&stored.orders).expect("serialization cannot fail");
     format!("{:?} {orders} {:?}", stored.cluster, stored.newest)
 }
 
@@ -52,11 +52,11 @@ fn what_was_stored_comes_back_and_only_what_has_changed_is_written() {
     assert_eq!(stored.cluster, Some(Uuid::from_u128(7)));
     assert_eq!(epochs(&stored), [(Some(1), 1), (Some(2), 2), (None, 4), (None, 0)]);
     let before = disk.writes();
-    AssignmentStore::new(disk.clone()).save(&changes([assigned("b", 5)])).expect("memory takes it");
+    AssignmentStore::new(disk.clone()).save(&changes([assigned("b", 5)])).expect("in-memory writes cannot fail");
     assert_eq!(disk.writes() - before, 1);
     assert_eq!(epochs(&load(&disk))[1], (Some(5), 5));
-    AssignmentStore::new(disk.clone()).clear().expect("memory takes it");
-    assert!(disk.list().expect("it reads").is_empty());
+    AssignmentStore::new(disk.clone()).clear().expect("in-memory writes cannot fail");
+    assert!(disk.list().expect("the read succeeds").is_empty());
 }
 
 #[test]
@@ -78,38 +78,38 @@ fn a_save_that_is_cut_off_leaves_each_pipeline_as_it_was_or_as_it_was_to_be() {
     }
 }
 
-/// That file as if the worker had run a third pipeline as well, and what it says.
+/// Returns the legacy file with an added epoch for a third pipeline, and its expected contents.
 fn all_in_one() -> (Vec<u8>, StoredAssignments) {
-    let (version, content) = unsealed(ALL_IN_ONE_FILE).expect("it is whole");
+    let (version, content) = unsealed(ALL_IN_ONE_FILE).expect("the data is intact");
     let mut content: serde_json::Value = parsed(&content).expect("it is JSON");
     content["books"]["newest"][key("gone").to_string()] = 6.into();
     let content = content.to_string();
-    let all: AllInOneFile = parsed(&content).expect("it was written so");
+    let all: AllInOneFile = parsed(&content).expect("the format matches");
     assert_eq!((all.books.orders.len(), all.books.newest.len()), (2, 3));
     let mut newest = NewestEpochs::default();
     for (pipeline, epoch) in all.books.newest {
-        newest.admit(&pipeline, epoch, |_| true).expect("each is there once");
+        newest.admit(&pipeline, epoch, |_| true).expect("keys are unique");
     }
     let file = SealedFile { version, crc: crc32fast::hash(content.as_bytes()), content };
     let stored = StoredAssignments { cluster: all.cluster, orders: all.books.orders, newest };
-    (serde_json::to_vec(&file).expect("it is plain"), stored)
+    (serde_json::to_vec(&file).expect("serialization cannot fail"), stored)
 }
 
 #[test]
 fn what_an_earlier_release_has_stored_is_divided_up_wherever_that_is_cut_off() {
     let (file, mut expected) = all_in_one();
-    // The log has this one from before the earlier release ran here again.
-    expected.newest.admit(&key("c"), 4, |_| true).expect("it is there once");
+    // This log entry predates the downgrade to the earlier release.
+    expected.newest.admit(&key("c"), 4, |_| true).expect("the key is new");
     for cut in 0.. {
         let disk = disk();
-        disk.replace(CLUSTER, &file).expect("memory takes it");
+        disk.replace(CLUSTER, &file).expect("in-memory writes cannot fail");
         disk.fail_at(disk.writes() + cut);
         let loaded = AssignmentStore::new(disk.clone()).load();
         disk.crash(cut);
         for time in ["first", "second"] {
             assert_eq!(shown(&load(&disk)), shown(&expected), "cut at write {cut}, and read for the {time} time");
         }
-        assert_eq!(disk.list().expect("it reads").len(), 4, "the cluster, two assignments, the log");
+        assert_eq!(disk.list().expect("the read succeeds").len(), 4, "the cluster, two assignments, the log");
         if let Ok(loaded) = loaded {
             assert_eq!(shown(&loaded), shown(&expected));
             return;
@@ -120,13 +120,13 @@ fn what_an_earlier_release_has_stored_is_divided_up_wherever_that_is_cut_off() {
 #[test]
 fn damage_is_set_aside_and_the_other_pipelines_count() {
     let whole = load(&disk());
-    for name in disk().list().expect("it reads") {
-        let bytes = disk().read(&name).expect("it reads").expect("it is listed");
+    for name in disk().list().expect("the read succeeds") {
+        let bytes = disk().read(&name).expect("the read succeeds").expect("it is listed");
         for at in 0..bytes.len() {
             let disk = disk();
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
-            disk.replace(&name, &damaged).expect("memory takes it");
+            disk.replace(&name, &damaged).expect("in-memory writes cannot fail");
             let stored = load(&disk);
             let lost = match name.as_str() {
                 CLUSTER => stored.cluster.is_none(),
@@ -141,7 +141,7 @@ fn damage_is_set_aside_and_the_other_pipelines_count() {
             );
             let aside = format!("{}{DAMAGED}", name.trim_end_matches(ENDING));
             let expected = (name != EPOCHS).then_some(damaged);
-            assert_eq!(disk.read(&aside).expect("it reads"), expected, "byte {at} of {name}");
+            assert_eq!(disk.read(&aside).expect("the read succeeds"), expected, "byte {at} of {name}");
         }
     }
 }
@@ -149,8 +149,8 @@ fn damage_is_set_aside_and_the_other_pipelines_count() {
 #[test]
 fn a_line_that_was_cut_off_breaks_no_other() {
     let disk = disk();
-    disk.append(EPOCHS, b"\n0123").expect("memory takes it");
-    AssignmentStore::new(disk.clone()).save(&changes([gone("b", 9)])).expect("memory takes it");
+    disk.append(EPOCHS, b"\n0123").expect("in-memory writes cannot fail");
+    AssignmentStore::new(disk.clone()).save(&changes([gone("b", 9)])).expect("in-memory writes cannot fail");
     assert_eq!(epochs(&load(&disk)), [(Some(1), 1), (None, 9), (None, 4), (None, 0)]);
 }
 
@@ -158,10 +158,10 @@ fn a_line_that_was_cut_off_breaks_no_other() {
 fn the_log_of_epochs_is_shortened_to_the_latest() {
     let disk = disk();
     let lines: String = (0..EPOCH_LINES_LIMIT as u64).map(|number| epoch_line(&key(&number.to_string()), 1)).collect();
-    disk.replace(EPOCHS, lines.as_bytes()).expect("memory takes it");
+    disk.replace(EPOCHS, lines.as_bytes()).expect("in-memory writes cannot fail");
     let store = AssignmentStore::new(disk.clone());
-    store.load().expect("it reads");
-    store.save(&changes([gone("a", 8)])).expect("memory takes it");
-    let epochs = store.epochs().expect("it reads");
+    store.load().expect("the read succeeds");
+    store.save(&changes([gone("a", 8)])).expect("in-memory writes cannot fail");
+    let epochs = store.epochs().expect("the read succeeds");
     assert_eq!((epochs.len(), epochs.last()), (EPOCHS_REMEMBERED, Some(&(key("a"), 8))));
 }

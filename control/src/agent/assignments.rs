@@ -36,7 +36,7 @@ use std::time::Duration;
 /// How long pipelines may take to finish when the worker ends.
 const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long the answer to recorded clients may take before they are sent again.
+/// The timeout after which a request to record clients is resent.
 const RECORD_LIMIT: Duration = Duration::from_secs(3);
 
 const UNKNOWN_STATE: &str = "waiting for its state: the coordinators were restored from a backup that is older than its \
@@ -46,7 +46,7 @@ pub struct Assignments {
     pub(super) engine: Arc<dyn Engine>,
     ownership: Arc<dyn OwnershipCheck>,
     keeper: Option<Arc<dyn CheckpointKeeper>>,
-    /// The last checkpoints of placements that have ended here, for those whose orders came before.
+    /// The final checkpoints of placements that ended here. An install order may predate them.
     pub(super) committed: BTreeMap<PipelineKey, CheckpointId>,
     restores: Vec<WaitingPlacement>,
     pub(super) assignments: BTreeMap<PipelineKey, TrackedAssignment>,
@@ -57,19 +57,19 @@ pub struct Assignments {
     next_request: u64,
     outbox: Vec<ToCoordinator>,
     pub(super) handovers: Vec<Handover>,
-    /// Pipelines that are to move when their successors are ready.
+    /// Migrations that wait for their targets to be prepared.
     pub(super) moves: Vec<PlannedMove>,
-    /// Pipelines of which something has changed that is to be stored.
+    /// Pipelines with changes to persist.
     changed: BTreeSet<PipelineKey>,
     cluster: Option<Uuid>,
-    /// Is that to be stored?
+    /// Whether the cluster ID must be persisted.
     joined: bool,
-    /// Pipelines of which something has changed that is shown.
+    /// Pipelines with status changes to publish.
     shown: BTreeSet<PipelineKey>,
 }
 
 impl Assignments {
-    /// With what was stored.
+    /// Creates the assignments from persisted state.
     pub fn new(
         engine: Arc<dyn Engine>,
         ownership: Arc<dyn OwnershipCheck>,
@@ -77,7 +77,7 @@ impl Assignments {
         now_ms: u64,
     ) -> Assignments {
         let known = |(key, order)| (key, TrackedAssignment::new(order, AssignmentStage::Unconfirmed, now_ms));
-        // Those that were stored are shown from the start.
+        // Persisted assignments appear in the status immediately.
         let shown = stored.orders.keys().cloned().collect();
         Assignments {
             engine,
@@ -101,7 +101,7 @@ impl Assignments {
         }
     }
 
-    /// Does what a coordinator says. Frames that are none of its business are left alone.
+    /// Handles a frame from a coordinator. Frames unrelated to assignments are ignored.
     pub fn frame(&mut self, frame: ToAgent, now: Duration, now_ms: u64) {
         match frame {
             ToAgent::Install(order) => self.install(Arc::new(*order), now, now_ms),
@@ -128,7 +128,7 @@ impl Assignments {
         }
     }
 
-    /// Takes note of what the engine says.
+    /// Handles an engine event.
     pub fn event(&mut self, event: EngineEvent, now: Duration, now_ms: u64) {
         match event {
             EngineEvent::Phase { pipeline, epoch, phase } => {
@@ -159,7 +159,7 @@ impl Assignments {
             EngineEvent::Noted { pipeline, epoch, note } => {
                 let assignment =
                     self.assignments.get_mut(&pipeline).filter(|assignment| assignment.is_installed(epoch));
-                // It goes with the next report.
+                // The note is sent with the next report.
                 if let Some(assignment) = assignment {
                     assignment.note = Some(note.clone());
                 }
@@ -176,7 +176,7 @@ impl Assignments {
         }
     }
 
-    /// Does what is due.
+    /// Handles due timeouts and retries.
     pub fn tick(&mut self, now: Duration, now_ms: u64) {
         self.remove_sessions(now);
         self.states.tick(now);
@@ -194,8 +194,8 @@ impl Assignments {
         }
     }
 
-    /// A new socket is up, and its first frame has told the coordinator of the placements in `said`. Reports what has
-    /// changed since, and repeats the requests that the old socket left unanswered.
+    /// Handles a new connection whose first frame listed the placements in `reported`. Reports what has changed since,
+    /// and resends the requests that were pending on the old connection.
     pub fn connected(&mut self, said: &[HeldPlacement], now: Duration, now_ms: u64) {
         let said: BTreeMap<&PipelineKey, &HeldPlacement> = said.iter().map(|held| (&held.pipeline, held)).collect();
         let is_news = |assignment: &TrackedAssignment| match said.get(&assignment.order.pipeline) {
@@ -212,7 +212,7 @@ impl Assignments {
         }
     }
 
-    /// A state has come from another worker; it is kept, or why not.
+    /// Accepts a state from another worker, or returns the reason for rejecting it.
     pub fn state_arrived(
         &mut self,
         key: PipelineKey,
@@ -227,7 +227,7 @@ impl Assignments {
         Ok(self.states.bring(now, key, epoch, state)?)
     }
 
-    /// Ends everything, for instance because this worker was superseded.
+    /// Stops all pipelines, for example because this worker was superseded.
     pub fn stop_all(&mut self, ending: StopMode, now: Duration) {
         for key in self.keys_where(|assignment| assignment.stage == AssignmentStage::Installed) {
             let epoch = self.assignments[&key].order.epoch;
@@ -237,25 +237,25 @@ impl Assignments {
         }
     }
 
-    /// Pipelines that run here, or whose state is kept until they run elsewhere.
+    /// Returns the number of pipelines that run here or are being handed over.
     pub fn count(&self) -> usize {
         let is_here =
             |it: &&TrackedAssignment| matches!(it.stage, AssignmentStage::Installed | AssignmentStage::HandingOver);
         self.assignments.values().filter(is_here).count() + self.engine.secondaries()
     }
 
-    /// Has everything ended that was to?
+    /// Returns whether all pending stops have completed.
     pub fn is_still(&self) -> bool {
         self.endings.is_still()
     }
 
-    /// What it holds, for a coordinator.
+    /// Returns the placements as reported to a coordinator.
     #[cfg(test)]
     pub fn held(&self) -> Vec<HeldPlacement> {
         self.assignments.values().map(TrackedAssignment::held).collect()
     }
 
-    /// The worker belongs to this cluster now.
+    /// Records that the worker has joined a cluster.
     pub fn join(&mut self, cluster: Uuid) {
         if self.cluster != Some(cluster) {
             self.cluster = Some(cluster);
@@ -263,17 +263,16 @@ impl Assignments {
         }
     }
 
-    /// Pipelines that begin from now on store their checkpoints there, or nowhere.
+    /// Sets where newly started pipelines store their checkpoints. `None` disables them.
     pub fn keep_checkpoints(&mut self, keeper: Option<Arc<dyn CheckpointKeeper>>) {
         self.keeper = keeper;
     }
 
-    /// The cluster that it belongs to.
     pub fn cluster(&self) -> Option<Uuid> {
         self.cluster
     }
 
-    /// What is to be stored since the last call.
+    /// Takes the changes to persist.
     pub fn take_changes(&mut self) -> AssignmentChanges {
         let cluster = self.cluster.filter(|_| std::mem::take(&mut self.joined));
         let changed = std::mem::take(&mut self.changed);
@@ -286,7 +285,7 @@ impl Assignments {
         AssignmentChanges { cluster, pipelines }
     }
 
-    /// What is to be shown of pipelines since the last call; `None`: they are gone.
+    /// Takes the status changes to publish. `None` marks a removed pipeline.
     pub fn take_shown(&mut self) -> Vec<(PipelineKey, Option<AgentPipeline>)> {
         let shown = std::mem::take(&mut self.shown).into_iter();
         shown.map(|key| (key.clone(), self.assignments.get(&key).map(TrackedAssignment::placed))).collect()
@@ -307,7 +306,7 @@ impl Assignments {
         std::mem::take(&mut self.handovers)
     }
 
-    /// Moves whose successors are to get ready.
+    /// Takes the migrations whose targets must be prepared.
     pub fn take_moves(&mut self) -> Vec<PlannedMove> {
         std::mem::take(&mut self.moves)
     }
@@ -316,14 +315,14 @@ impl Assignments {
         self.assignments.iter().filter(|(_, assignment)| wanted(assignment)).map(|(key, _)| key.clone()).collect()
     }
 
-    /// Begins to remove sessions, but not while something is ending here, which may use them still.
+    /// Starts removing sessions, unless a stopping pipeline may still use them.
     fn remove_sessions(&mut self, now: Duration) {
         for (session, tombstone) in self.cleanups.begin(now, !self.endings.is_still()) {
             self.engine.remove_session(&session, &tombstone);
         }
     }
 
-    /// Notes an epoch; false if a newer one is known.
+    /// Records an epoch. Returns `false` if a newer one is known.
     fn admit(&mut self, key: &PipelineKey, epoch: EpochNumber) -> bool {
         let admitted = self.newest.admit(key, epoch, |key| self.assignments.contains_key(key));
         if admitted == Ok(true) {
@@ -346,7 +345,7 @@ impl Assignments {
             Some((of, AssignmentStage::HandingOver)) if of == epoch => {
                 return self.strand(&key, "its migration was aborted", now_ms);
             }
-            // It is on its way already, or was refused.
+            // The placement is already starting, or was rejected.
             Some((of, stage)) if of == epoch && *stage != AssignmentStage::Unconfirmed => return,
             Some((_, AssignmentStage::Installed)) => self.replace(&order, now),
             _ => {}
@@ -358,7 +357,7 @@ impl Assignments {
         }
     }
 
-    /// Sees to it that the clients of a pipeline are recorded, then goes on.
+    /// Ensures that a pipeline's clients are recorded, then starts it.
     fn begin(&mut self, key: &PipelineKey, now: Duration, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
         let clients = match self.engine.clients(&assignment.order) {
@@ -403,12 +402,13 @@ impl Assignments {
         let Some(key) = self.keys_where(asked).pop() else { return };
         match refused {
             None => self.start(&key, now_ms),
-            // Either it was overruled, and is told so, or nobody could decide, and it is asked again when that is due.
+            // Either the placement was superseded and an order will follow, or the commit failed and is retried on
+            // timeout.
             Some(why) => tracing::warn!(pipeline = %key, why, "cannot record its broker sessions"),
         }
     }
 
-    /// Gives it to the engine with the newest state that there is, which may have to be fetched first.
+    /// Installs the pipeline with the newest available state, which may have to be fetched first.
     fn start(&mut self, key: &PipelineKey, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
         if assignment.order.stands_by() {
@@ -427,7 +427,7 @@ impl Assignments {
             ..ordered
         });
         let source = ordered.or(left);
-        // What a placement has kept in memory is newer than a checkpoint that was made before it.
+        // A placement's in-memory state is newer than the checkpoints of earlier placements.
         let since = source.as_ref().map_or(0, |source| source.id.epoch + 1).max(last_run.map_or(0, |run| run.epoch));
         let state = self.states.newest(key, since, epoch);
         let replicas = || assignment.order.takes_over.as_ref()?.states.clone().map(StateSource::Replicas);
@@ -443,7 +443,7 @@ impl Assignments {
         self.give(key, state.map(|state| (state.into(), None)), now_ms);
     }
 
-    /// There is news of a checkpoint that a placement waits for.
+    /// Handles the progress of a placement's checkpoint restore.
     pub fn restored(&mut self, progress: RestoreProgress, now_ms: u64) {
         let RestoreProgress { pipeline: key, epoch, news } = progress;
         let waits = |assignment: &&mut TrackedAssignment| {
@@ -454,7 +454,7 @@ impl Assignments {
             RestoreNews::Waits(reason) => self.set_phase(&key, Phase::Degraded { reason }, now_ms),
             RestoreNews::Found(state, prepared, note) => {
                 assignment.note = note;
-                // What was prepared says nothing of a worker that dies.
+                // A prepared restore is not representative of failover time.
                 assignment.restore = assignment.restore.take().filter(|_| prepared.is_none());
                 let bytes = state.as_ref().map_or(0, CheckpointContent::size);
                 if let Some(restore) = &mut assignment.restore {
@@ -481,7 +481,7 @@ impl Assignments {
         Ok(())
     }
 
-    /// Gives it to the engine with its state.
+    /// Installs the pipeline in the engine with its state.
     fn give(&mut self, key: &PipelineKey, state: Option<(CheckpointContent, Option<PreparedPlacement>)>, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
         let epoch = assignment.order.epoch;
@@ -500,7 +500,7 @@ impl Assignments {
         let order = assignment.order.clone();
         let ownership = self.ownership.clone();
         let (state, prepared) = state.unzip();
-        // Of one that stands by there is nothing to store.
+        // A standby has nothing to checkpoint.
         let prepared = prepared.flatten();
         let checkpoints = self.keeper.clone().filter(|_| !order.stands_by());
         let installation = Assignment { order, state, prepared, ownership, checkpoints };
@@ -569,7 +569,7 @@ impl Assignments {
     }
 }
 
-/// Is everything that a pipeline will make known already, so that nothing is left behind if this worker dies now?
+/// Returns whether all sessions that a pipeline will create are recorded, so that none leak if this worker dies.
 fn is_recorded(wanted: &BTreeMap<String, ClientSession>, recorded: &BTreeMap<String, ClientSession>) -> bool {
     wanted.iter().all(|(id, client)| recorded.get(id) == Some(client)) && recorded.len() == wanted.len()
 }

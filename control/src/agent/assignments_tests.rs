@@ -1,4 +1,4 @@
-//! Orders, engine events and time in every order that matters.
+//! Tests for interleavings of coordinator orders, engine events and timeouts.
 
 use super::*;
 use crate::agent::assignment_store::AssignmentStore;
@@ -51,9 +51,9 @@ impl AssignmentsBench {
         }
     }
 
-    /// Another process with what this one has stored.
+    /// Simulates a restart from the persisted state.
     fn restarted(&mut self) -> AssignmentsBench {
-        self.store.save(&self.assignments.take_changes()).expect("memory takes it");
+        self.store.save(&self.assignments.take_changes()).expect("in-memory writes cannot fail");
         AssignmentsBench::on(self.store.clone())
     }
 
@@ -61,7 +61,7 @@ impl AssignmentsBench {
         self.assignments.frame(ToAgent::Install(Box::new(order)), NOW, 0);
     }
 
-    /// Tells the assignments what the engine has said.
+    /// Delivers the pending engine events.
     fn pump(&mut self) {
         while let Ok(event) = self.said.try_recv() {
             self.assignments.event(event, NOW, 0);
@@ -114,7 +114,7 @@ async fn a_newer_order_waits_until_the_older_placement_has_ended() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
     bench.install(order("p", 2));
-    assert!(bench.runs().is_empty(), "the engine has not been told of the newer one");
+    assert!(bench.runs().is_empty(), "the newer placement is not installed yet");
     bench.pump();
     assert_eq!(bench.runs(), [("p".to_owned(), 2)]);
     let installed: Vec<EngineRecord> =
@@ -138,7 +138,7 @@ async fn sessions_are_recorded_before_they_are_made() {
     let mut known = order("q", 1);
     known.clients = BTreeMap::from([client()]);
     bench.install(known);
-    assert_eq!(bench.runs().len(), 2, "what is recorded is not recorded again");
+    assert_eq!(bench.runs().len(), 2, "known sessions are not recorded again");
 }
 
 #[tokio::test]
@@ -166,13 +166,12 @@ async fn what_was_known_before_a_restart_runs_only_when_it_is_ordered_again() {
     assert_eq!(bench.runs(), [("p".to_owned(), 5)]);
 }
 
-/// After a placement that ran on `w1`.
+/// Sets the order's predecessor to a placement on `w1`.
 fn after(epoch: EpochNumber, keeps_state: bool, order: InstallOrder) -> InstallOrder {
     let last_run = Some(Predecessor { epoch, worker: WorkerId::new("w1"), keeps_state, acknowledges_late: false });
     InstallOrder { last_run, plan: stateful(), ..order }
 }
 
-/// A plan that keeps something of earlier records.
 fn stateful() -> Arc<Plan> {
     let text = "event E:\n    a: int\nstream S = E\n    .limit(5)\n    .emit(a)\n";
     let options = CompileOptions { name: "p".into(), ..CompileOptions::default() };
@@ -193,7 +192,7 @@ fn reported(bench: &mut AssignmentsBench) -> Vec<(EpochNumber, Phase)> {
     reports.collect()
 }
 
-/// One that runs, and whose state is on its way to another worker.
+/// Returns a bench whose pipeline has been released, and the pending handover.
 fn let_go() -> (AssignmentsBench, Handover) {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
@@ -226,7 +225,7 @@ async fn a_state_that_is_lost_is_said() {
     let mut bench = AssignmentsBench::new();
     bench.install(after(1, false, order("p", 2)));
     assert_eq!(bench.engine.states(), [(2, None)]);
-    let note = bench.assignments.held()[0].note.clone().expect("it says so");
+    let note = bench.assignments.held()[0].note.clone().expect("a note is set");
     assert_eq!(note, "starts without state: its state on w1 is lost");
 }
 
@@ -238,8 +237,8 @@ async fn a_released_pipeline_keeps_its_state_until_it_runs_elsewhere() {
     assert_eq!(reported(&mut bench), [(1, Phase::Released)]);
     bench.install(after(1, false, order("p", 3)));
     let state = handover.state.to_vec();
-    assert_eq!(bench.engine.states(), [(1, None), (3, Some(state))], "its successor did not come to run");
-    // Once it runs, what it began with is old.
+    assert_eq!(bench.engine.states(), [(1, None), (3, Some(state))], "the successor never started");
+    // The initial state is discarded once the pipeline runs.
     bench.assignments.event(EngineEvent::Phase { pipeline: key("p"), epoch: 3, phase: Phase::Running }, NOW, 0);
     assert!(bench.assignments.states.newest(&key("p"), 0, 9).is_none());
 }
@@ -276,7 +275,7 @@ async fn one_whose_state_nobody_took_asks_for_a_new_placement() {
     assert!(bench.runs().is_empty(), "it has stopped: only a higher epoch begins again");
     bench.install(after(1, false, order("p", 2)));
     assert_eq!(bench.engine.states().last(), Some(&(2, Some(handover.state.to_vec()))));
-    // A late answer of the successor is about what does not exist any more.
+    // A late response from the successor refers to a stale placement.
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(bench.assignments.held()[0].phase, Phase::Deploying);
 }
@@ -285,7 +284,7 @@ async fn one_whose_state_nobody_took_asks_for_a_new_placement() {
 async fn one_whose_move_is_given_up_on_the_way_does_not_wait_for_its_end() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
-    // That is how a coordinator says that the pipeline is to stay.
+    // A coordinator aborts a migration by repeating the install order.
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     let stranded = reported(&mut bench);
     assert!(matches!(&stranded[..], [(1, Phase::Stranded { .. })]), "{stranded:?}");
@@ -301,7 +300,7 @@ async fn a_newer_program_gets_the_state_of_the_older_one() {
     bench.pump();
     let state = FakeEngine::state_of(&key("p"));
     assert_eq!(bench.engine.states(), [(1, None), (2, Some(state.to_vec()))]);
-    // The next one comes before this one has taken records.
+    // The next order arrives before this placement has processed records.
     bench.install(after(1, false, order("p", 3)));
     bench.pump();
     assert_eq!(bench.engine.states().len(), 3);
@@ -359,7 +358,7 @@ async fn a_state_that_cannot_be_had_now_is_asked_for_again_until_the_time_is_ove
     bench.engine.refuse_releases(true);
     bench.install(after(1, false, order("p", 2)));
     bench.pump();
-    assert_eq!(bench.runs(), [("p".to_owned(), 1)], "it goes on");
+    assert_eq!(bench.runs(), [("p".to_owned(), 1)], "the old placement keeps running");
     let mut late = AssignmentsBench::new();
     std::mem::swap(&mut late, &mut bench);
     late.assignments.tick(ASK_AGAIN, 0);
@@ -377,7 +376,7 @@ async fn a_state_that_cannot_be_had_now_is_asked_for_again_until_the_time_is_ove
     bench.assignments.tick(Duration::from_secs(10), 0);
     bench.pump();
     assert_eq!(bench.engine.states(), [(1, None), (2, None)]);
-    assert!(bench.assignments.held()[0].note.is_some(), "it says what is lost");
+    assert!(bench.assignments.held()[0].note.is_some(), "the state loss is reported");
 }
 
 #[tokio::test]
@@ -408,7 +407,7 @@ async fn sessions_are_not_buried_while_something_may_use_them() {
     bench.install(order("p", 1));
     bench.assignments.frame(ToAgent::Remove { pipeline: key("p"), epoch: 1 }, NOW, 0);
     bench.assignments.frame(ToAgent::Bury { sessions: BTreeMap::from([("c".to_owned(), tombstone())]) }, NOW, 0);
-    // Only now it is heard that the pipeline has stopped.
+    // Deliver the stop event only now.
     bench.pump();
     assert!(bench.assignments.take_outbox().is_empty());
     bench.assignments.tick(Duration::from_secs(1), 0);
@@ -458,7 +457,7 @@ fn step() -> impl Strategy<Value = OrderedStep> {
 }
 
 proptest! {
-    /// The newest order ever seen is what runs in the end, unless it was removed; an older one never begins.
+    /// The newest order eventually runs unless it was removed, and an older one never starts after it.
     #[test]
     fn epochs_only_grow(steps in prop::collection::vec(step(), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it starts");

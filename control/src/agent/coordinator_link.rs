@@ -4,10 +4,10 @@
 //! Invariants:
 //! - At most one socket carries frames for the agent loop.
 //! - When the worker changes to another coordinator by choice, the new socket is up before the old one is closed.
-//! - The present socket is served, whether other coordinators answer or not.
+//! - The current socket is served even if other coordinators do not respond.
 //!
-//! The socket of a silent coordinator is not closed at once: the coordinator may only lack processor time, and would
-//! take the end of the socket for the end of the worker.
+//! The socket of an unresponsive coordinator is not closed immediately: the coordinator may only be starved of CPU, and
+//! would treat the disconnect as a worker failure.
 
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
@@ -27,21 +27,21 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-/// Frames that may wait to be written.
+/// The capacity of the send queue.
 const OUTGOING: usize = 4096;
-/// While a coordinator is silent for longer than this, another socket is looked for.
+/// The silence after which the worker tries to open another connection.
 const DEADLINE: Duration = Duration::from_millis(700);
-/// A silent coordinator is given up after this also if there is no other socket: time to call a few others.
+/// The silence after which the connection is dropped even without a replacement. It leaves time to try a few other
+/// coordinators.
 const GIVE_UP: Duration = Duration::from_secs(10);
-/// Time between our pings, unless the coordinator says otherwise.
+/// The ping interval, unless the coordinator requests a shorter one.
 const PING: Duration = Duration::from_millis(250);
-/// How often home is asked whether it is ready.
+/// The interval between readiness probes of the home coordinator.
 const ASK_HOME: Duration = Duration::from_millis(500);
-/// How long its answer may take.
 const HOME_PATIENCE: Duration = Duration::from_millis(400);
-/// Waits between attempts: from here, doubling, to there.
+/// The minimum and maximum of the exponential reconnect backoff.
 const BACKOFF_MS: (u64, u64) = (50, 500);
-/// So many answers in a row have to say that there is no WebSocket before heartbeats are sent over REST instead.
+/// The number of consecutive refused WebSocket upgrades before falling back to REST heartbeats.
 const NO_WEBSOCKETS: u32 = 3;
 /// How long a worker that has just connected stays with a coordinator that has no majority: the others may have none
 /// either.
@@ -54,7 +54,7 @@ pub struct CoordinatorLink {
     pub copies: CopyStore,
     pub agent_loop: mpsc::Sender<AgentMessage>,
     pub questions: CoordinatorQuestions,
-    /// Told who else there is.
+    /// Publishes the list of peer workers.
     pub peers: watch::Sender<Vec<PeerWorker>>,
     pub engine: Arc<dyn Engine>,
     pub http: HttpClient,
@@ -63,15 +63,15 @@ pub struct CoordinatorLink {
     pub began: Instant,
 }
 
-/// Why a socket is not used any more.
+/// The reason why a connection is no longer used.
 enum LinkEnd {
-    /// It ended, or is as good as ended.
+    /// The connection closed or timed out.
     Lost(String),
-    /// Another one is up instead.
+    /// Another connection has replaced it.
     Moved(Box<LinkChange>),
-    /// The coordinator does not want this worker any more.
+    /// The coordinator rejected this worker.
     Refused,
-    /// The agent ends, by itself or as asked.
+    /// The agent is shutting down.
     Ends,
 }
 
@@ -82,16 +82,16 @@ struct LinkChange {
     socket: Socket,
 }
 
-/// What goes on beside the present socket, without holding it up.
+/// Requests that run concurrently with the current connection.
 #[derive(Default)]
 struct BackgroundCalls {
-    /// Home is asked whether it is ready.
+    /// The readiness probe of the home coordinator.
     asking: Option<Pending<'static, bool>>,
-    /// Another coordinator is called.
+    /// The attempt to connect to another coordinator.
     calling: Option<Pending<'static, CallResult>>,
 }
 
-/// A socket to another coordinator, or which one gave none, and why.
+/// A new connection, or the URL and error of a failed attempt.
 type CallResult = Result<LinkChange, (String, NoSocket)>;
 
 impl CoordinatorLink {
@@ -146,7 +146,7 @@ impl CoordinatorLink {
         }
     }
 
-    /// Sends heartbeats over REST for a while, so that this worker is at least seen, until a WebSocket is tried again.
+    /// Sends REST heartbeats until the next WebSocket attempt, so that this worker stays visible.
     async fn beat(&mut self, url: &str) {
         let beats = RestHeartbeats { config: &self.config, http: &self.http, url };
         tokio::select! {
@@ -172,11 +172,11 @@ impl CoordinatorLink {
         uptime(self.began)
     }
 
-    /// A coordinator does not want this worker: does the agent end?
+    /// Handles a rejection by a coordinator. Returns whether the agent must shut down.
     fn ends_refused(&self, url: &str, code: &str, message: String) -> bool {
         let ended = match code {
             "superseded" => AgentEnd::Superseded(self.config.worker.clone()),
-            // What runs goes on: the coordinators may be the ones that are wrong.
+            // Running pipelines are left running, because the coordinators may be the misconfigured side.
             "foreign_cluster" if self.engine.metrics().pipelines_running == 0 => AgentEnd::ForeignCluster(message),
             _ => {
                 tracing::error!(url, code, message, "the coordinator rejected this worker");
@@ -188,7 +188,7 @@ impl CoordinatorLink {
         true
     }
 
-    /// Uses sockets, the first of which is given, until there is none; how long to wait then. `None`: the agent ends.
+    /// Serves `socket` and its replacements until none is left. Returns the reconnect delay, or `None` on shutdown.
     async fn serve_from(
         &mut self,
         mut url: String,
@@ -248,8 +248,8 @@ impl CoordinatorLink {
         }
     }
 
-    /// Carries frames both ways until the socket is over. Frames come first, so that a silence is found only when nothing waits
-    /// to be read.
+    /// Relays frames in both directions until the connection ends. Reads have priority, so that a timeout is never
+    /// detected while frames are pending.
     async fn hold(
         &mut self,
         writer: &mut SocketWriter,
@@ -294,7 +294,7 @@ impl CoordinatorLink {
                     }
                 }
                 _ = pings.tick() => {
-                    // A process that was paused has heard nothing because it did not listen.
+                    // If this process was suspended, the silence is not the coordinator's fault.
                     let paused = looked.elapsed() > DEADLINE / 2;
                     looked = Instant::now();
                     if paused {
@@ -330,7 +330,7 @@ impl CoordinatorLink {
         }
     }
 
-    /// What the worker does, with what only the agent knows.
+    /// Returns the engine's metrics, extended with the agent's restore statistics.
     fn metrics(&self) -> WorkerMetrics {
         let mut metrics = self.engine.metrics();
         let status = self.status.lock();
@@ -340,7 +340,7 @@ impl CoordinatorLink {
         metrics
     }
 
-    /// Does what a frame asks for here, or hands it to the agent loop.
+    /// Handles a frame, or forwards it to the agent loop.
     async fn frame(&self, frame: ToAgent, writer: &mut SocketWriter) -> Option<LinkEnd> {
         match frame {
             ToAgent::Ping { number, is_brief } => {
@@ -367,7 +367,7 @@ impl CoordinatorLink {
         }
     }
 
-    /// Calls another coordinator, if there is one.
+    /// Starts connecting to another coordinator, if there is one.
     fn call(&self, url: Option<String>, reason: &'static str) -> Option<Pending<'static, CallResult>> {
         let net = self.seams.net.clone();
         let hello = self.config.hello(&self.status, &self.copies);
@@ -389,7 +389,7 @@ impl CoordinatorLink {
     }
 }
 
-/// Waits for what goes on, and clears its place; for ever if nothing does.
+/// Awaits the future in a slot and clears the slot. Never returns if the slot is empty.
 async fn settled<T>(place: &mut Option<Pending<'static, T>>) -> T {
     let Some(pending) = place else { return std::future::pending().await };
     let outcome = pending.await;

@@ -1,10 +1,10 @@
-//! Which coordinator to call next.
+//! Selects the next coordinator to connect to.
 //!
-//! Pure. The first configured coordinator is *home*. While it is away the worker calls the others, also those that a
-//! welcome has named. When home has been ready for [`READY`], the worker returns to it.
+//! This module is pure. The first configured coordinator is *home*. While it is down, the worker tries the others,
+//! including those listed in a welcome frame. When home has been ready for [`READY`], the worker returns to it.
 //!
-//! Invariants: every known coordinator is called before one is called again. One that has refused this worker is not
-//! called for [`REFUSED`], and does not delay the others.
+//! Invariants: coordinators are tried round-robin. One that has rejected this worker is skipped for [`REFUSED`], and
+//! does not delay the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use std::time::Duration;
 /// How long home has to be ready before the worker goes back to it.
 pub const READY: Duration = Duration::from_secs(5);
 
-/// For how long a coordinator is not called that has said that it does not want this worker.
+/// How long a coordinator is skipped after it has rejected this worker.
 pub const REFUSED: Duration = Duration::from_secs(30);
 
 /// Known coordinators.
 #[derive(Debug)]
 pub struct CoordinatorList {
-    /// Configured ones, in their order, then those learned.
+    /// The configured coordinators in order, followed by the discovered ones.
     urls: Vec<String>,
     configured: usize,
-    /// The one to call next.
+    /// The index of the coordinator to use next.
     next: usize,
-    /// The one that was last tried in place of the present one.
+    /// The index of the alternative that was tried last.
     tried: usize,
     ready_since: Option<Duration>,
-    /// Those that have refused this worker, and until when they are left alone.
+    /// The coordinators that have rejected this worker, and when their cooldown ends.
     refused: BTreeMap<String, Duration>,
 }
 
 impl CoordinatorList {
-    /// The configured ones; the first is home.
+    /// The first configured coordinator is home.
     pub fn new(configured: Vec<String>) -> CoordinatorList {
         let count = configured.len();
         CoordinatorList {
@@ -44,12 +44,12 @@ impl CoordinatorList {
         }
     }
 
-    /// The one to call now.
+    /// Returns the coordinator to connect to.
     pub fn current(&self) -> Option<&str> {
         self.urls.get(self.next).map(String::as_str)
     }
 
-    /// That one is away: the next one is called that may be, or else the one that may be first.
+    /// Advances to the next eligible coordinator, or else to the one whose cooldown ends first.
     pub fn move_on(&mut self, now: Duration) {
         let count = self.urls.len();
         let turns = (1..=count).map(|step| (self.next + step) % count);
@@ -57,13 +57,13 @@ impl CoordinatorList {
         self.ready_since = None;
     }
 
-    /// That one does not want this worker.
+    /// Records that a coordinator has rejected this worker.
     pub fn refuse(&mut self, url: &str, now: Duration) {
         self.refused.retain(|_, until| *until > now);
         self.refused.insert(url.into(), now + REFUSED);
     }
 
-    /// For how long the one to call now is left alone still.
+    /// Returns the remaining cooldown of the current coordinator.
     pub fn wait(&self, now: Duration) -> Duration {
         self.left_alone(self.next, now)
     }
@@ -73,7 +73,7 @@ impl CoordinatorList {
         until.map_or(Duration::ZERO, |until| until.saturating_sub(now))
     }
 
-    /// One to try instead of the present one, each in its turn.
+    /// Returns an alternative to the current coordinator, in round-robin order.
     pub fn another(&mut self, now: Duration) -> Option<String> {
         for _ in 0..self.urls.len() {
             self.tried = (self.tried + 1) % self.urls.len();
@@ -84,18 +84,19 @@ impl CoordinatorList {
         None
     }
 
-    /// One to try when the present one is silent: another, or a second socket to the only one that may be called.
+    /// Returns the coordinator to try when the current one is unresponsive. That is the same one if no other is
+    /// eligible.
     pub fn instead(&mut self, now: Duration) -> Option<String> {
         self.another(now).or_else(|| self.current().map(String::from))
     }
 
-    /// Others that the cluster has, by what a welcome said.
+    /// Replaces the discovered coordinators with those from a welcome frame.
     pub fn learn(&mut self, all: &[String]) {
         let current = self.current().map(String::from);
         self.urls.truncate(self.configured);
         let new = all.iter().map(|url| url.trim_end_matches('/').to_owned());
         for url in new {
-            // One that stands alone may not know where it is reached.
+            // A standalone coordinator may not know its own URL.
             if !url.is_empty() && !self.urls.contains(&url) {
                 self.urls.push(url);
             }
@@ -103,12 +104,12 @@ impl CoordinatorList {
         self.next = current.and_then(|url| self.urls.iter().position(|other| *other == url)).unwrap_or(0);
     }
 
-    /// Home, if the worker is somewhere else.
+    /// Returns the home coordinator if the worker is using another one.
     pub fn away_from(&self) -> Option<&str> {
         (self.next != 0).then(|| self.urls.first().map(String::as_str)).flatten()
     }
 
-    /// Home was asked whether it is ready; true when it is time to go back.
+    /// Records the result of a readiness probe. Returns whether to switch back to home.
     pub fn home_is_ready(&mut self, ready: bool, now: Duration) -> bool {
         if !ready || !self.left_alone(0, now).is_zero() {
             self.ready_since = None;
@@ -118,7 +119,7 @@ impl CoordinatorList {
         now.saturating_sub(since) >= READY
     }
 
-    /// The worker has moved there.
+    /// Records that the worker has switched to `url`.
     pub fn is_at(&mut self, url: &str) {
         self.next = self.urls.iter().position(|known| known == url).unwrap_or(0);
         self.ready_since = None;
@@ -139,7 +140,7 @@ mod tests {
         coordinators.learn(&["http://b/".into(), "http://c".into(), "http://a".into(), String::new()]);
         let mut called = Vec::new();
         for _ in 0..4 {
-            called.push(coordinators.current().expect("there are some").to_owned());
+            called.push(coordinators.current().expect("the list is not empty").to_owned());
             coordinators.move_on(Duration::ZERO);
         }
         assert_eq!(called, ["http://a", "http://b", "http://c", "http://a"]);

@@ -1,7 +1,7 @@
-//! What a worker asks a coordinator over its socket: who owns a pipeline, and whether stored checkpoints count.
+//! Requests from a worker to its coordinator: ownership checks and checkpoint commits.
 //!
-//! Invariant: a question has one answer: that of the coordinator, or none when the socket ends, when there is none, or when it
-//! takes too long.
+//! Invariant: each request completes once, with the coordinator's response, or with none on a disconnect, without a
+//! connection, or on a timeout.
 
 use super::engine::OwnershipCheck;
 use crate::model::command::NewCheckpoint;
@@ -16,43 +16,43 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// How long the answer to a question for the owner may take.
+/// The timeout of an ownership check.
 const OWNER_PATIENCE: Duration = Duration::from_millis(1200);
 
-/// How long coordinators may take to agree on checkpoints.
+/// The timeout of a checkpoint commit.
 const COMMIT_PATIENCE: Duration = Duration::from_millis(2500);
 
-/// Sends questions and keeps who waits for the answers. Clones are the same.
+/// Sends requests and tracks the pending ones. Clones share state.
 #[derive(Clone, Default)]
 pub struct CoordinatorQuestions(Arc<Mutex<OpenQuestions>>);
 
 #[derive(Default)]
 struct OpenQuestions {
     to_coordinator: Option<mpsc::Sender<ToCoordinator>>,
-    /// Does the coordinator know checkpoints?
+    /// Whether the coordinator supports checkpoint commits.
     commits_checkpoints: bool,
     next: u64,
     open: BTreeMap<u64, oneshot::Sender<ToAgent>>,
 }
 
-/// Checkpoints that can go.
+/// Checkpoints that can be deleted.
 #[derive(Debug, Default)]
 pub struct UnneededCopies {
-    /// All of these pipelines: they are gone for good.
+    /// Permanently removed pipelines, whose checkpoints can all be deleted.
     pub gone: Vec<PipelineKey>,
-    /// Of these, all up to this one: other workers have it.
+    /// Per pipeline, the newest deletable checkpoint. Other workers hold copies of it.
     pub outdated: Vec<(PipelineKey, CheckpointId)>,
 }
 
 impl CoordinatorQuestions {
-    /// Questions go here from now on; those that are open are not answered any more.
+    /// Switches to a new connection, and fails the pending requests.
     pub fn connect(&self, to_coordinator: Option<mpsc::Sender<ToCoordinator>>, commits_checkpoints: bool) {
         let mut inner = self.0.lock();
         (inner.to_coordinator, inner.commits_checkpoints) = (to_coordinator, commits_checkpoints);
         inner.open.clear();
     }
 
-    /// Questions do not go here any more, if they did.
+    /// Disconnects if `to_coordinator` is the current connection.
     pub fn give_up(&self, to_coordinator: &mpsc::Sender<ToCoordinator>) {
         let goes_there = self.0.lock().to_coordinator.as_ref().is_some_and(|known| known.same_channel(to_coordinator));
         if goes_there {
@@ -60,15 +60,16 @@ impl CoordinatorQuestions {
         }
     }
 
-    /// An answer has come.
+    /// Completes a pending request.
     pub fn answer(&self, request: u64, answer: ToAgent) {
         if let Some(asker) = self.0.lock().open.remove(&request) {
-            // The asker may have given up.
+            // The caller may have timed out.
             _ = asker.send(answer);
         }
     }
 
-    /// The pipelines whose checkpoints do not count, because others have taken them over; `None`: nobody could decide.
+    /// Commits checkpoints, and returns the pipelines that were rejected as superseded. `None` means that the outcome
+    /// is unknown.
     pub async fn commit(&self, checkpoints: Vec<NewCheckpoint>) -> Option<Vec<PipelineKey>> {
         if !self.0.lock().commits_checkpoints {
             return None;
@@ -80,7 +81,7 @@ impl CoordinatorQuestions {
         }
     }
 
-    /// Which checkpoints of these pipelines this worker does not need any more, as far as it is known.
+    /// Returns the checkpoints of these pipelines that this worker is known not to need.
     pub async fn unneeded(&self, pipelines: Vec<PipelineKey>) -> UnneededCopies {
         if pipelines.is_empty() || !self.0.lock().commits_checkpoints {
             return UnneededCopies::default();
@@ -131,7 +132,7 @@ mod tests {
     async fn a_question_is_answered_once_or_unknown() {
         let questions = CoordinatorQuestions::default();
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
-        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "nobody is there");
+        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "not connected");
         let (sender, mut receiver) = mpsc::channel(8);
         questions.connect(Some(sender), true);
         let asked = tokio::spawn(questions.owner(&key, 1));
@@ -139,7 +140,7 @@ mod tests {
         questions.answer(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Superseded });
         questions.answer(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Owner });
         assert_eq!(asked.await.expect("it ends"), OwnershipVerdict::Superseded);
-        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "nobody answers");
+        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "no response");
         let asked = tokio::spawn(questions.owner(&key, 1));
         while !matches!(receiver.recv().await, Some(ToCoordinator::Owner { request, .. }) if request == 2) {}
         questions.connect(None, false);

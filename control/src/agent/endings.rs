@@ -1,22 +1,22 @@
-//! Placements that are ending here, and requests for their states.
+//! Tracks stopping placements and requests for their states.
 //!
-//! Pure. Invariants: a placement that has not ended in time is cut, and cut again if that did not help. A state that is
-//! not available yet is requested again, until the request is withdrawn.
+//! This module is pure. Invariants: a placement that does not stop in time is aborted, repeatedly if necessary. A state
+//! request is retried until it succeeds or is withdrawn.
 
 use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::model::secret::Secret;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a pipeline may take to end gracefully before its connections are cut.
+/// How long a graceful stop may take before the pipeline's connections are closed.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long until a state that could not be had is asked for again.
+/// The delay before a failed state request is retried.
 pub const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub struct EndingPlacements {
-    /// Those that were told to stop.
+    /// The placements with a pending stop.
     stopping: BTreeMap<PipelineKey, StoppingPlacement>,
     /// Requested states, by placement.
     releases: BTreeMap<(PipelineKey, EpochNumber), RequestedState>,
@@ -27,48 +27,48 @@ struct StoppingPlacement {
     cut_at: Duration,
 }
 
-/// A state that was asked for.
+/// A pending state request.
 #[derive(Clone, Debug)]
 pub struct RequestedState {
-    /// Who gets it; `None`: the next placement here.
+    /// The recipient, or `None` for the next placement on this worker.
     pub successor: Option<Successor>,
-    /// When it is asked for again; `None`: it is on its way.
+    /// When to retry, or `None` while the request is in progress.
     pub again_at: Option<Duration>,
 }
 
-/// A worker that is to go on with a state.
+/// A worker that will resume from a state.
 #[derive(Clone, Debug)]
 pub struct Successor {
-    /// Where its REST interface is.
+    /// The base URL of its REST API.
     pub url: String,
-    /// The key that it asks for.
+    /// The API key that it requires.
     pub api_key: Option<Secret>,
-    /// Does it begin with the newest checkpoint?
+    /// Whether it starts from the newest checkpoint.
     pub restores: bool,
 }
 
 impl EndingPlacements {
-    /// A placement was told to stop and has until then.
+    /// Records a stop request with the deadline `cut_at`.
     pub fn stop(&mut self, key: &PipelineKey, epoch: EpochNumber, cut_at: Duration) {
         self.stopping.insert(key.clone(), StoppingPlacement { epoch, cut_at });
     }
 
-    /// A placement was told to end and to give its state to `successor`.
+    /// Records a request to stop a placement and hand its state to `successor`.
     pub fn release(&mut self, key: &PipelineKey, epoch: EpochNumber, successor: Option<Successor>) {
         self.releases.insert((key.clone(), epoch), RequestedState { successor, again_at: None });
     }
 
-    /// Is anything of a pipeline ending?
+    /// Returns whether a placement of the pipeline is stopping.
     pub fn is_stopping(&self, key: &PipelineKey) -> bool {
         self.stopping.contains_key(key)
     }
 
-    /// Is nothing ending?
+    /// Returns whether no placement is stopping.
     pub fn is_still(&self) -> bool {
         self.stopping.is_empty()
     }
 
-    /// A placement has ended; was it waited for?
+    /// Records that a placement has stopped. Returns whether the stop was requested.
     pub fn has_stopped(&mut self, key: &PipelineKey, epoch: EpochNumber) -> bool {
         let is_it = self.stopping.get(key).is_some_and(|stopping| stopping.epoch == epoch);
         if is_it {
@@ -78,36 +78,36 @@ impl EndingPlacements {
         is_it
     }
 
-    /// What was asked of a placement.
+    /// Returns the pending state request of a placement.
     pub fn asked(&self, key: &PipelineKey, epoch: EpochNumber) -> Option<&RequestedState> {
         self.releases.get(&(key.clone(), epoch))
     }
 
-    /// The state of a placement is not wanted any more, or has come.
+    /// Removes a state request that was cancelled or fulfilled.
     pub fn forget_release(&mut self, key: &PipelineKey, epoch: EpochNumber) {
         self.releases.remove(&(key.clone(), epoch));
     }
 
-    /// A placement is to stay: withdraws the request for its state, unless the engine is working on it.
+    /// Withdraws the state request of a placement that keeps running, unless the engine is working on it.
     pub fn withdraw(&mut self, key: &PipelineKey, epoch: EpochNumber) {
         if self.asked(key, epoch).is_some_and(|release| release.again_at.is_some()) {
             self.forget_release(key, epoch);
         }
     }
 
-    /// A state cannot be had now.
+    /// Schedules a retry for a state that is currently unavailable.
     pub fn ask_later(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         self.ask_at(key, epoch, now + ASK_AGAIN);
     }
 
-    /// A state is to be asked for then.
+    /// Schedules a state request for the time `then`.
     pub fn ask_at(&mut self, key: &PipelineKey, epoch: EpochNumber, then: Duration) {
         if let Some(release) = self.releases.get_mut(&(key.clone(), epoch)) {
             release.again_at = Some(then);
         }
     }
 
-    /// Those whose connections are to be cut now.
+    /// Returns the placements that have missed their stop deadline, and renews it.
     pub fn overdue(&mut self, now: Duration) -> Vec<(PipelineKey, EpochNumber)> {
         let due = self.stopping.iter_mut().filter(|(_, stopping)| stopping.cut_at <= now);
         due.map(|(key, stopping)| {
@@ -117,7 +117,7 @@ impl EndingPlacements {
         .collect()
     }
 
-    /// Those whose states are to be asked for again now.
+    /// Takes the state requests that are due.
     pub fn ask_again(&mut self, now: Duration) -> Vec<(PipelineKey, EpochNumber)> {
         let due = self.releases.iter_mut().filter(|(_, release)| release.again_at.is_some_and(|at| at <= now));
         due.map(|(placement, release)| {

@@ -5,7 +5,7 @@
 //! Invariants that an engine keeps:
 //! - It runs a pipeline at most once.
 //! - It refuses an order with an epoch older than one already seen for the pipeline.
-//! - It connects to a broker, and uses the connection after CONNACK, only when the [`OwnershipCheck`] has said that
+//! - It connects to a broker, and uses the connection after CONNACK, only when the [`OwnershipCheck`] has confirmed that
 //!   this placement is the owner.
 
 use super::copies::{CopyStore, Segment, SegmentId};
@@ -28,19 +28,19 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct Assignment {
     pub order: Arc<InstallOrder>,
-    /// The state to begin with, as [`EngineEvent::Released`] gave it, or as it was stored.
+    /// The initial state, from [`EngineEvent::Released`] or from storage.
     pub state: Option<CheckpointContent>,
-    /// What was taken over of it before. Then segments that it has may be missing in the state.
+    /// The part of the state that was preloaded. Its segments may be omitted from `state`.
     pub prepared: Option<PreparedPlacement>,
-    /// Whom to ask before connections are made and used.
+    /// Checked before connections are opened and used.
     pub ownership: Arc<dyn OwnershipCheck>,
-    /// Where its checkpoints go; `None`: its state is in memory alone.
+    /// The checkpoint storage. With `None`, the state is only in memory.
     pub checkpoints: Option<Arc<dyn CheckpointKeeper>>,
 }
 
-/// Stores checkpoints so that a pipeline goes on elsewhere when this worker dies.
+/// Stores checkpoints so that a pipeline can resume elsewhere when this worker dies.
 pub trait CheckpointKeeper: Send + Sync {
-    /// Stores one. All outputs up to it are confirmed; input up to it is acknowledged only when it is committed.
+    /// Stores a checkpoint. All outputs up to it are confirmed; input up to it is acknowledged only after the commit.
     fn keep(
         &self,
         pipeline: &PipelineKey,
@@ -48,7 +48,7 @@ pub trait CheckpointKeeper: Send + Sync {
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome>;
 
-    /// The object store that takes them; `None`: the disks of workers do.
+    /// Returns the object store for checkpoints, or `None` if they go to the workers' disks.
     fn object_store(&self) -> Option<&WorkerId> {
         None
     }
@@ -59,10 +59,10 @@ pub trait CheckpointKeeper: Send + Sync {
     }
 }
 
-/// What is in a checkpoint. Put together it is a [`Assignment::state`].
+/// The content of a checkpoint. Its concatenated parts form an [`Assignment::state`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointContent {
-    /// What it begins with, by the hashes of its parts, and those parts that no checkpoint had before.
+    /// The leading segments by hash, with the bytes of those that no earlier checkpoint had.
     pub segments: Vec<(SegmentId, Option<Bytes>)>,
     pub rest: Bytes,
 }
@@ -74,19 +74,19 @@ impl From<Arc<[u8]>> for CheckpointContent {
 }
 
 impl CheckpointContent {
-    /// Its size, as far as it is there.
+    /// Returns the size of the parts that are present.
     pub fn size(&self) -> u64 {
         let segments = self.segments.iter().filter_map(|(_, bytes)| bytes.as_ref());
         segments.chain([&self.rest]).map(|bytes| bytes.len() as u64).sum()
     }
 
-    /// Its bytes, as far as they are there.
+    /// Concatenates the parts that are present.
     pub fn whole(&self) -> Vec<u8> {
         let parts = self.segments.iter().filter_map(|(_, bytes)| bytes.as_deref()).chain([&self.rest[..]]);
         parts.collect::<Vec<_>>().concat()
     }
 
-    /// Puts its segments on a disk. What cannot be written is said; checkpoints that name it say that they lack it.
+    /// Writes the segments to disk. Errors are only logged; a later checkpoint finds the segment missing.
     pub async fn store_segments(&self, store: &CopyStore) {
         for (id, bytes) in self.segments.iter().filter_map(|(id, bytes)| Some((*id, bytes.clone()?))) {
             if let Err(error) = store.store_segment(Segment { id, bytes }).await {
@@ -96,84 +96,68 @@ impl CheckpointContent {
     }
 }
 
-/// A state that an engine has taken over for a placement that is to come.
+/// State that an engine has preloaded for an upcoming placement.
 #[derive(Clone, Debug)]
 pub struct PreparedPlacement {
-    /// What it is for.
+    /// The order that it was prepared for.
     pub order: Arc<InstallOrder>,
-    /// What is not needed again of the checkpoint that it was, in order.
+    /// The segments that are already loaded, in order.
     pub segments: Arc<Vec<SegmentId>>,
-    /// For the engine.
+    /// Opaque engine state.
     pub state: Arc<dyn Any + Send + Sync>,
 }
 
-/// What one of several replicas begins with of the states that others have left.
+/// One replica's share of the state that earlier replicas have left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedistributedContent {
-    /// The chunk that it stands behind.
+    /// The last chunk that the state covers.
     pub chunk: u64,
     pub content: CheckpointContent,
-    /// What was lost of it, for people, if something was.
+    /// A human-readable note on any lost state.
     pub note: Option<String>,
 }
 
-/// What became of a checkpoint.
+/// The result of storing a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckpointOutcome {
-    /// The next placement begins with it, or with a newer one.
+    /// The next placement starts from this checkpoint or a newer one.
     Committed,
-    /// Another placement has taken the pipeline over: this one is to end.
+    /// Another placement has taken over the pipeline, so this one must stop.
     Overruled,
-    /// It could not be stored: why.
+    /// The checkpoint could not be stored, for the given reason.
     Failed(String),
 }
 
-/// Says whether a placement is the newest one of its pipeline.
+/// Checks whether a placement is the newest one of its pipeline.
 pub trait OwnershipCheck: Send + Sync {
-    /// Asks a coordinator, which answers after a linearizable read. [`OwnershipVerdict::Unknown`] when none can tell within about a
-    /// second: ask again.
+    /// Queries a coordinator, which performs a linearizable read. Returns [`OwnershipVerdict::Unknown`] if there is no
+    /// result within about a second; the caller should then retry.
     fn owner(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Pending<'static, OwnershipVerdict>;
 }
 
-/// How a pipeline is to end.
+/// How to stop a pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopMode {
-    /// Its intake stops, what is in flight is finished and acknowledged, then its connections close; sessions stay at brokers.
+    /// Stops the intake, finishes and acknowledges in-flight input, and closes the connections. Broker sessions are
+    /// kept.
     Graceful,
-    /// Its connections are cut; what was not acknowledged comes again to its successor.
+    /// Closes the connections immediately. Unacknowledged input is redelivered to the successor.
     Now,
 }
 
-/// What an engine reports to the agent.
+/// An event that the engine reports to the agent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum EngineEvent {
-    /// A placement is in another phase.
-    Phase {
-        pipeline: PipelineKey,
-        /// The placement.
-        epoch: EpochNumber,
-        phase: Phase,
-    },
-    /// A pipeline is gone, with its connections; by an order, or because the ownership check said that it was superseded.
-    Stopped {
-        pipeline: PipelineKey,
-        /// The placement.
-        epoch: EpochNumber,
-    },
+    /// A placement has changed phase.
+    Phase { pipeline: PipelineKey, epoch: EpochNumber, phase: Phase },
+    /// A pipeline has stopped and closed its connections, on request or because the ownership check found it
+    /// superseded.
+    Stopped { pipeline: PipelineKey, epoch: EpochNumber },
     /// The outcome of [`Engine::release`]. Either the pipeline has stopped and this is its state
     /// ([`EngineEvent::Stopped`] follows), or there is none for this reason, and the pipeline keeps running.
-    Released {
-        pipeline: PipelineKey,
-        /// The placement.
-        epoch: EpochNumber,
-        state: Result<ReleasedState, String>,
-    },
-    /// All that follows in the sessions of a pipeline is for other replicas, which wait for its state.
-    AtMarker {
-        pipeline: PipelineKey,
-        /// The placement.
-        epoch: EpochNumber,
-    },
+    Released { pipeline: PipelineKey, epoch: EpochNumber, state: Result<ReleasedState, String> },
+    /// A pipeline has reached its end markers. Further input belongs to other replicas, which wait for its state.
+    AtMarker { pipeline: PipelineKey, epoch: EpochNumber },
     /// The brokers have confirmed the subscriptions of a placement. These are all the sessions and filters that it needs.
     Subscribed {
         pipeline: PipelineKey,
@@ -182,32 +166,27 @@ pub enum EngineEvent {
         /// Whether it has drained other sessions, and has to restart once they are no longer recorded.
         restarts: bool,
     },
-    /// What a placement has taken over of the state that it began with, if that is not all of it.
+    /// A placement has restored only part of its initial state.
     Noted {
         pipeline: PipelineKey,
-        /// The placement.
         epoch: EpochNumber,
-        /// It, for people.
+        /// A human-readable description.
         note: String,
     },
-    /// A session is gone at its broker, or could not be removed so far.
-    SessionRemoved {
-        /// Its name.
-        session: String,
-        result: Result<(), String>,
-    },
+    /// The result of an attempt to remove a session from its broker.
+    SessionRemoved { session: String, result: Result<(), String> },
 }
 
-/// The state of a pipeline that has ended to go on elsewhere.
+/// The state of a pipeline that has stopped in order to resume elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReleasedState {
-    /// Nobody else has it.
+    /// The only copy of the state.
     Carried(Arc<[u8]>),
-    /// It is in this checkpoint, which is committed.
+    /// The committed checkpoint that holds the state.
     Committed(CheckpointId),
 }
 
-/// An event from outside, or one that a pipeline put out.
+/// An injected event, or an output of a pipeline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InjectedRecord {
     pub event_type: String,
@@ -220,16 +199,16 @@ pub struct InjectedRecord {
 pub enum Refused {
     /// A newer placement is known.
     OldEpoch {
-        /// The one of the order.
+        /// The epoch of the order.
         given: EpochNumber,
-        /// The newest one seen.
+        /// The newest known epoch.
         newest: EpochNumber,
     },
     /// There is no such pipeline.
     Unknown(PipelineKey),
-    /// It cannot be started, or does not take this: why, for people.
+    /// The pipeline cannot be started or does not support the request. Holds a human-readable reason.
     Cannot(String),
-    /// It wants more than programs may use on this worker: what, for people.
+    /// The program violates this worker's access policy. Holds a human-readable reason.
     NotAllowed(String),
 }
 
@@ -249,10 +228,10 @@ impl std::error::Error for Refused {}
 
 /// Runs pipelines.
 pub trait Engine: Send + Sync {
-    /// Where events go from now on. Called once, before anything else.
+    /// Sets the event callback. Called once, before any other method.
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>);
 
-    /// Tells it how to reach other workers. Called once, before any order.
+    /// Provides the links to other workers. Called once, before any order.
     fn join_cluster(&self, _peers: PeerLinks) {}
 
     /// Takes a connection that another worker has opened with [`PeerLinks::connect`].
@@ -263,10 +242,10 @@ pub trait Engine: Send + Sync {
         0
     }
 
-    /// The sessions that a pipeline makes at brokers, by client id. Fails on what could not be started either.
+    /// Returns the broker sessions that a pipeline creates, by client ID. Fails if the pipeline could not be started.
     fn clients(&self, order: &InstallOrder) -> Result<BTreeMap<String, ClientSession>, Refused>;
 
-    /// Takes over the state of a pipeline that is to come here, where an engine gains something by that.
+    /// Preloads the state of a pipeline that is migrating here, if the engine benefits from that.
     fn prepare(
         &self,
         _order: Arc<InstallOrder>,
@@ -275,8 +254,8 @@ pub trait Engine: Send + Sync {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Takes the part that is for the pipeline of an order out of the states that other replicas have left, by their numbers. `None`:
-    /// there is nothing.
+    /// Extracts the share of the order's pipeline from the states of earlier replicas, keyed by replica number. Returns
+    /// `None` if there is no state.
     fn redistribute(
         &self,
         _order: Arc<InstallOrder>,
@@ -285,17 +264,17 @@ pub trait Engine: Send + Sync {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Starts a pipeline. One with an older epoch is cut first; with the same epoch nothing changes.
+    /// Starts a pipeline, first aborting a placement with an older epoch. Does nothing if the epoch is the same.
     fn install(&self, assignment: Assignment) -> Result<(), Refused>;
 
-    /// Ends a pipeline whose epoch is not newer.
+    /// Stops a pipeline, unless its epoch is newer than `epoch`.
     fn stop(&self, pipeline: &PipelineKey, epoch: EpochNumber, ending: StopMode) -> Result<(), Refused>;
 
     /// Ends a pipeline gracefully and keeps its state for its successor.
     fn release(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Result<(), Refused>;
 
-    /// Removes the session of this name ([`crate::model::names::session`]) at its broker. One that has
-    /// [moved](Tombstone::moved) is left alone if somebody comes for it.
+    /// Removes the named session ([`crate::model::names::session`]) from its broker. A [moved](Tombstone::moved)
+    /// session is kept if another client claims it.
     fn remove_session(&self, session: &str, tombstone: &Tombstone);
 
     /// Connects to the server of a connector, without reading or writing data. Fails if the test cannot be run.
@@ -303,7 +282,7 @@ pub trait Engine: Send + Sync {
         Box::pin(std::future::ready(Err(Refused::Cannot("this worker cannot test connectors".into()))))
     }
 
-    /// What all pipelines do.
+    /// Returns the metrics of all pipelines.
     fn metrics(&self) -> WorkerMetrics;
 
     /// Returns why the worker cannot write to its disk, if it cannot.
@@ -311,10 +290,10 @@ pub trait Engine: Send + Sync {
         None
     }
 
-    /// What became of a pipeline; `None`: it is gone.
+    /// Returns the phase of a pipeline, or `None` if it is not installed.
     fn phase(&self, pipeline: &PipelineKey) -> Option<Phase>;
 
-    /// Lets events in as if they had come from a source; gives what the pipeline put out for them.
+    /// Injects events as if they came from a source, and returns the resulting outputs.
     fn inject(
         &self,
         pipeline: &PipelineKey,

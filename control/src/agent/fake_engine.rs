@@ -1,7 +1,7 @@
-//! An engine that runs nothing and records what it was asked to do, for tests and simulations of the control plane.
+//! A fake engine that only records calls, for tests and simulations of the control plane.
 //!
-//! A pipeline "runs" once the ownership check has said that it is the owner, like a real one. Invariant: all that was done is in
-//! [`FakeEngine::log`], in order.
+//! As in the real engine, a pipeline "runs" once the ownership check has confirmed it. Invariant: [`FakeEngine::log`]
+//! lists all actions in order.
 
 use super::engine::{
     Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, Refused, ReleasedState, StopMode,
@@ -16,21 +16,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The wait before a question that nobody could answer is asked again.
+/// The delay before an inconclusive ownership check is retried.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Something that was done.
+/// An entry in the engine's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineRecord {
-    /// It was installed.
     Installed(PipelineKey, EpochNumber),
-    /// It is the owner, so it runs.
+    /// The placement passed the ownership check and runs.
     Runs(PipelineKey, EpochNumber),
-    /// It is gone.
+    /// The placement has stopped.
     Gone(PipelineKey, EpochNumber),
 }
 
-/// Clones are the same engine.
+/// Clones share the same engine.
 #[derive(Clone, Default)]
 pub struct FakeEngine(Arc<Mutex<FakeEngineState>>);
 
@@ -42,50 +41,50 @@ struct FakeEngineState {
     log: Vec<EngineRecord>,
     clients: BTreeMap<String, ClientSession>,
     delay: Duration,
-    /// By epoch of what was installed, what it began with.
+    /// The epoch and initial state of each installed placement.
     states: Vec<(EpochNumber, Option<Vec<u8>>)>,
     refuses_releases: bool,
 }
 
 impl FakeEngine {
-    /// One whose pipelines take this long to begin.
+    /// Creates an engine whose pipelines take `delay` to start.
     pub fn with_delay(delay: Duration) -> FakeEngine {
         let engine = FakeEngine::default();
         engine.0.lock().delay = delay;
         engine
     }
 
-    /// What it says that every pipeline makes at brokers.
+    /// Sets the broker sessions that are reported for every pipeline.
     pub fn set_clients(&self, clients: BTreeMap<String, ClientSession>) {
         self.0.lock().clients = clients;
     }
 
-    /// All that was done.
+    /// Returns all actions so far.
     pub fn log(&self) -> Vec<EngineRecord> {
         self.0.lock().log.clone()
     }
 
-    /// By epoch of all that was installed, in order, the states that it began with.
+    /// Returns the epoch and initial state of each installed placement, in order.
     pub fn states(&self) -> Vec<(EpochNumber, Option<Vec<u8>>)> {
         self.0.lock().states.clone()
     }
 
-    /// What every placement of a pipeline leaves.
+    /// Returns the state that every placement of a pipeline releases.
     pub fn state_of(pipeline: &PipelineKey) -> Arc<[u8]> {
         Arc::from(pipeline.to_string().into_bytes())
     }
 
-    /// From now on no pipeline gives its state, or all do.
+    /// Sets whether releases fail.
     pub fn refuse_releases(&self, refuse: bool) {
         self.0.lock().refuses_releases = refuse;
     }
 
-    /// What it has, by pipeline.
+    /// Returns the installed epoch of each pipeline.
     pub fn running(&self) -> BTreeMap<PipelineKey, EpochNumber> {
         self.0.lock().running.clone()
     }
 
-    /// Says something as if by itself.
+    /// Emits an engine event.
     pub fn say(&self, event: EngineEvent) {
         let hook = self.0.lock().hook.clone();
         if let Some(hook) = hook {

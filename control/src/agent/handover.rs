@@ -1,7 +1,7 @@
-//! The state of a pipeline on its way from one worker to the next.
+//! Transfers a pipeline's state from one worker to the next.
 //!
-//! Invariant: a state is accepted only whole (length and checksum), and the sender reports that it has let go only when the
-//! receiver has said that it has it.
+//! Invariant: a state is accepted only if its length and checksum match, and the sender reports the release only after
+//! the receiver has confirmed it.
 
 use super::agent_loop::AgentMessage;
 use super::endings::Successor;
@@ -22,45 +22,44 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Bytes of a state at the most.
+/// The maximum size of a state.
 pub const STATE_LIMIT_BYTES: usize = 1 << 30;
-/// From this size on they wait for each other, so that those of many pipelines do not take all memory at once.
+/// States of at least this size share a memory budget, so that many concurrent handovers cannot exhaust memory.
 const LARGE_STATE_BYTES: usize = 16 << 20;
-/// Seconds that its body may take to come: as long as the sender waits.
+/// The timeout for receiving the body, which matches how long the sender waits.
 const STATE_SECONDS: u64 = 120;
 /// Header with the checksum of the body.
 const CHECKSUM: &str = "x-rarog-crc32";
-/// How long one attempt to deliver may take, and for each MiB.
+/// The base timeout of one delivery attempt.
 const DELIVERY: Duration = Duration::from_secs(5);
-/// The same for large ones, which may have to wait for others.
+/// The base timeout for large states, which may be queued behind others.
 const DELIVERY_OF_LARGE: Duration = Duration::from_secs(60);
 const DELIVERY_OF_MIB: Duration = Duration::from_millis(100);
-/// Attempts to deliver, while the receiver is not reached or gets something else than was sent.
+/// The number of delivery attempts if the receiver is unreachable or the data arrives corrupted.
 const ATTEMPTS: u32 = 3;
-/// Time between two of them.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A state that is to go to another worker.
+/// A state to send to another worker.
 #[derive(Clone, Debug)]
 pub struct Handover {
     pub pipeline: PipelineKey,
-    /// The placement that has left it.
+    /// The epoch of the placement that released the state.
     pub epoch: EpochNumber,
-    /// Who goes on with it.
+    /// The worker that resumes from it.
     pub successor: Successor,
     pub state: Arc<[u8]>,
 }
 
-/// Where states of pipelines arrive that are to run here.
+/// Receives the states of pipelines that migrate to this worker.
 pub struct StateReceiver {
     agent_loop: mpsc::Sender<AgentMessage>,
     api_key: Option<Secret>,
-    /// MiB of large states that may arrive at a time.
+    /// The memory budget for concurrently arriving large states, in MiB.
     room: Arc<Semaphore>,
 }
 
 impl StateReceiver {
-    /// They go to the agent loop, if they come with this key.
+    /// Creates a receiver that requires `api_key` and forwards states to the agent loop.
     pub fn new(agent_loop: mpsc::Sender<AgentMessage>, api_key: Option<Secret>) -> StateReceiver {
         StateReceiver { agent_loop, api_key, room: Arc::new(Semaphore::new(STATE_LIMIT_BYTES >> 20)) }
     }
@@ -78,7 +77,7 @@ pub fn routes(arrivals: Arc<StateReceiver>) -> RouteTable {
     RouteTable::new(vec![route], arrivals)
 }
 
-/// Room for the body that follows, which is read after that; small ones need none.
+/// A memory reservation that is acquired before the body is read. Small states need none.
 struct StateRoom(Option<OwnedSemaphorePermit>);
 
 impl FromRequestParts<Arc<StateReceiver>> for StateRoom {
@@ -123,7 +122,7 @@ async fn arrive(
     }
 }
 
-/// Brings a state to its successor.
+/// Sends a state to the successor, with retries.
 pub async fn deliver(http: &HttpClient, handover: &Handover) -> Result<(), String> {
     if handover.state.len() > STATE_LIMIT_BYTES {
         return Err(format!("the state is {} bytes; the limit is {STATE_LIMIT_BYTES}", handover.state.len()));
@@ -141,11 +140,10 @@ pub async fn deliver(http: &HttpClient, handover: &Handover) -> Result<(), Strin
     }
 }
 
-/// Why a state was not taken.
 enum HandoverError {
     /// The next attempt may succeed.
     MayPass(String),
-    /// It will not be.
+    /// A permanent rejection.
     Refused(String),
 }
 
@@ -164,13 +162,13 @@ async fn send(http: &HttpClient, handover: &Handover) -> Result<(), HandoverErro
         || format!("{} responded with {}: {}", successor.url, answer.status, String::from_utf8_lossy(&answer.body));
     match answer.status {
         status if status.is_success() => Ok(()),
-        // What arrived was not what was sent.
+        // The data was corrupted in transit.
         StatusCode::BAD_REQUEST => Err(HandoverError::MayPass(why())),
         _ => Err(HandoverError::Refused(why())),
     }
 }
 
-/// A pipeline's key as one segment of a path: its `/` and `#` mean something there.
+/// Encodes a pipeline key as one URL path segment, replacing the reserved `/` and `#`.
 fn encoded(key: &str) -> String {
     key.replace('/', "~").replace('#', "$")
 }
@@ -195,8 +193,8 @@ mod tests {
         let pipeline = encoded(&PipelineKey::new(Uuid::from_u128(5), "p", 0).to_string());
         let request = axum::http::Request::put(format!("/internal/handover/{pipeline}/4"));
         let request = request.header(KEY_HEADER, key).header(CHECKSUM, checksum);
-        let request = request.body(axum::body::Body::from("state")).expect("it is a request");
-        routes(arrivals.clone()).into_router().oneshot(request).await.expect("it answers").status()
+        let request = request.body(axum::body::Body::from("state")).expect("a valid request");
+        routes(arrivals.clone()).into_router().oneshot(request).await.expect("the request succeeds").status()
     }
 
     #[tokio::test(start_paused = true)]
@@ -205,12 +203,12 @@ mod tests {
         for (key, status) in [("", 401), ("other", 401), ("k", 408)] {
             let endless = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
             let request = axum::http::Request::put("/internal/handover/x/1").header(KEY_HEADER, key);
-            let request = request.body(axum::body::Body::from_stream(endless)).expect("it is a request");
+            let request = request.body(axum::body::Body::from_stream(endless)).expect("a valid request");
             let answering = routes(arrivals.clone()).into_router().oneshot(request);
             let began = tokio::time::Instant::now();
             let limit = Duration::from_secs(STATE_SECONDS);
             let answer = tokio::time::timeout(limit * 2, answering).await.expect("it does not wait for ever");
-            assert_eq!(answer.expect("it answers").status().as_u16(), status, "{key}");
+            assert_eq!(answer.expect("the request succeeds").status().as_u16(), status, "{key}");
             assert_eq!(began.elapsed() >= limit, status == 408, "{key}");
         }
     }
@@ -228,7 +226,7 @@ mod tests {
                     panic!("it comes")
                 };
                 assert_eq!((epoch, &*state), (4, &b"state"[..]));
-                kept.send(outcome).expect("it is waited for");
+                kept.send(outcome).expect("the receiver is alive");
             };
             let (answered, ()) = tokio::join!(put_state(&arrivals, "k", &checksum), keeps);
             assert_eq!(answered, status);

@@ -1,12 +1,12 @@
-//! The control plane's half of a worker: keeps a socket to a coordinator and has done what it orders.
+//! The worker's side of the control plane: maintains a connection to a coordinator and executes its orders.
 //!
 //! ```text
 //!   coordinator <── socket ──> CoordinatorLink ──frames──> AgentLoop (Assignments) ──> Engine
 //!                                     │                        ^   │
 //!                              CoordinatorList               events└──> AssignmentStore
 //! ```
-//! A worker is autonomous: without any coordinator what it runs goes on. Invariant: everything that is decided about pipelines is
-//! decided in one task, the agent loop.
+//! A worker is autonomous: its pipelines keep running without any coordinator. Invariant: a single task, the agent
+//! loop, makes all decisions about pipelines.
 
 mod agent_loop;
 pub mod assignment_store;
@@ -61,21 +61,19 @@ const HELLO_CHECKPOINTS_LIMIT_COUNT: usize = 2048;
 /// How a worker joins a cluster.
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
-    /// Its name.
     pub worker: WorkerId,
-    /// Its process, drawn at its start.
+    /// A random ID of this process, generated at startup.
     pub instance: Uuid,
     /// Coordinators, `http://host:port`; the first is home.
     pub coordinators: Vec<String>,
-    /// Shown to coordinators, and asked for by its own interface.
+    /// The key that is sent to coordinators and required by the worker's own API.
     pub api_key: Option<Secret>,
-    /// Where its own interface is reached.
+    /// The advertised address of the worker's API.
     pub address: String,
-    /// What it can carry.
     pub capacity: Capacity,
 }
 
-/// Why an agent has ended by itself.
+/// The reason why an agent has shut itself down.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AgentEnd {
     /// A newer process of the same name has joined.
@@ -83,7 +81,7 @@ pub enum AgentEnd {
         "worker {0} was superseded by a newer process of the same name: stop one of them, or give it another --worker-id"
     )]
     Superseded(WorkerId),
-    /// The coordinators are of another cluster than the placements held here.
+    /// The coordinators belong to a different cluster than this worker's placements.
     #[error("{0}; run `rarog workers adopt` to join with this worker's data, or `rarog workers reset` to discard it")]
     ForeignCluster(String),
 }
@@ -95,14 +93,14 @@ pub struct AgentPipeline {
     pub phase: Phase,
     /// See [`crate::model::state::Placement::note`].
     pub note: Option<String>,
-    /// Since when, Unix time.
+    /// The Unix time of the last phase change.
     pub since_ms: u64,
-    /// What it had to read before it took records.
+    /// The size and duration of the state restore at startup.
     pub restored: Option<RestoredState>,
 }
 
 impl AgentPipeline {
-    /// As coordinators are told of it.
+    /// Returns the placement as reported to coordinators.
     fn held(&self) -> HeldPlacement {
         HeldPlacement {
             pipeline: self.order.pipeline.clone(),
@@ -127,19 +125,19 @@ pub struct Agent {
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What others may look at, kept up to date by the agent loop.
+/// The shared status, which the agent loop keeps up to date.
 #[derive(Default)]
 struct AgentStatus {
     cluster: Option<Uuid>,
     placed: BTreeMap<PipelineKey, AgentPipeline>,
     connected_to: Option<String>,
-    /// Has a coordinator welcomed this process?
+    /// Whether a coordinator has admitted this process.
     welcomed: bool,
 }
 
 impl Agent {
-    /// Starts to call coordinators. `copies`: the disk for checkpoints, those of others as well; `objects` take them instead, if there are
-    /// some.
+    /// Starts the agent and connects to coordinators. `copies` stores this and other workers' checkpoints on disk,
+    /// unless `objects` has an object store for them.
     pub fn start(
         config: AgentConfig,
         engine: Arc<dyn Engine>,
@@ -155,7 +153,7 @@ impl Agent {
         let (to_loop, inbox) = mpsc::channel(agent_loop::INBOX);
         let (events, engine_events) = mpsc::unbounded_channel();
         engine.listen(Box::new(move |event| {
-            // The agent loop outlives the engine's pipelines, but for the process's end.
+            // The agent loop outlives the engine's pipelines, except at process exit.
             _ = events.send(event);
         }));
         let http = HttpClient::new(seams.net.clone());
@@ -231,7 +229,7 @@ impl Agent {
         })
     }
 
-    /// Where other workers bring the states of pipelines that move here and copies of checkpoints, and open links.
+    /// Returns the worker-to-worker routes for handovers, checkpoint copies and links.
     pub fn routes(&self) -> RouteTable {
         let of_copies = copies::routes(self.copies.clone(), self.api_key.clone());
         let of_links = peer_links::routes(self.engine.clone(), self.api_key.clone());
@@ -241,7 +239,7 @@ impl Agent {
             .and(preparations::routes(self.prepared.clone()))
     }
 
-    /// What the cluster has placed here.
+    /// Returns the pipelines placed on this worker.
     pub fn placed(&self) -> Vec<AgentPipeline> {
         self.status.lock().placed.values().cloned().collect()
     }
@@ -250,27 +248,28 @@ impl Agent {
     pub async fn start_from_backup(&self, order: &InstallOrder, state: Arc<[u8]>) -> Result<(), String> {
         let (started, answer) = oneshot::channel();
         let message = AgentMessage::Backup { pipeline: order.pipeline.clone(), epoch: order.epoch, state, started };
-        // If the loop has ended, the answer says so.
+        // If the loop has exited, awaiting the reply fails.
         _ = self.agent_loop.send(message).await;
         answer.await.unwrap_or_else(|_| Err("the worker is stopping".into()))
     }
 
-    /// The coordinator that it has a socket to.
+    /// Returns the URL of the connected coordinator.
     pub fn connected_to(&self) -> Option<String> {
         self.status.lock().connected_to.clone()
     }
 
-    /// Waits until the agent ends by itself.
+    /// Waits until the agent shuts itself down.
     pub async fn ended(&self) -> AgentEnd {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await.map(|ended| ended.clone()) {
             Ok(Some(ended)) => ended,
-            // It ends with the process.
+            // The process is exiting anyway.
             _ => std::future::pending().await,
         }
     }
 
-    /// Ends all pipelines gracefully, takes leave and closes the socket; cuts what is left at the deadline.
+    /// Stops all pipelines gracefully, notifies the coordinator and disconnects. Aborts remaining tasks at the
+    /// deadline.
     pub async fn shutdown(&self, deadline: Instant) {
         // The tasks may have ended already.
         _ = self.stop.send(true);
@@ -308,7 +307,7 @@ impl AgentConfig {
     }
 }
 
-/// Time since the first call, for what only measures spans.
+/// Returns the monotonic time since `began`, for measuring intervals.
 fn uptime(began: Instant) -> Duration {
     began.elapsed()
 }

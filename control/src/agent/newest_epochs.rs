@@ -6,11 +6,11 @@ use super::engine::Refused;
 use crate::model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 
-/// How many pipelines are remembered with their newest epochs. Beyond it some of those that are gone are forgotten; the
+/// The maximum number of pipelines whose newest epoch is tracked. Beyond it, removed pipelines are evicted; the
 /// ownership check still keeps a former owner from connecting.
 pub const EPOCHS_REMEMBERED: usize = 65_536;
 
-/// Why a placement does not run although the coordinators take it for the newest.
+/// The reason why a placement does not run although the coordinators consider it the newest.
 pub const OUTDATED_EPOCH: &str = "workers have seen a newer placement of it than the coordinators know, so these were \
     probably restored from an older backup: run `rarog members recover --force`";
 
@@ -19,8 +19,8 @@ pub const OUTDATED_EPOCH: &str = "workers have seen a newer placement of it than
 pub struct NewestEpochs(BTreeMap<PipelineKey, EpochNumber>);
 
 impl NewestEpochs {
-    /// Remembers an epoch, or refuses it because a newer one was seen. The result is true if the epoch is new.
-    /// Pipelines that are still here (`is_here`) are not forgotten.
+    /// Records an epoch, or rejects it if a newer one is known. Returns whether the epoch is new. Pipelines for which
+    /// `is_here` holds are never evicted.
     pub fn admit(
         &mut self,
         pipeline: &PipelineKey,
@@ -40,7 +40,7 @@ impl NewestEpochs {
         Ok(true)
     }
 
-    /// The newest one of a pipeline; 0 if none was seen.
+    /// Returns the newest known epoch of a pipeline, or 0.
     pub fn of(&self, pipeline: &PipelineKey) -> EpochNumber {
         self.0.get(pipeline).copied().unwrap_or(0)
     }

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 const LINK_PATH: &str = "/internal/links";
 const LINK_PROTOCOL: &str = "rarog-link";
 
-/// What an engine needs to compute a pipeline together with other workers.
+/// The resources that an engine needs to compute a pipeline together with other workers.
 #[derive(Clone)]
 pub struct PeerLinks {
     /// The name of the local worker.

@@ -1,12 +1,12 @@
-//! A planned move overlaps: the next worker takes the state of a pipeline over while that still runs, so that the pause is what has
-//! changed since.
+//! Preloads state for planned migrations. The target worker loads a checkpoint while the pipeline still runs, so that
+//! the pause only has to cover later changes.
 //!
 //! ```text
 //!   Release ──> its checkpoint is large ── PUT /internal/preparations ──> successor: reads the checkpoint, Engine::prepare
 //!                                     <───────────── ready ──────────────┘
 //!           ──> engine.release ──> last checkpoint ──> the successor adds what has changed, and runs
 //! ```
-//! Invariant: nothing depends on it. A successor that was not prepared, or for something else, takes the last checkpoint over whole.
+//! Invariant: this is only an optimization. A successor without a matching preparation loads the full final checkpoint.
 
 use super::copies::{CheckpointReplicator, RestoreSources, newest_checkpoint};
 use super::endings::Successor;
@@ -29,32 +29,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a pipeline that is to move waits for its successor to be ready.
+/// How long a migrating pipeline waits for its successor to be ready.
 pub const PREPARATION_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long what was prepared waits for the pipeline.
+/// How long a preloaded state is kept.
 const PREPARED_WAITS: Duration = Duration::from_secs(30);
 
-/// Bytes of a request at the most.
+/// The maximum size of a request body.
 const REQUEST_BYTES: usize = 16 << 20;
 
-/// A pipeline that is to move, and where.
+/// A planned migration.
 #[derive(Clone, Debug)]
 pub struct PlannedMove {
-    /// What runs here.
+    /// The order of the current placement.
     pub order: Arc<InstallOrder>,
-    /// Who goes on with it.
+    /// The target worker.
     pub successor: Successor,
 }
 
-/// What a successor is asked to take over.
+/// A request to preload a checkpoint.
 #[derive(Serialize, Deserialize)]
 struct PreparationRequest {
     order: InstallOrder,
     source: CheckpointSource,
 }
 
-/// States that were taken over for pipelines that are to come here.
+/// Preloaded states of pipelines that are migrating to this worker.
 pub struct PreparedPlacements {
     engine: Arc<dyn Engine>,
     sources: RestoreSources,
@@ -63,12 +63,11 @@ pub struct PreparedPlacements {
 }
 
 impl PreparedPlacements {
-    /// None so far.
     pub fn new(engine: Arc<dyn Engine>, sources: RestoreSources, api_key: Option<Secret>) -> PreparedPlacements {
         PreparedPlacements { engine, sources, api_key, prepared: Mutex::default() }
     }
 
-    /// What was taken over for a pipeline that is to begin as this order says; once.
+    /// Takes the preloaded state of a pipeline, if it matches this order.
     pub fn take(&self, order: &InstallOrder) -> Option<PreparedPlacement> {
         let (_, prepared) = self.prepared.lock().remove(&order.pipeline)?;
         let of = &prepared.order;
@@ -92,7 +91,7 @@ impl PreparedPlacements {
         Ok(())
     }
 
-    /// Frees what nobody has come for.
+    /// Frees preloaded states that were not claimed in time.
     fn forget_old(&self) {
         self.prepared.lock().retain(|_, (since, _)| since.elapsed() < PREPARED_WAITS);
     }
@@ -116,7 +115,7 @@ async fn prepare_here(
 ) -> Result<StatusCode, ApiError> {
     let request = serde_json::from_slice(&body);
     placements.prepare(request.map_err(|error| ApiError::bad_request(format!("invalid request: {error}")))?).await?;
-    // A state may be large, and its pipeline may never come.
+    // The state may be large, and the migration may never happen.
     tokio::spawn(async move {
         sleep(PREPARED_WAITS).await;
         placements.forget_old();
@@ -124,8 +123,8 @@ async fn prepare_here(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Has the successor of a pipeline take its state over, if that takes long enough to be worth it. The error says why it cannot be
-/// reached.
+/// Requests that the successor preloads the pipeline's state, if it is large enough to be worthwhile. Fails if the
+/// successor is unreachable.
 pub async fn prepare(
     planned: &PlannedMove,
     http: &HttpClient,
@@ -144,7 +143,7 @@ pub async fn prepare(
     let answer = http.request(&successor.url, Method::PUT, path, &headers, body.into(), PREPARATION_LIMIT).await;
     let answer = answer.map_err(|error| error.to_string())?;
     if !answer.status.is_success() {
-        // Older workers know nothing of it.
+        // Older workers do not support this endpoint.
         let why = String::from_utf8_lossy(&answer.body);
         tracing::debug!(pipeline = %order.pipeline, status = %answer.status, %why, "cannot prepare the migration target");
     }

@@ -1,10 +1,10 @@
 //! How a placement releases its pipeline: it stops, and hands its state to the successor.
 //!
 //! ```text
-//!   Release ─────> engine.release ──state──> kept here, and brought to the successor, unless that begins with the last
+//!   Release ─────> engine.release ──state──> kept here, and sent to the successor, unless that begins with the last
 //!                       │                    checkpoint ──> Released
 //!                       │ not now                                      └── not taken ──> Stranded: it runs here again
-//!                       └──> asked again                                                 under a higher epoch
+//!                       └──> retried                                                     under a higher epoch
 //!   newer order ─> engine.release ──state──> kept here for it
 //! ```
 
@@ -19,20 +19,20 @@ use crate::model::state::Phase;
 use crate::wire::InstallOrder;
 use std::time::Duration;
 
-/// How long a pipeline may take to end gracefully when a newer placement of it waits to begin here.
+/// The graceful stop timeout when a newer placement of the pipeline is waiting to start here.
 const REPLACE_LIMIT: Duration = Duration::from_secs(2);
 
-/// The same when its state is to go on in that one.
+/// The stop timeout when the newer placement inherits the state.
 const REPLACE_WITH_STATE_LIMIT: Duration = Duration::from_secs(10);
 
 impl Assignments {
-    /// The placement that runs ends for a newer one here, which gets its state.
+    /// Stops the running placement in favor of a newer one on this worker, which inherits its state.
     pub(super) fn replace(&mut self, order: &InstallOrder, now: Duration) {
         let key = &order.pipeline;
         let Some(old) = self.assignments.get(key) else { return };
         let epoch = old.order.epoch;
         if old.order.stands_by() {
-            // It has nothing that is to be finished.
+            // A standby has no work to finish.
             if self.engine.stop(key, epoch, StopMode::Now).is_ok() {
                 self.endings.stop(key, epoch, now + REPLACE_LIMIT);
             }
@@ -49,8 +49,8 @@ impl Assignments {
         }
     }
 
-    /// A coordinator moves a pipeline to another worker. If the engine does not run it yet, it is asked for the state
-    /// later.
+    /// Handles an order to move a pipeline to another worker. If the engine does not run it yet, the state request is
+    /// deferred.
     pub(super) fn release(&mut self, key: &PipelineKey, epoch: EpochNumber, successor: Successor, now: Duration) {
         let Some(assignment) = self.assignments.get(key).filter(|assignment| assignment.order.epoch == epoch) else {
             return;
@@ -78,8 +78,8 @@ impl Assignments {
         self.ask(key, epoch, now);
     }
 
-    /// The successor of a pipeline is ready, or cannot be reached: then that is for the coordinators to decide, and the pipeline runs
-    /// on meanwhile.
+    /// Handles the result of preparing a successor. If it is unreachable, the pipeline keeps running and the
+    /// coordinators decide what to do.
     pub fn prepared(&mut self, planned: PlannedMove, result: Result<(), String>, now: Duration) {
         let key = &planned.order.pipeline;
         let epoch = planned.order.epoch;
@@ -98,7 +98,7 @@ impl Assignments {
         }
     }
 
-    /// Other replicas are to go on with the state of a pipeline, which has come to the marker behind which they begin.
+    /// Releases a pipeline that has reached its end marker, so that other replicas can resume from its state.
     pub(super) fn end_at_marker(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         let is_installed = self.assignments.get(key).is_some_and(|assignment| assignment.is_installed(epoch));
         if is_installed && self.endings.asked(key, epoch).is_none() {
@@ -107,7 +107,7 @@ impl Assignments {
         }
     }
 
-    /// Asks the engine for the state of a placement.
+    /// Requests the state of a placement from the engine.
     fn ask(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         if self.engine.release(key, epoch).is_ok() {
             return;
@@ -125,7 +125,7 @@ impl Assignments {
         }
     }
 
-    /// The engine says what became of a release.
+    /// Handles the engine's result of a release.
     pub(super) fn released(
         &mut self,
         key: &PipelineKey,
@@ -152,7 +152,7 @@ impl Assignments {
             assignment.stage = AssignmentStage::HandingOver;
         }
         let Some(successor) = release.successor else {
-            // Either a newer placement begins here, or other replicas go on with its last checkpoint.
+            // Either a newer placement starts here, or other replicas resume from the last checkpoint.
             return self.handed_over(key, epoch, Ok(()), now_ms);
         };
         match state {
@@ -167,14 +167,14 @@ impl Assignments {
         }
     }
 
-    /// Asks again for states that could not be had.
+    /// Retries the state requests that are due.
     pub(super) fn ask_again(&mut self, now: Duration) {
         for (key, epoch) in self.endings.ask_again(now) {
             self.ask(&key, epoch, now);
         }
     }
 
-    /// A state has reached the successor, or not.
+    /// Handles the result of sending a state to the successor.
     pub fn handed_over(&mut self, key: &PipelineKey, epoch: EpochNumber, result: Result<(), String>, now_ms: u64) {
         let waits = |assignment: &TrackedAssignment| {
             assignment.order.epoch == epoch && assignment.stage == AssignmentStage::HandingOver && !is_told(assignment)
@@ -196,7 +196,7 @@ impl Assignments {
     }
 }
 
-/// Was the outcome of a release reported to the coordinators?
+/// Returns whether the outcome of a release was reported to the coordinators.
 fn is_told(assignment: &TrackedAssignment) -> bool {
     matches!(assignment.phase, Phase::Released | Phase::Stranded { .. })
 }

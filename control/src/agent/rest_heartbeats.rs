@@ -1,7 +1,7 @@
-//! Registration and heartbeats over REST, where WebSockets cannot be had: a proxy that does not pass them, for instance.
+//! Registration and heartbeats over REST, for when WebSockets are unavailable, for example behind a proxy.
 //!
-//! A worker that is known only by this is seen in lists and gets no pipelines. Invariant: it is a stopgap; after
-//! [`CYCLES`] heartbeats a WebSocket is tried again.
+//! A worker that is registered only this way is listed but gets no pipelines. Invariant: this is a temporary fallback;
+//! a WebSocket is tried again after [`CYCLES`] heartbeats.
 
 use super::AgentConfig;
 use super::engine::Engine;
@@ -18,11 +18,10 @@ use tokio::time::sleep;
 
 /// Heartbeats between two attempts to open a WebSocket.
 const CYCLES: u32 = 6;
-/// Time between heartbeats, unless the coordinator says otherwise.
+/// The default heartbeat interval.
 const PERIOD: Duration = Duration::from_secs(5);
-/// The longest such time that is taken from a coordinator.
+/// The maximum interval that a coordinator can set.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Heartbeats to one coordinator.
@@ -33,7 +32,7 @@ pub struct RestHeartbeats<'a> {
 }
 
 impl RestHeartbeats<'_> {
-    /// Registers and sends heartbeats, until it is time for a WebSocket again or it does not work.
+    /// Registers and sends heartbeats, until the next WebSocket attempt is due or a request fails.
     pub async fn run(&self, engine: &dyn Engine) -> Result<(), String> {
         let mut period = self.register(&engine.metrics()).await?;
         for _ in 0..CYCLES {
@@ -50,7 +49,7 @@ impl RestHeartbeats<'_> {
         Ok(())
     }
 
-    /// Gives the time between heartbeats.
+    /// Registers the worker, and returns the heartbeat interval.
     async fn register(&self, metrics: &WorkerMetrics) -> Result<Duration, String> {
         let AgentConfig { worker, instance, api_key, address, capacity, .. } = self.config;
         let body = RegisterRequest {

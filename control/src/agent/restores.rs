@@ -1,4 +1,4 @@
-//! How a placement gets the checkpoint that it begins with.
+//! Fetches the checkpoint that a placement starts from.
 
 use super::copies::{CheckpointReplicator, FoundCheckpoint, RestoreSources, newest_checkpoint};
 use super::engine::{
@@ -15,10 +15,10 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
-/// How long until a checkpoint that could not be stored is stored again.
+/// The delay before a failed checkpoint write is retried.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// How long until the engine is asked again for what it could not read.
+/// The delay before retrying a state that the engine rejected.
 const REFUSED_AGAIN: Duration = Duration::from_secs(5);
 
 /// A placement that waits for its state.
@@ -26,20 +26,20 @@ const REFUSED_AGAIN: Duration = Duration::from_secs(5);
 pub struct WaitingPlacement {
     pub order: Arc<InstallOrder>,
     pub source: StateSource,
-    /// Gone when the placement does not wait any more.
+    /// Can no longer be upgraded once the placement stops waiting.
     pub waiting: Weak<()>,
 }
 
-/// Where the state of a placement is.
+/// The source of a placement's state.
 #[derive(Debug)]
 pub enum StateSource {
-    /// In a checkpoint of its pipeline.
+    /// A checkpoint of the same pipeline.
     Own(CheckpointSource),
-    /// In those of the replicas before it.
+    /// The checkpoints of the previous replicas.
     Replicas(Vec<ReplicaCheckpoint>),
 }
 
-/// What becomes of a request, in order.
+/// A progress update of a restore. Updates arrive in order.
 #[derive(Debug)]
 pub struct RestoreProgress {
     pub pipeline: PipelineKey,
@@ -50,13 +50,13 @@ pub struct RestoreProgress {
 /// See [`RestoreProgress`].
 #[derive(Debug)]
 pub enum RestoreNews {
-    /// It takes long: why.
+    /// The restore is delayed for the given reason.
     Waits(String),
-    /// The checkpoint, what was taken over of it before, and what is to be said of it.
+    /// The checkpoint, its preloaded part, and a note for the user.
     Found(Option<CheckpointContent>, Option<PreparedPlacement>, Option<String>),
 }
 
-/// Finds a checkpoint and tells of it, unless nobody waits for it any more.
+/// Fetches a checkpoint and reports it, unless the placement has stopped waiting.
 pub async fn restore(
     request: WaitingPlacement,
     sources: &RestoreSources,
@@ -76,7 +76,7 @@ pub async fn restore(
     let epoch = order.epoch;
     let prepared = prepared.take(&order);
     if source.copies.is_empty() {
-        // The placement that has ended here stored it last, and perhaps not on this worker so far.
+        // The previous placement on this worker wrote the checkpoint, but the local copy may not be stored yet.
         let committed = replicator.committed(&pipeline).await;
         source.copies = committed.map(|committed| committed.copies).unwrap_or_default();
     }
@@ -85,13 +85,14 @@ pub async fn restore(
     }
     let is_wanted = || waiting.strong_count() > 0 && !told.is_closed();
     let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, news };
-    // What cannot be said now is said the next time.
+    // A dropped update is repeated on the next attempt.
     let waits = |why| _ = told.try_send(progress(RestoreNews::Waits(why)));
     let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), &is_wanted, &waits).await;
     // It may have been started from a backup in the meantime.
     let Some(FoundCheckpoint { id, content, note }) = found.filter(|_| is_wanted()) else { return };
     replicator.adopt(&pipeline, &source);
-    // Input that a checkpoint covers is acknowledged when it comes again. So one that may not have been committed is, first.
+    // Redelivered input that the checkpoint covers gets acknowledged, so commit a possibly uncommitted checkpoint
+    // first.
     let own = CheckpointId { epoch, chunk: id.chunk };
     let is_sure = id <= source.id;
     if id.epoch > epoch || (!is_sure && !commit(replicator, &pipeline, own, &content, &is_wanted).await) {
@@ -99,16 +100,16 @@ pub async fn restore(
         _ = told.send(progress(RestoreNews::Waits(OUTDATED_EPOCH.into()))).await;
         return;
     }
-    // The agent loop has gone with the process.
+    // Fails only if the process is shutting down.
     _ = told.send(progress(RestoreNews::Found(Some(content.clone()), prepared, note))).await;
     if is_sure && !order.is_in_memory {
-        // The next checkpoints share parts of it, and those who are to store them from now on may not have it.
+        // Later checkpoints share its segments, and the new holders may not have them.
         sources.keep_segments(&content).await;
         _ = replicator.keep(&pipeline, own, content).await;
     }
 }
 
-/// Stores a checkpoint until it is committed; false if it is not wanted any more, or another placement is.
+/// Retries storing a checkpoint until it is committed. Returns `false` if the placement is cancelled or superseded.
 async fn commit(
     replicator: &CheckpointReplicator,
     pipeline: &PipelineKey,
@@ -119,7 +120,7 @@ async fn commit(
     while is_wanted() {
         match replicator.keep(pipeline, id, content.clone()).await {
             CheckpointOutcome::Committed => return true,
-            // The order that says so is on its way.
+            // The coordinator will send the corresponding order.
             CheckpointOutcome::Overruled => return false,
             CheckpointOutcome::Failed(why) => {
                 tracing::warn!(%pipeline, why, "cannot store the pipeline's checkpoint yet");
@@ -130,8 +131,8 @@ async fn commit(
     false
 }
 
-/// Puts together what a placement begins with out of the last checkpoints of the replicas before it, and has it committed: those are
-/// not needed any more then.
+/// Builds a placement's initial state from the final checkpoints of the previous replicas and commits it, which makes
+/// those checkpoints obsolete.
 async fn redistribute(
     order: &Arc<InstallOrder>,
     mut replicas: Vec<ReplicaCheckpoint>,
@@ -151,7 +152,8 @@ async fn redistribute(
         is_stuck.notify_one();
     };
     let (redistributed, notes) = loop {
-        // Each takes the memory of all these states, and once more of those that it divides. Fails only for a closed semaphore.
+        // A redistribution holds all these states in memory, plus a copy of those that it splits. Acquiring fails only
+        // if the semaphore is closed.
         let turn = sources.redistributing.acquire().await;
         let mut states = BTreeMap::new();
         let mut notes = Vec::new();
@@ -169,7 +171,8 @@ async fn redistribute(
             () = is_stuck.notified() => None,
         };
         let Some(all) = read else {
-            // Others need not wait for a holder that is away, and those that can be read are read when it is back.
+            // Do not block other redistributions on an unavailable holder. The readable states are read again when it
+            // returns.
             drop(turn);
             replicas.rotate_left(states.len());
             sleep(AGAIN).await;
@@ -200,6 +203,6 @@ async fn redistribute(
             (Some(content), (!notes.is_empty()).then(|| notes.join("; ")))
         }
     };
-    // The agent loop has gone with the process.
+    // Fails only if the process is shutting down.
     _ = told.send(progress(RestoreNews::Found(content, None, note))).await;
 }

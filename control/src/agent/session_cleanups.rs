@@ -1,22 +1,21 @@
-//! Sessions at brokers that are to be removed.
+//! Schedules the removal of broker sessions.
 //!
-//! Invariants: of each session at most one attempt is under way; none begins while a placement here may use it. A coordinator
-//! repeats its order until it is done, so what is given up here is not forgotten.
+//! Invariants: each session has at most one attempt in progress, and none starts while a local placement may use the
+//! session. The coordinator repeats its order until it succeeds, so giving up here loses nothing.
 
 use crate::model::state::Tombstone;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Sessions under way at the most; a coordinator asks for the others again.
+/// The maximum number of pending removals. The coordinator requests the others again.
 pub const BURIALS: usize = 4096;
 
 /// Attempts per order.
 pub const ATTEMPTS: u32 = 12;
 
-/// How long a broker is left in peace after the first failure; doubled with each, up to [`PAUSE_MAX`].
+/// The backoff after the first failure. It doubles with each failure, up to [`MAX_BACKOFF`].
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -28,12 +27,12 @@ pub struct SessionCleanups {
 struct SessionCleanup {
     tombstone: Tombstone,
     failures: u32,
-    /// When it is tried; `None`: it is being tried.
+    /// The time of the next attempt, or `None` while one is in progress.
     at: Option<Duration>,
 }
 
 impl SessionCleanups {
-    /// Takes an order; one that is open already goes on.
+    /// Queues a removal, unless it is already pending.
     pub fn add(&mut self, now: Duration, session: String, tombstone: Tombstone) {
         if self.open.len() >= BURIALS && !self.open.contains_key(&session) {
             return;
@@ -41,7 +40,7 @@ impl SessionCleanups {
         self.open.entry(session).or_insert(SessionCleanup { tombstone, failures: 0, at: Some(now) });
     }
 
-    /// The attempts that begin now.
+    /// Starts and returns the attempts that are due.
     pub fn begin(&mut self, now: Duration, in_use: bool) -> Vec<(String, Tombstone)> {
         let mut begun = Vec::new();
         for (session, cleanup) in &mut self.open {
@@ -57,7 +56,7 @@ impl SessionCleanups {
         begun
     }
 
-    /// An attempt has ended. Was the session removed?
+    /// Records the result of an attempt. Returns whether the session was removed.
     pub fn ended(&mut self, now: Duration, session: &str, result: &Result<(), String>) -> bool {
         let Some(cleanup) = self.open.get_mut(session) else {
             return false;
@@ -122,9 +121,9 @@ mod tests {
         let now = Duration::ZERO;
         cleanups.add(now, "a".into(), tombstone());
         assert!(cleanups.begin(now, true).is_empty());
-        let later = cleanups.due().expect("it is to be tried later");
+        let later = cleanups.due().expect("a retry is scheduled");
         assert_eq!(cleanups.begin(later, false).len(), 1);
         assert!(cleanups.ended(later, "a", &Ok(())));
-        assert!(!cleanups.ended(later, "a", &Ok(())), "it was over already");
+        assert!(!cleanups.ended(later, "a", &Ok(())), "the removal had already completed");
     }
 }

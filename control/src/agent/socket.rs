@@ -1,4 +1,4 @@
-//! The socket to a coordinator: connect, say who calls, then frames both ways until it ends.
+//! The WebSocket to a coordinator: connection, handshake, and frames in both directions.
 
 use crate::api::auth::KEY_HEADER;
 use crate::http_client::ServerUrl;
@@ -16,15 +16,15 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
-/// How long connecting may take: longer than a coordinator that is there needs, and little beside the time in which its
-/// workers are given up.
+/// The connect timeout. It is ample for a healthy coordinator, but short compared with the time until a worker is
+/// declared dead.
 const CONNECT: Duration = Duration::from_millis(700);
-/// How long being let in may take, for which a coordinator may have to wait for a leader.
+/// The handshake timeout. The coordinator may have to wait for a leader.
 const LET_IN: Duration = Duration::from_secs(5);
-/// How long a frame may take to be written.
+/// The timeout for writing a frame.
 const WRITE: Duration = Duration::from_secs(2);
 
-/// Answers of something that will not open a WebSocket later either.
+/// Status codes that indicate a permanent lack of WebSocket support.
 const NO_WEBSOCKET: [StatusCode; 5] = [
     StatusCode::BAD_REQUEST,
     StatusCode::NOT_FOUND,
@@ -33,20 +33,20 @@ const NO_WEBSOCKET: [StatusCode; 5] = [
     StatusCode::NOT_IMPLEMENTED,
 ];
 
-/// Why there is no socket.
+/// An error connecting to a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSocket {
-    /// The coordinator does not want this worker.
+    /// The coordinator rejected this worker.
     #[error("{message} ({code})")]
     Refused {
         /// See [`ToAgent::Refused`].
         code: String,
         message: String,
     },
-    /// It was not reached, or did not answer as one.
+    /// The server was unreachable or did not respond like a coordinator.
     #[error("{0}")]
     Unreachable(String),
-    /// It, or something before it, speaks HTTP and has no WebSocket there.
+    /// The coordinator, or a proxy, serves HTTP but refuses the WebSocket upgrade.
     #[error("{0}")]
     NoWebSocket(String),
 }
@@ -61,15 +61,13 @@ pub struct SocketReader(SplitStream<WebSocketStream<BoxStream>>);
 pub struct Socket {
     /// The first frame.
     pub welcome: ToAgent,
-    /// To the coordinator.
     pub writer: SocketWriter,
-    /// From it.
     pub reader: SocketReader,
-    /// What it was told of the placements held.
+    /// The placements listed in the hello frame.
     pub said: Vec<HeldPlacement>,
 }
 
-/// Connects to a coordinator (`http[s]://host:port`) and is let in.
+/// Connects to a coordinator (`http[s]://host:port`) and performs the handshake.
 pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, NoSocket> {
     let late = |_| Err(NoSocket::Unreachable("no response in time".into()));
     let opened = timeout(CONNECT, open(net, url, hello.api_key.as_ref())).await.unwrap_or_else(late);
@@ -86,15 +84,16 @@ pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, N
     })
 }
 
-/// The key is shown before anything else, so that a coordinator need not listen to strangers.
+/// Opens the WebSocket. The key is sent in the upgrade request, so that the coordinator can reject unauthenticated
+/// clients early.
 async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocketStream<BoxStream>, NoSocket> {
     let unreachable = NoSocket::Unreachable;
     let target = ServerUrl::parse(url).map_err(unreachable)?;
     let stream = target.connect(net).await.map_err(|error| unreachable(error.to_string()))?;
-    // What the scheme would decide is decided: the connection stands.
+    // The scheme is irrelevant, because the connection is already established.
     let request = format!("ws://{}{AGENT_PATH}", target.authority).into_client_request();
     let mut request = request.map_err(|error| unreachable(error.to_string()))?;
-    // One that no header can have is in the hello as well.
+    // A key that is not a valid header value is still sent in the hello frame.
     if let Some(Ok(key)) = key.map(|key| HeaderValue::from_str(key.expose())) {
         request.headers_mut().insert(KEY_HEADER, key);
     }
@@ -135,16 +134,16 @@ impl SocketWriter {
         sent.map_err(|_| "sending to the coordinator timed out".to_owned())?.map_err(|error| error.to_string())
     }
 
-    /// Takes leave and closes the socket, as far as that can be done at once.
+    /// Sends a farewell frame and closes the socket, on a best-effort basis.
     pub async fn leave(mut self, reason: String) {
         _ = self.send(&ToCoordinator::Farewell { reason }).await;
-        // It is gone either way.
+        // The socket is dropped either way.
         _ = timeout(WRITE, self.0.close()).await;
     }
 }
 
 impl SocketReader {
-    /// The next frame; control frames and frames that cannot be read are passed over, the latter with a line in the log.
+    /// Returns the next frame. Skips control frames, and logs and skips undecodable ones.
     pub async fn next(&mut self) -> Result<ToAgent, String> {
         loop {
             match self.0.next().await {

@@ -6,12 +6,12 @@ use rarog_lang::plan::Plan;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The key of a pipeline of the one group.
+/// Returns the key of a pipeline in the test group.
 pub fn key(name: &str) -> PipelineKey {
     PipelineKey::new(Uuid::from_u128(1), name, 0)
 }
 
-/// To run it, with an empty plan.
+/// Returns an install order with an empty plan.
 pub fn order(name: &str, epoch: EpochNumber) -> InstallOrder {
     InstallOrder {
         pipeline: key(name),

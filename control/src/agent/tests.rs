@@ -1,4 +1,4 @@
-//! The agent against coordinators of paper: in one process, over pipes, in a time that only passes when nothing else happens.
+//! Tests the agent against in-process fake coordinators, over pipes and on a paused clock.
 
 mod paper;
 mod slow_disk;
@@ -95,7 +95,7 @@ async fn a_starved_coordinator_that_is_alone_keeps_its_socket() {
     let (_agent, _) = start(&pipes, &[A]);
     until("it is there", || alone.sockets() > 0).await;
     alone.fall_silent();
-    // What connects now is not answered either.
+    // New connections hang too.
     let _queue = pipes.hanging(A);
     for _ in 0..300 {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -197,7 +197,7 @@ async fn a_stop_waits_until_others_run_what_ran_here_or_nobody_can() {
         let takes_over = async {
             until("it says so", || coordinator.heard(|frame| matches!(frame, ToCoordinator::Leaving))).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(engine.running().len(), 1, "it goes on until somebody has it");
+            assert_eq!(engine.running().len(), 1, "the pipeline runs until it is handed over");
             coordinator.say(if alone { ToAgent::Alone } else { ToAgent::Remove { pipeline: key(), epoch: 2 } });
         };
         tokio::join!(agent.shutdown(began + Duration::from_secs(8)), takes_over);

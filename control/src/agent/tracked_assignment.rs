@@ -8,16 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One assignment.
 pub struct TrackedAssignment {
     pub order: Arc<InstallOrder>,
     pub stage: AssignmentStage,
     pub phase: Phase,
     /// See [`crate::model::state::Placement::note`].
     pub note: Option<String>,
-    /// Since when it is in this phase, Unix time.
+    /// The Unix time of the last phase change.
     pub since_ms: u64,
-    /// The checkpoint that it begins with.
+    /// Set if it starts from a checkpoint.
     pub restore: Option<TimedRestore>,
     pub confirmed: Option<ConfirmedClients>,
 }
@@ -31,29 +30,28 @@ pub struct ConfirmedClients {
     pub due: Duration,
 }
 
-/// A checkpoint that is read for an assignment, until that takes records.
+/// Times a checkpoint restore, up to the point where the pipeline processes records.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedRestore {
-    /// When that began, Unix time.
+    /// The Unix time of the start.
     began_ms: u64,
-    /// Its size, once it is there.
+    /// The checkpoint size, once it is fetched.
     bytes: u64,
-    /// How long all of it took, once it has ended.
+    /// The total duration, once the restore is complete.
     took_ms: Option<u64>,
 }
 
 impl TimedRestore {
-    /// One that begins now.
     pub fn begin(now_ms: u64) -> TimedRestore {
         TimedRestore { began_ms: now_ms, bytes: 0, took_ms: None }
     }
 
-    /// The checkpoint is there.
+    /// Records the size of the fetched checkpoint.
     pub fn has_come(&mut self, bytes: u64) {
         self.bytes = bytes;
     }
 
-    /// The pipeline takes records, perhaps again.
+    /// Records that the pipeline is running. Only the first call has an effect.
     pub fn end(&mut self, now_ms: u64) {
         self.took_ms.get_or_insert(now_ms.saturating_sub(self.began_ms));
     }
@@ -63,27 +61,26 @@ impl TimedRestore {
     }
 }
 
-/// How far an assignment is.
+/// The lifecycle stage of an assignment.
 #[derive(Debug, PartialEq, Eq)]
 pub enum AssignmentStage {
-    /// Kept from an earlier start and not ordered since.
+    /// Loaded from disk, and not yet confirmed by a new order.
     Unconfirmed,
     /// An older placement has to end first.
     Queued,
-    /// The clients that it will make are being recorded.
+    /// Its broker clients are being recorded by the coordinators.
     Recording { request: u64, until: Duration },
     /// Its checkpoint is being fetched.
     Restoring(Arc<()>),
-    /// The engine has it.
+    /// Installed in the engine.
     Installed,
-    /// It has stopped, and its state is for a successor.
+    /// Stopped, with its state reserved for a successor.
     HandingOver,
-    /// The engine did not take it.
+    /// Rejected by the engine.
     Failed,
 }
 
 impl TrackedAssignment {
-    /// Of an order, before anything was done for it.
     pub fn new(order: Arc<InstallOrder>, stage: AssignmentStage, now_ms: u64) -> TrackedAssignment {
         TrackedAssignment {
             order,
@@ -96,12 +93,12 @@ impl TrackedAssignment {
         }
     }
 
-    /// As coordinators are told of it.
+    /// Returns the placement as reported to coordinators.
     pub fn held(&self) -> HeldPlacement {
         self.placed().held()
     }
 
-    /// As others may see it.
+    /// Returns the assignment's public status.
     pub fn placed(&self) -> AgentPipeline {
         let order = self.order.clone();
         let phase = self.phase.clone();
@@ -110,13 +107,13 @@ impl TrackedAssignment {
         AgentPipeline { order, phase, note, since_ms: self.since_ms, restored }
     }
 
-    /// Is this placement installed?
+    /// Returns whether the placement with this epoch is installed.
     pub fn is_installed(&self, epoch: EpochNumber) -> bool {
         self.order.epoch == epoch && self.stage == AssignmentStage::Installed
     }
 }
 
-/// Does the program of an order keep something that its next placement needs?
+/// Returns whether the order's program has state that its next placement needs.
 pub fn keeps_state(order: &InstallOrder) -> bool {
     order.plan.needs_checkpoints()
 }

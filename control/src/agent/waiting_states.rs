@@ -1,23 +1,23 @@
-//! States that ended placements have left for their successors.
+//! Holds the states of stopped placements for their successors.
 //!
 //! ```text
 //!   a placement here has ended ───┐                      ┌──> the next one here begins with it
-//!   another worker brings one ────┴─> (pipeline, epoch) ─┴──> forgotten when that one takes records
+//!   another worker sends one ─────┴─> (pipeline, epoch) ─┴──> discarded once that one is running
 //! ```
 //! Invariants:
 //! - A state is stored under the placement that has left it, so that the newest of several is found.
 //! - A state that is needed here is never dropped to make room for others.
-//! - States from other workers are limited in number, bytes and time. What exceeds a limit is refused.
+//! - States from other workers are limited in number, bytes and time. A state over a limit is rejected.
 
 use crate::model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// States that wait for their orders at the most.
+/// The maximum number of states that wait for an install order.
 pub const WAITING_STATES: usize = 64;
 
-/// Bytes of all states that wait, at the most.
+/// The maximum total size of the waiting states.
 pub const WAITING_BYTES: usize = 2 << 30;
 
 /// How long a state waits for its order.
@@ -26,7 +26,7 @@ pub const STATE_WAITS: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub struct WaitingStates {
     left: BTreeMap<(PipelineKey, EpochNumber), WaitingState>,
-    /// Bytes of those that wait, at the most.
+    /// The maximum total size of the waiting states, in bytes.
     limit: usize,
 }
 
@@ -39,12 +39,12 @@ impl Default for WaitingStates {
 #[derive(Debug)]
 struct WaitingState {
     state: Arc<[u8]>,
-    /// Until when its order is waited for; `None`: it is needed here.
+    /// The expiry time, or `None` if a local placement needs the state.
     until: Option<Duration>,
 }
 
 impl WaitingStates {
-    /// Another worker brings a state. One that comes again replaces itself.
+    /// Accepts a state from another worker. A resent state replaces the earlier copy.
     pub fn bring(
         &mut self,
         now: Duration,
@@ -65,12 +65,12 @@ impl WaitingStates {
         Ok(())
     }
 
-    /// A placement here has left a state.
+    /// Stores the state of a stopped local placement.
     pub fn keep(&mut self, key: PipelineKey, epoch: EpochNumber, state: Arc<[u8]>) {
         self.left.insert((key, epoch), WaitingState { state, until: None });
     }
 
-    /// The newest state for a placement: not older than that of `since`. It is kept until [`WaitingStates::forget_before`].
+    /// Returns the newest state with an epoch in `since..epoch`, and pins it until [`WaitingStates::forget_before`].
     pub fn newest(&mut self, key: &PipelineKey, since: EpochNumber, epoch: EpochNumber) -> Option<Arc<[u8]>> {
         let mut of_pipeline = self.left.range_mut((key.clone(), since)..(key.clone(), epoch.max(since)));
         let (_, left) = of_pipeline.next_back()?;
@@ -78,12 +78,12 @@ impl WaitingStates {
         Some(left.state.clone())
     }
 
-    /// A placement takes records: what was left before it is of no use any more.
+    /// Discards the states older than `epoch`, once that placement is running.
     pub fn forget_before(&mut self, key: &PipelineKey, epoch: EpochNumber) {
         self.left.retain(|(of, left), _| of != key || *left >= epoch);
     }
 
-    /// Forgets what has waited for too long.
+    /// Discards expired states.
     pub fn tick(&mut self, now: Duration) {
         self.left.retain(|_, left| left.until.is_none_or(|until| until > now));
     }

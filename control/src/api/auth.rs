@@ -1,8 +1,8 @@
-//! Who may do what: keys with roles, in the header `x-api-key`.
+//! Authorization by API keys with roles, sent in the `x-api-key` header.
 //!
-//! Without keys everybody is admin. Invariants: no key is empty, since what a script makes of a variable that is not set would open
-//! everything; and how long a comparison takes says nothing about the keys: every given key is compared with every known one, each in
-//! constant time.
+//! Without keys, every client is an admin. Invariants: no key is empty, because an unset shell variable would otherwise
+//! grant access. Timing reveals nothing about the keys: a given key is compared with every known key, each in constant
+//! time.
 
 use super::error::ApiError;
 use crate::model::secret::Secret;
@@ -14,20 +14,20 @@ use subtle::ConstantTimeEq;
 /// Name of the header that holds a key.
 pub const KEY_HEADER: &str = "x-api-key";
 
-/// Keys of one coordinator at the most.
+/// The maximum number of keys per coordinator.
 pub const KEYS: usize = 1000;
 
-/// What the holder of a key may do: each role may do what those before it may.
+/// The permission level of a key. Each role includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Reads everything, changes nothing.
+    /// Read-only access.
     #[serde(alias = "read", alias = "readonly", alias = "user")]
     Viewer,
     /// Also deploys and moves pipelines.
     #[serde(alias = "write", alias = "deploy")]
     Operator,
-    /// Also removes groups, workers and connectors, and changes who belongs to the cluster.
+    /// Also removes groups, workers and connectors, and changes cluster membership.
     #[serde(alias = "root", alias = "superadmin")]
     Admin,
 }
@@ -42,14 +42,14 @@ impl Role {
     }
 }
 
-/// Who may make a call.
+/// The authorization that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Everybody: probes, and what holds nothing of the cluster.
+    /// Public: probes, and routes that expose no cluster data.
     Open,
-    /// Whoever shows a key with this role, or a higher one.
+    /// Requires a key with at least this role.
     Role(Role),
-    /// Servers among themselves: who answers asks for their key.
+    /// Server-to-server: the handler checks the cluster key.
     Servers,
 }
 
@@ -63,7 +63,7 @@ impl From<Role> for Access {
 #[derive(Clone, Debug, Default)]
 pub struct ApiKeys {
     known: Vec<ApiKey>,
-    /// May those who show none read all the same?
+    /// Whether clients without a key get read access.
     anonymous: bool,
 }
 
@@ -75,16 +75,16 @@ struct ApiKey {
     name: Option<String>,
 }
 
-/// Why keys cannot be used.
+/// An invalid key configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ApiKeysError {
-    /// The text is not in the form of a list of keys.
+    /// The key file is malformed.
     #[error(
         "the keys cannot be read: {0}; expected {{\"keys\":[{{\"key\":\"…\",\"role\":\"viewer|operator|admin\"}}]}}"
     )]
     Form(#[from] serde_json::Error),
-    /// The key that may do everything is empty.
+    /// The admin key is empty.
     #[error("the key is empty: set a non-empty key, or omit it to allow unauthenticated access to everything")]
     EmptyAdmin,
     /// A key of a list is empty.
@@ -93,18 +93,17 @@ pub enum ApiKeysError {
     /// A list is empty, and there is no other key.
     #[error("the list has no keys: add one, or omit the list to allow unauthenticated access to everything")]
     NoKeys,
-    /// There are too many.
     #[error("there are {0} keys; the limit is {KEYS}")]
     TooMany(usize),
 }
 
 impl ApiKeys {
-    /// None: everybody is admin.
+    /// Creates an empty key set, which makes every client an admin.
     pub fn none() -> ApiKeys {
         ApiKeys::default()
     }
 
-    /// Adds a key that may do everything.
+    /// Adds an admin key.
     pub fn with_admin(mut self, key: &str) -> Result<ApiKeys, ApiKeysError> {
         if is_empty(key) {
             return Err(ApiKeysError::EmptyAdmin);
@@ -139,17 +138,17 @@ impl ApiKeys {
         }
     }
 
-    /// Lets those who show no key read all the same.
+    /// Grants read access to clients without a key.
     pub fn with_anonymous_viewers(self) -> ApiKeys {
         ApiKeys { anonymous: true, ..self }
     }
 
-    /// Are there none?
+    /// Returns whether no keys are configured.
     pub fn is_open(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// Says in the log that a server has no key, and louder if other machines reach its address.
+    /// Logs a warning if the server has no key, or an error if it is also reachable from other hosts.
     pub fn warn_if_open(&self, server: &str, address: &str) {
         if !self.is_open() {
             return;
@@ -166,12 +165,12 @@ impl ApiKeys {
         }
     }
 
-    /// The first key that may do everything: what coordinators show each other.
+    /// Returns the first admin key, which coordinators use to authenticate to each other.
     pub fn admin(&self) -> Option<&Secret> {
         self.known.iter().find(|key| key.role == Role::Admin).map(|key| &key.key)
     }
 
-    /// What somebody may do who shows this key; `None`: nothing.
+    /// Returns the role of a key, or `None` if it grants no access.
     pub fn role_of(&self, given: Option<&str>) -> Option<Role> {
         if self.is_open() {
             return Some(Role::Admin);
@@ -186,12 +185,12 @@ impl ApiKeys {
         found
     }
 
-    /// May somebody with these headers see the secrets in programs? Whoever may deploy them may.
+    /// Returns whether the client may see secrets in programs, which requires permission to deploy.
     pub fn may_see_secrets(&self, headers: &HeaderMap) -> bool {
         self.role_of(shown_key(headers)) >= Some(Role::Operator)
     }
 
-    /// Lets somebody with these headers in, or says why not.
+    /// Authorizes a request by its headers.
     pub fn admit(&self, access: Access, headers: &HeaderMap) -> Result<(), ApiError> {
         let Access::Role(needed) = access else { return Ok(()) };
         let role = self.role_of(shown_key(headers)).ok_or_else(ApiError::unauthorized)?;
@@ -210,7 +209,7 @@ impl ApiKeys {
         }
     }
 
-    /// The names of the keys, for the log at the start.
+    /// Returns the key names for the startup log.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.known.iter().map(|key| key.name.as_deref().unwrap_or("(no name)"))
     }
@@ -220,17 +219,17 @@ fn shown_key(headers: &HeaderMap) -> Option<&str> {
     headers.get(KEY_HEADER).and_then(|value| value.to_str().ok())
 }
 
-/// Do only programs of this machine reach an address, `host:port`?
+/// Returns whether `host:port` is a loopback address.
 pub fn is_loopback(address: &str) -> bool {
     address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
 }
 
-/// Is there nothing that a header could carry? Blanks around a value are no part of it there.
+/// Returns whether a key is blank. HTTP strips whitespace around header values.
 fn is_empty(key: &str) -> bool {
     key.trim().is_empty()
 }
 
-/// Is this the key that the servers of a cluster show each other? Without one nothing is asked for.
+/// Returns whether `given` matches the cluster key. Always true if none is configured.
 pub fn is_cluster_key(key: Option<&Secret>, given: Option<&str>) -> bool {
     key.is_none_or(|key| bool::from(key.expose().as_bytes().ct_eq(given.unwrap_or_default().as_bytes())))
 }
@@ -282,11 +281,11 @@ mod tests {
     #[test]
     fn the_best_of_equal_keys_counts() {
         let text = r#"{"keys":[{"key":"k","role":"viewer"},{"key":"k","role":"admin"},{"key":"l","role":"viewer"}]}"#;
-        let keys = ApiKeys::none().with_json(text).expect("it is right");
+        let keys = ApiKeys::none().with_json(text).expect("the input is valid");
         assert_eq!(keys.role_of(Some("k")), Some(Role::Admin));
         assert_eq!(keys.role_of(Some("l")), Some(Role::Viewer));
         assert_eq!((keys.role_of(Some("")), keys.role_of(None)), (None, None));
         assert_eq!(ApiKeys::none().role_of(None), Some(Role::Admin));
-        assert!(!format!("{keys:?}").contains("\"k\""), "keys do not show");
+        assert!(!format!("{keys:?}").contains("\"k\""), "keys are redacted");
     }
 }

@@ -1,11 +1,11 @@
-//! For tests: does an answer have the shape that the document says?
+//! A test helper that validates responses against the OpenAPI document.
 //!
-//! Stricter than clients have to be: a member that the document does not name is an error, so that nothing is added to an answer
-//! alone.
+//! It is stricter than clients need to be: an undocumented member is an error, so that no field is added without
+//! documentation.
 
 use serde_json::{Map, Value};
 
-/// What the document has for a request; `None`: it is not in there.
+/// Returns the documented operation for a request, if any.
 fn operation<'d>(document: &'d Value, method: &str, path: &str) -> Option<&'d Value> {
     let given: Vec<&str> = path.split('/').collect();
     let literals = |template: &str| {
@@ -20,7 +20,7 @@ fn operation<'d>(document: &'d Value, method: &str, path: &str) -> Option<&'d Va
     best?.1.get(method.to_lowercase())
 }
 
-/// Fails if the document does not say that a request can be answered like this.
+/// Panics if the response does not match the document.
 #[track_caller]
 pub fn check(document: &Value, method: &str, path: &str, status: u16, body: &Value) {
     if let Err(why) = judge(document, method, path, status, body) {
@@ -30,7 +30,7 @@ pub fn check(document: &Value, method: &str, path: &str, status: u16, body: &Val
 
 fn judge(document: &Value, method: &str, path: &str, status: u16, body: &Value) -> Result<(), String> {
     let Some(operation) = operation(document, method, path) else { return Ok(()) };
-    // A wrong method or path was answered, not this operation.
+    // The router rejected the method or path, so the operation did not run.
     if [404, 405].contains(&status) && ["404", "405"].contains(&body["code"].as_str().unwrap_or_default()) {
         return Ok(());
     }
@@ -43,7 +43,7 @@ fn judge(document: &Value, method: &str, path: &str, status: u16, body: &Value) 
 
 fn conforms(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
     if let Some(place) = schema["$ref"].as_str() {
-        return conforms(document, document.pointer(&place[1..]).expect("it points to something"), value);
+        return conforms(document, document.pointer(&place[1..]).expect("the reference resolves"), value);
     }
     if value.is_null() && schema["nullable"] == true {
         return Ok(());

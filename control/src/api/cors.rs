@@ -1,8 +1,8 @@
-//! Pages of other origins: closed, but for those that were named.
+//! The cross-origin policy, which denies all origins except those on the allowlist.
 //!
-//! Invariant: no page changes anything or opens a WebSocket unless its origin was named or is this very server, whether keys are asked
-//! for or not. A name that somebody has bound to this server's address makes no page its own, and gives it nothing to read that needs no
-//! key only because there is none.
+//! Invariant: a web page can write or open a WebSocket only if its origin is allowlisted or is this server, with or
+//! without API keys. DNS rebinding does not make a page same-origin, and does not let it read data that is unprotected
+//! only because no key is configured.
 
 use super::auth::{Access, ApiKeys};
 use super::error::ApiError;
@@ -16,23 +16,23 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
-/// How long a browser may remember what it was allowed, s.
+/// How long a browser may cache a preflight response, in seconds.
 const PREFLIGHT_AGE_S: u64 = 600;
 
-/// Says where a call comes from. Browsers send it over TLS and to `localhost`.
+/// Indicates a request's origin. Browsers send it over TLS and to `localhost`.
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-/// Whose pages may call.
+/// The origins that may call the API.
 #[derive(Clone, Debug, Default)]
 pub struct PageOrigins {
     /// Origins, or `*`.
     pub allowed: Vec<String>,
-    /// The URL under which others reach this server. Pages that came from there are its own.
+    /// This server's advertised URL. Pages served from it are same-origin.
     pub advertised: Option<String>,
 }
 
 impl PageOrigins {
-    /// The origin of a request, if its pages may have answers.
+    /// Returns the `Access-Control-Allow-Origin` value if the request's origin is allowed.
     fn allowed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN)?;
         if self.allowed.iter().any(|allowed| allowed == "*") {
@@ -41,8 +41,8 @@ impl PageOrigins {
         self.allowed.iter().any(|allowed| origin == allowed.as_str()).then(|| origin.clone())
     }
 
-    /// Browsers send what changes something, and what opens a WebSocket, whether the page may have the answer or not. They name
-    /// the page's origin then, which programs do not.
+    /// Rejects cross-origin writes and WebSocket upgrades, which browsers send even if the page may not read the
+    /// response. Browsers add an `Origin` header to them; other clients do not.
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         let headers = request.headers();
         let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
@@ -57,7 +57,7 @@ impl PageOrigins {
         Err(ApiError::new(StatusCode::FORBIDDEN, "origin_not_allowed", message))
     }
 
-    /// Did the page come from this very server? A name proves that only if nobody else can bind it to this address.
+    /// Returns whether this server served the page. A host name proves that only if it is safe from DNS rebinding.
     fn is_own(&self, origin: &str, headers: &HeaderMap) -> bool {
         let called = headers.get(HOST).and_then(|host| host.to_str().ok());
         let Some((_, authority)) = origin.split_once("://") else { return false };
@@ -65,14 +65,14 @@ impl PageOrigins {
             && host_of(authority).is_some_and(|host| self.is_own_name(&host))
     }
 
-    /// Does a host stand for this server, whoever says so?
+    /// Returns whether `host` reliably identifies this server.
     fn is_own_name(&self, host: &str) -> bool {
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         is_address || host.eq_ignore_ascii_case("localhost") || is_host_of(self.advertised.as_deref(), host)
     }
 
-    /// Without keys a page could read everything if it came by a name that is bound to this server's address: to the browser it would
-    /// come from here. Such a name has to be named. Programs call by any name.
+    /// Guards against DNS rebinding, with which a page could appear same-origin and read everything from a server
+    /// without keys. Browsers must therefore use an allowed host name. Other clients may use any.
     pub fn check_name(&self, access: Access, keys: &ApiKeys, headers: &HeaderMap) -> Result<(), ApiError> {
         let is_guarded = keys.is_open() && access != Access::Open && is_browser(headers);
         let called = headers.get(HOST).filter(|_| is_guarded).and_then(|host| host_of(host.to_str().ok()?));
@@ -94,14 +94,14 @@ fn host_of(authority: &str) -> Option<String> {
     Some(authority.trim_end_matches('/').parse::<Authority>().ok()?.host().to_owned())
 }
 
-/// Does a URL, if there is one, name this host?
+/// Returns whether `url` is set and has this host.
 fn is_host_of(url: Option<&str>, host: &str) -> bool {
     let authority = url.map(|url| url.split_once("://").map_or(url, |(_, authority)| authority));
     authority.and_then(host_of).is_some_and(|named| named.eq_ignore_ascii_case(host))
 }
 
-/// Does a browser call, as far as that can be told? Of a page's call to its own server over plain HTTP it says no more than what it is
-/// and which languages are wanted.
+/// Guesses whether the client is a browser. For a same-origin request over plain HTTP, the only hints are `User-Agent`
+/// and `Accept-Language`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let says_so = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
     headers.contains_key(ORIGIN)
@@ -109,7 +109,7 @@ fn is_browser(headers: &HeaderMap) -> bool {
         || (says_so && headers.contains_key(ACCEPT_LANGUAGE))
 }
 
-/// Answers a request unless it comes from a page that may not make it, and says to browsers whether the page may have the answer.
+/// The CORS middleware: rejects forbidden cross-origin requests, and adds CORS headers to responses.
 pub async fn around(
     origins: &PageOrigins,
     request: Request,
@@ -151,7 +151,7 @@ mod tests {
         for (name, value) in [(ORIGIN, origin), (UPGRADE, upgrade.then_some("websocket"))] {
             request = value.into_iter().fold(request, |request, value| request.header(&name, value));
         }
-        origins.check(&request.body(Body::empty()).expect("it is a request")).is_ok()
+        origins.check(&request.body(Body::empty()).expect("a valid request")).is_ok()
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
             (PageOrigins::default(), Some("http://127.0.0.1:9100"), "127.0.0.1:9100", true),
             (PageOrigins::default(), Some("http://[::1]:9100"), "[::1]:9100", true),
             (PageOrigins::default(), Some("http://localhost:9100"), "localhost:9100", true),
-            // Names that somebody has bound to this address.
+            // DNS rebinding.
             (PageOrigins::default(), Some("http://evil.example:9100"), "evil.example:9100", false),
             (PageOrigins::default(), Some("http://localhost.evil.example:9100"), "localhost.evil.example:9100", false),
             (PageOrigins::default(), Some("http://127.0.0.1.evil.example"), "127.0.0.1.evil.example", false),
@@ -203,13 +203,13 @@ mod tests {
         let headers = |host: &str, more: &[(&'static str, &'static str)]| {
             let more =
                 more.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-            let host = (HOST, HeaderValue::from_str(host).expect("it is a value"));
+            let host = (HOST, HeaderValue::from_str(host).expect("a valid header value"));
             more.chain([host]).collect::<HeaderMap>()
         };
         let named = |allowed: &str| PageOrigins { allowed: vec![allowed.into()], ..PageOrigins::default() };
         let advertised = PageOrigins { advertised: Some("http://plant.example:9100".into()), ..PageOrigins::default() };
         let none = ApiKeys::none();
-        let some = ApiKeys::none().with_admin("k").expect("it is a key");
+        let some = ApiKeys::none().with_admin("k").expect("a valid key");
         let viewer = Access::Role(Role::Viewer);
         for (origins, host, expected) in [
             (PageOrigins::default(), "127.0.0.1:9100", true),

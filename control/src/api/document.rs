@@ -1,4 +1,4 @@
-//! Calls as an OpenAPI 3.0 document.
+//! Generates the OpenAPI 3.0 document from route definitions.
 
 use super::auth::{Access, KEY_HEADER};
 use super::route::{CLUSTER_BASE, Operation, ResponseBody};
@@ -12,19 +12,19 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
-/// Where a server shows its document.
+/// The path at which the document is served.
 pub const PATH: &str = "/openapi.json";
 
 const DESCRIPTION: &str = "Every error has a human-readable `error` and a machine-readable `code`. Any coordinator serves any \
     request; a response served without a quorum has the header `x-rarog-stale`, its age in ms. `x-rarog-role` is the minimum role \
     of the API key: viewer, operator or admin. A server without keys requires none.";
 
-/// A document, written.
+/// A serialized OpenAPI document.
 #[derive(Clone, Default)]
 pub struct OpenApiDocument(Bytes);
 
 impl OpenApiDocument {
-    /// Of these calls, and of the one for the document itself.
+    /// Serializes the document for these operations and its own route.
     pub fn of(title: &str, calls: impl IntoIterator<Item = Operation>) -> OpenApiDocument {
         OpenApiDocument(format!("{:#}\n", openapi(title, calls)).into())
     }
@@ -36,7 +36,7 @@ impl IntoResponse for OpenApiDocument {
     }
 }
 
-/// These calls, and the one for the document itself, as an OpenAPI document.
+/// Builds the OpenAPI document for these operations and its own route.
 pub fn openapi(title: &str, calls: impl IntoIterator<Item = Operation>) -> Value {
     let mut components = Components::new();
     let mut paths: Map<String, Value> = Map::new();
@@ -68,7 +68,7 @@ fn operation(
 ) -> Value {
     let mut short = [CLUSTER_BASE, "/api/v1"].into_iter().filter_map(|base| call.path.strip_prefix(base));
     let tag = short.clone().next().unwrap_or(&call.path).split('/').nth(1);
-    // What is left of a path may be a path of its own, and two calls cannot have one id.
+    // A stripped path may equal another route's path, and operation IDs must be unique.
     let path = short.find(|path| !all.contains(path)).unwrap_or(&call.path);
     let words: Vec<&str> = path.split(['/', '{', '}', '.', '-']).filter(|word| !word.is_empty()).collect();
     let mut operation = json!({
@@ -127,9 +127,9 @@ fn responses(call: &Operation, components: &mut Components) -> Value {
     responses.into()
 }
 
-/// The errors that a call names, and those that come with what it is.
+/// Returns an operation's declared and implied error statuses.
 fn errors(call: &Operation) -> BTreeSet<u16> {
-    // The key's role, or the page that calls, may not do it.
+    // The key's role or the request's origin may be forbidden.
     let may_be_forbidden = matches!(call.access, Access::Role(_)) || call.method != Some(Method::GET);
     let implied = [
         (call.body.is_some() || !call.query.is_empty() || call.path.contains('{'), &[400][..]),
@@ -167,7 +167,7 @@ mod tests {
         let document = openapi("things", routes.map(|route| route.call));
         let of_path = &document["paths"]["/things/{id}"];
         let statuses =
-            |of: &Value| of["responses"].as_object().expect("it answers").keys().cloned().collect::<Vec<_>>();
+            |of: &Value| of["responses"].as_object().expect("the request succeeds").keys().cloned().collect::<Vec<_>>();
         assert_eq!(statuses(&of_path["get"]), ["200", "400", "401", "403", "404"]);
         assert_eq!(statuses(&of_path["post"]), ["200", "400", "401", "403", "408", "413", "415", "429"]);
         assert_eq!(of_path["post"]["x-rarog-role"], "operator");
@@ -177,11 +177,7 @@ mod tests {
         let names: Vec<_> =
             of_path["get"]["parameters"].as_array().expect("a list").iter().map(|it| &it["name"]).collect();
         assert_eq!(names, ["id", "limit", "offset"]);
-        assert_eq!(
-            document["paths"].as_object().expect("paths").len(),
-            4,
-            "what servers say among themselves is not in it"
-        );
+        assert_eq!(document["paths"].as_object().expect("paths").len(), 4, "internal routes are omitted");
         assert!(document["components"]["schemas"]["Error"].is_object());
     }
 }

@@ -1,7 +1,7 @@
-//! What a server answers when it does not do what a request asks for: `{"error": "<text>", "code": "<snake_code>"}`.
+//! API error responses: `{"error": "<text>", "code": "<snake_code>"}`.
 //!
-//! All errors have this one shape, also those for what the framework rejects by itself. What only coordinators answer is in
-//! `coordinator/error.rs`. Invariant: a message never holds a key or a secret parameter.
+//! All errors have this format, including the framework's own rejections. Coordinator-specific errors are in
+//! `coordinator/error.rs`. Invariant: a message never contains a key or a secret parameter.
 
 use crate::api::types::{DiagnosticView, ErrorBody};
 use crate::model::redaction::without_passwords;
@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use std::fmt;
 
-/// Why a request is not done.
+/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
     status: StatusCode,
@@ -20,32 +20,31 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// Any error.
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
-        // Messages repeat what was given, and that may be a URL with a password.
+        // Messages echo the input, which may be a URL with a password.
         let error = without_passwords(&message.into());
         let body = ErrorBody { error, code: code.into(), retry_after_seconds: None, diagnostics: None };
         ApiError { status, body, retry_after_s: None }
     }
 
-    /// The same under another code.
+    /// Replaces the error code.
     pub fn with_code(mut self, code: &'static str) -> ApiError {
         self.body.code = code.into();
         self
     }
 
-    /// The same, with the time after which it is worth trying again.
+    /// Adds a `Retry-After` header.
     pub fn retry_after(mut self, seconds: u64) -> ApiError {
         self.retry_after_s = Some(seconds);
         self
     }
 
-    /// The request is wrong in itself.
+    /// The request is malformed.
     pub fn bad_request(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    /// Programs that do not compile: everything that is wrong with them, each with the pipeline that it belongs to.
+    /// A compile error that lists all diagnostics, each with its pipeline.
     pub fn diagnostics(problems: &[(String, DiagnosticView)]) -> ApiError {
         let errors = || problems.iter().filter(|(_, problem)| problem.is_error());
         let first = errors().next().map_or_else(String::new, |(pipeline, it)| {
@@ -68,17 +67,17 @@ impl ApiError {
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", message)
     }
 
-    /// Nothing is there under this path.
+    /// No route matches the path.
     pub fn no_such_path(path: &str) -> ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "404", format!("there is no endpoint at {path}"))
     }
 
-    /// Not with this method.
+    /// The route does not support the method.
     pub fn no_such_method(method: &str, path: &str) -> ApiError {
         ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "405", format!("method {method} is not allowed at {path}"))
     }
 
-    /// The product does not offer it.
+    /// The feature is not implemented.
     pub fn unsupported(what: &str) -> ApiError {
         ApiError::new(StatusCode::NOT_IMPLEMENTED, "not_implemented", format!("{what} is not supported"))
     }
@@ -88,13 +87,13 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "pipeline_not_found", format!("there is no pipeline {name}"))
     }
 
-    /// No or a wrong key.
+    /// The key is missing or invalid.
     pub fn unauthorized() -> ApiError {
         let message = "the x-api-key header is missing or is not a valid key for this cluster";
         ApiError::new(StatusCode::UNAUTHORIZED, "401", message)
     }
 
-    /// A key that does not suffice.
+    /// The key's role is insufficient.
     pub fn forbidden(has: &str, needs: &str) -> ApiError {
         ApiError::new(
             StatusCode::FORBIDDEN,
@@ -111,7 +110,6 @@ impl ApiError {
         error
     }
 
-    /// The status of the answer.
     pub fn status(&self) -> StatusCode {
         self.status
     }

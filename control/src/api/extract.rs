@@ -1,4 +1,4 @@
-//! Bodies, query strings and parts of paths, read so that what is wrong with them is said in the one shape of errors.
+//! Extractors for bodies, query strings and path parameters, which report failures in the standard error format.
 
 use super::auth::KEY_HEADER;
 use super::error::ApiError;
@@ -23,25 +23,26 @@ pub struct JsonBody<T, const LIMIT: usize = BODY_BYTES>(pub T);
 /// A JSON body of at most `LIMIT` bytes, or none.
 pub struct OptionalJsonBody<T, const LIMIT: usize = BODY_BYTES>(pub Option<T>);
 
-/// A body of at most `LIMIT` bytes as it came, which has so many seconds to arrive.
+/// A raw body of at most `LIMIT` bytes, which must arrive within `SECONDS`.
 pub struct RawBody<const LIMIT: usize, const SECONDS: u64 = { BODY_TIMEOUT.as_secs() }>(pub Bytes);
 
-/// Proof that a server of the cluster calls. Before a body in the arguments of a handler it is also looked at before that is read.
+/// Proof that the caller has the cluster key. List it before the body extractor, so that it is checked before the body
+/// is read.
 pub struct ServerProof;
 
-/// The state of routes for servers of the cluster.
+/// The state of server-to-server routes.
 pub trait ClusterKeyHolder {
-    /// Is this the key that they show?
+    /// Returns whether `given` is the cluster key.
     fn is_shown(&self, given: Option<&str>) -> bool;
 }
 
 /// A query string.
 pub struct QueryParams<T>(pub T);
 
-/// Parts of the path.
+/// Path parameters.
 pub struct PathParams<T>(pub T);
 
-/// The beginning of a WebSocket.
+/// A WebSocket upgrade request.
 pub struct Upgrade(pub WebSocketUpgrade);
 
 impl<S: Send + Sync, T: DeserializeOwned, const LIMIT: usize> FromRequest<S> for JsonBody<T, LIMIT> {

@@ -1,47 +1,47 @@
-//! How much of everything a server takes, and how often. What only coordinators limit is in `coordinator/limits.rs`.
+//! Size, time and rate limits of all servers. Coordinator-specific limits are in `coordinator/limits.rs`.
 //!
-//! Invariant: memory that strangers can make a server use is bounded by the numbers in these two files.
+//! Invariant: the limits in these two files bound the memory that untrusted clients can make a server use.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of a body.
+/// The maximum size of a request body.
 pub const BODY_BYTES: usize = 1 << 20;
 
-/// Bytes of the body of a batch of events.
+/// The maximum body size of an event batch.
 pub const BATCH_BODY_BYTES: usize = 16 << 20;
 
-/// Bytes of a pipeline's state that is exported or restored in a single request. Larger ones need a transfer.
+/// The maximum size of a state that is exported or restored in a single request. Larger ones need a transfer.
 pub const STATE_BYTES: usize = 40 << 20;
 
-/// Bytes of the body that holds one, as base64.
+/// The maximum size of a body that holds a state as base64.
 pub const STATE_BODY_BYTES: usize = 56 << 20;
 
-/// Bytes of one part of a transfer.
+/// The size of one part of a transfer.
 pub const TRANSFER_PART_BYTES: usize = 16 << 20;
 
 /// How long a client or coordinator waits for a transfer to be exported or restored. The worker sets a shorter limit,
 /// by the size of the state.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Bytes of a program.
+/// The maximum size of a program.
 pub const PROGRAM_BYTES: usize = 1 << 20;
 
-/// Characters of a name.
+/// The maximum length of a name.
 pub const NAME_CHARS: usize = 128;
 
 /// The names that [`check_name`] accepts, as a pattern for OpenAPI schemas.
 pub const NAME_PATTERN: &str = "^[A-Za-z0-9_.-]{1,128}$";
 
-/// Entries of a page of a list.
+/// The maximum page size of a list.
 pub const PAGE_ENTRIES: usize = 1000;
 
-/// Entries of a page if nobody says how many.
+/// The default page size.
 pub const PAGE_DEFAULT: usize = 50;
 
-/// Connections of requests at the same time.
+/// The maximum number of concurrent HTTP connections.
 pub const CONNECTIONS: usize = 4096;
 
 /// Time for a request's head to arrive; also how long a connection may be idle between requests.
@@ -50,19 +50,19 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for a request's body to arrive.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time for a client to take a piece of an answer, or a frame.
+/// Time for a client to read part of a response, or a frame.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a pipeline may take to give its state, or to go on with another one: less than its worker has to answer.
+/// The timeout for exporting or restoring a pipeline's state. It is shorter than that of the request to its worker.
 pub const STATE_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// After how long a client is told to come again, s.
+/// The `Retry-After` value, in seconds.
 pub const RETRY_AFTER_S: u64 = 1;
 
-/// Addresses of which the rate is remembered.
+/// The maximum number of addresses that the rate limiter tracks.
 pub const RATED_ADDRESSES: usize = 10_000;
 
-/// What is wrong with a name of a worker, a group or a pipeline.
+/// Validates the name of a worker, group or pipeline.
 pub fn check_name(what: &str, name: &str) -> Result<(), String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() || !name.chars().all(fits) {
@@ -74,7 +74,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// How many changes an address may make: a bucket of tokens each, which fills at `per_second` up to twice that.
+/// Limits write requests with a token bucket per address. It refills at `per_second`, with a burst of twice that.
 #[derive(Debug)]
 pub struct RateLimit {
     per_second: u32,
@@ -88,12 +88,12 @@ struct TokenBucket {
 }
 
 impl RateLimit {
-    /// Per second; 0: no limit.
+    /// A rate of 0 disables the limit.
     pub fn new(per_second: u32) -> RateLimit {
         RateLimit { per_second, buckets: Mutex::default() }
     }
 
-    /// Takes a token of an address; `Err`: there is none, and after how many seconds there is one.
+    /// Takes a token for an address. If none is left, returns the seconds until the next one.
     pub fn take(&self, address: &str, now: Instant) -> Result<(), u64> {
         if self.per_second == 0 {
             return Ok(());
@@ -102,7 +102,7 @@ impl RateLimit {
         let burst = 2.0 * f64::from(self.per_second);
         let mut buckets = self.buckets.lock();
         if buckets.len() >= RATED_ADDRESSES && !buckets.contains_key(address) {
-            // A bucket that is full again says nothing. If all are in use, one is forgotten.
+            // A full bucket is equivalent to none. If all are in use, evict one.
             buckets.retain(|_, bucket| bucket.now(now, rate, burst) < burst);
             if buckets.len() >= RATED_ADDRESSES {
                 buckets.pop_first();

@@ -1,14 +1,14 @@
-//! What all HTTP servers share: those of coordinators, workers and Raft nodes, and `rarog run --metrics`.
+//! Shared code for the HTTP servers of coordinators, workers, Raft nodes and `rarog run --metrics`.
 //!
 //! ```text
 //!   Listener ──> server ──> cors, auth, limits ──> handler of a Route ──> extract ──> page, error
 //!
-//!   Route ──> RouteTable ──> axum's Router, and the AccessRules by which callers are let in
+//!   Route ──> RouteTable ──> axum's Router, and the AccessRules that authorize requests
 //!     └──> Operation ──────> the same as an OpenAPI document
 //! ```
-//! Each call is described once, with its path, who may make it, what it takes and what it answers. Invariant: routers are made of
-//! [`ApiRoute`]s, and there is no route without an [`auth::Access`], so nothing is served to everybody because somebody forgot a rule,
-//! and the document shows what is there. Only [`types`] knows coordinators, workers or Raft.
+//! Each route is defined once, with its path, access rule, request and responses. Invariant: routers are built from
+//! [`ApiRoute`]s, each of which has an [`auth::Access`], so no route is public by accident and the document matches the
+//! server. Only [`types`] refers to coordinators, workers or Raft.
 
 pub mod auth;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Lists in pages: `?limit=…&offset=…`, and what says how much there is.
+//! Pagination with `?limit=…&offset=…`.
 
 use super::error::ApiError;
 use super::limits::{PAGE_DEFAULT, PAGE_ENTRIES};
@@ -51,10 +51,10 @@ mod tests {
         let all = page(None, None).expect("no limit is right");
         let pagination = json!({"total": 5, "limit": 50, "offset": 0, "has_more": false});
         assert_eq!(all, json!({"numbers": [0, 10, 20, 30, 40], "total": 5, "pagination": pagination}));
-        let part = page(Some(2), Some(1)).expect("it is right");
+        let part = page(Some(2), Some(1)).expect("the input is valid");
         assert_eq!(part["numbers"], json!([10, 20]));
         assert_eq!(part["pagination"], json!({"total": 5, "limit": 2, "offset": 1, "has_more": true}));
-        let behind = page(Some(2), Some(usize::MAX)).expect("it is right");
+        let behind = page(Some(2), Some(usize::MAX)).expect("the input is valid");
         assert_eq!((&behind["numbers"], &behind["pagination"]["has_more"]), (&json!([]), &json!(false)));
     }
 

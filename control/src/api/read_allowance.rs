@@ -1,7 +1,7 @@
-//! Bounds what somebody may send before it is known who it is.
+//! Limits how much an unauthenticated client may send.
 //!
-//! A handler gives its connection an allowance when it begins to listen to a stranger, and takes it back when the stranger has shown a
-//! key. Invariant: a connection with an allowance delivers no more bytes than that, so that is all the memory that it can take.
+//! A handler sets a read limit on its connection before it reads from an unauthenticated client, and lifts it after
+//! authentication. Invariant: a limited connection yields no more bytes than the limit, which bounds its memory use.
 
 use std::io;
 use std::pin::Pin;
@@ -10,10 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Says that there is no limit.
 const UNLIMITED: usize = usize::MAX;
 
-/// How much a connection may deliver from now on; among the extensions of its requests. Without limit at first.
+/// The remaining read limit of a connection, available as a request extension. Initially unlimited.
 #[derive(Clone, Debug)]
 pub struct ReadAllowance(Arc<AtomicUsize>);
 
@@ -24,18 +23,18 @@ impl Default for ReadAllowance {
 }
 
 impl ReadAllowance {
-    /// So many bytes, and then an error.
+    /// Allows `bytes` more bytes, after which reads fail.
     pub fn limit(&self, bytes: usize) {
         self.0.store(bytes, Ordering::Relaxed);
     }
 
-    /// Whatever comes.
+    /// Removes the limit.
     pub fn lift(&self) {
         self.0.store(UNLIMITED, Ordering::Relaxed);
     }
 }
 
-/// A stream that keeps to an allowance.
+/// A stream that enforces a read allowance.
 pub(super) struct AllowedReads<S> {
     stream: S,
     allowance: ReadAllowance,
@@ -53,7 +52,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AllowedReads<S> {
         if left == UNLIMITED {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
         }
-        // One byte more tells whoever sends too much from whoever has sent all.
+        // Read one extra byte to distinguish exceeding the limit from reaching it.
         let room = buffer.remaining().min(left + 1);
         let mut part = ReadBuf::new(buffer.initialize_unfilled_to(room));
         let read = Pin::new(&mut self.stream).poll_read(cx, &mut part);
@@ -63,7 +62,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AllowedReads<S> {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, message)));
         }
         buffer.advance(count);
-        // Only the handler lifts it meanwhile, and that stays.
+        // The only concurrent change is the handler lifting the limit, which must be preserved.
         _ = self.allowance.0.compare_exchange(left, left - count, Ordering::Relaxed, Ordering::Relaxed);
         read
     }

@@ -1,4 +1,4 @@
-//! One thing that can be asked of a server, and who does it.
+//! A route definition with its handler.
 
 use super::auth::{Access, Role};
 use super::error::ApiError;
@@ -8,19 +8,18 @@ use axum::http::{Method, Uri};
 use axum::routing::{MethodFilter, MethodRouter, any, on};
 use schemars::JsonSchema;
 
-/// Where the calls begin that coordinators answer about their cluster.
+/// The path prefix of the coordinators' cluster API.
 pub const CLUSTER_BASE: &str = "/api/v1/cluster";
 
-/// What is known of a call.
+/// The metadata of a route.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// `None`: all of them.
+    /// `None` matches every method.
     pub method: Option<Method>,
-    /// With names in braces, as routers have it.
+    /// The path template, with parameters in braces.
     pub path: String,
-    /// Who may make it.
     pub access: Access,
-    /// What it does; without that it is not in the document: servers among themselves, and what is not offered.
+    /// The OpenAPI summary. Internal and unsupported routes have none, and are omitted from the document.
     pub summary: Option<&'static str>,
     /// The types whose fields are its query parameters.
     pub query: Vec<BodyType>,
@@ -28,27 +27,26 @@ pub struct Operation {
     pub body: Option<(BodyType, bool)>,
     /// Whether its request body is binary.
     pub takes_bytes: bool,
-    /// What is answered when it is done.
+    /// The success responses.
     pub answers: Vec<(u16, ResponseBody)>,
-    /// Statuses of errors, beside those that every call of its kind can have.
+    /// Error statuses in addition to the implied ones.
     pub errors: Vec<u16>,
 }
 
-/// What an answer holds.
+/// The content of a response.
 #[derive(Clone, Copy, Debug)]
 pub enum ResponseBody {
     Json(BodyType),
-    /// Server-sent events, until one side ends it.
+    /// A stream of server-sent events.
     Events,
-    /// Text, as Prometheus reads it.
+    /// The Prometheus text format.
     Metrics,
     /// Binary data.
     Bytes,
 }
 
-/// A call and what answers it.
+/// An operation and its handler.
 pub struct ApiRoute<S> {
-    /// What is known of it.
     pub call: Operation,
     pub(super) handler: MethodRouter<S>,
 }
@@ -68,7 +66,7 @@ macro_rules! methods {
 
 methods!(get GET, post POST, put PUT, delete DELETE);
 
-/// What others of this kind offer and we do not: answered with 501, so that a script learns why.
+/// A route that similar products offer but rarog does not. It returns 501, so that scripts get a clear error.
 pub fn not_offered<S: Clone + Send + Sync + 'static>(path: &str) -> ApiRoute<S> {
     ApiRoute::new(None, path, Role::Viewer.into(), any(unsupported))
 }
@@ -77,7 +75,7 @@ async fn unsupported(method: Method, uri: Uri) -> ApiError {
     ApiError::unsupported(&format!("{method} {}", uri.path()))
 }
 
-/// The same calls below a path.
+/// Prefixes the paths of the routes with `base`.
 pub fn below<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
     let moved = |mut route: ApiRoute<S>| {
         route.call.path.insert_str(0, base);
@@ -105,7 +103,7 @@ impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
         ApiRoute { call, handler }
     }
 
-    /// Puts it into the document, with what it does.
+    /// Sets the summary, which adds the route to the OpenAPI document.
     pub fn says(mut self, summary: &'static str) -> ApiRoute<S> {
         self.call.summary = Some(summary);
         self
@@ -140,13 +138,13 @@ impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
         self.answers(status, ResponseBody::Json(BodyType::of::<T>()))
     }
 
-    /// Answers something.
+    /// Documents a response.
     pub fn answers(mut self, status: u16, content: ResponseBody) -> ApiRoute<S> {
         self.call.answers.push((status, content));
         self
     }
 
-    /// Can have these errors, beside those that every call of its kind can have.
+    /// Documents error statuses in addition to the implied ones.
     pub fn fails(mut self, statuses: &[u16]) -> ApiRoute<S> {
         self.call.errors.extend(statuses);
         self

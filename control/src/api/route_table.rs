@@ -1,4 +1,4 @@
-//! Routes with the state that they need, ready to be served, and the rules for who may call them.
+//! Routes bound to their state, and their access rules.
 
 use super::auth::{Access, Role};
 use super::document::{OpenApiDocument, PATH};
@@ -17,12 +17,11 @@ pub struct RouteTable {
     calls: Vec<Operation>,
 }
 
-/// By path, who may call it with which method.
+/// The required access for each path and method.
 #[derive(Clone, Debug, Default)]
 pub struct AccessRules(HashMap<String, Vec<(Option<Method>, Access)>>);
 
 impl RouteTable {
-    /// These routes, with this state.
     pub fn new<S: Clone + Send + Sync + 'static>(routes: Vec<ApiRoute<S>>, state: S) -> RouteTable {
         let mut router = Router::new();
         let mut calls = Vec::new();
@@ -33,24 +32,24 @@ impl RouteTable {
         RouteTable { router: router.with_state(state), calls }
     }
 
-    /// These and others.
+    /// Merges two tables.
     pub fn and(mut self, others: RouteTable) -> RouteTable {
         self.calls.extend(others.calls);
         RouteTable { router: self.router.merge(others.router), calls: self.calls }
     }
 
-    /// These, with what a layer does around them.
+    /// Wraps the routes in middleware.
     pub fn behind(self, layer: impl FnOnce(Router) -> Router) -> RouteTable {
         RouteTable { router: layer(self.router), calls: self.calls }
     }
 
-    /// Offers a document of all that is here, itself included.
+    /// Adds a route that serves the OpenAPI document of this table.
     pub fn described(self, title: &str) -> RouteTable {
         let document = OpenApiDocument::of(title, self.calls.iter().cloned());
         self.and(RouteTable::new(vec![own(document)], ()))
     }
 
-    /// Who may call what.
+    /// Returns the access rules of all routes.
     pub fn rules(&self) -> AccessRules {
         let mut rules: HashMap<_, Vec<_>> = HashMap::new();
         for call in &self.calls {
@@ -59,30 +58,30 @@ impl RouteTable {
         AccessRules(rules)
     }
 
-    /// What is served. Nobody is asked for a key so far, but by routes that do it themselves.
+    /// Returns the router without authorization middleware. Only handlers that check keys themselves are protected.
     pub fn into_router(self) -> Router {
         self.router
     }
 }
 
-/// The answer where nothing is.
+/// The fallback handler for unknown paths.
 pub async fn no_such_path(uri: Uri) -> ApiError {
     ApiError::no_such_path(uri.path())
 }
 
-/// The answer where something is, for other methods.
+/// The fallback handler for unsupported methods.
 pub async fn no_such_method(method: Method, uri: Uri) -> ApiError {
     ApiError::no_such_method(method.as_str(), uri.path())
 }
 
-/// The call for the document itself.
+/// The route that serves the document.
 pub(super) fn own(document: OpenApiDocument) -> ApiRoute<()> {
     let answer = move || async move { document };
     get(PATH, Access::Open, answer).says("Get this OpenAPI document").gives::<AnyJson>(200)
 }
 
 impl AccessRules {
-    /// Who may make a request. Where nothing is, whoever may look may know that.
+    /// Returns the access that a request requires. Unknown paths require the viewer role.
     pub fn access(&self, request: &Request) -> Access {
         let method = match *request.method() {
             Method::OPTIONS => return Access::Open,
@@ -90,7 +89,7 @@ impl AccessRules {
             ref method => method,
         };
         let Some(path) = request.extensions().get::<MatchedPath>() else { return Role::Viewer.into() };
-        // Whatever came here without a rule is closed to all but those who may do everything.
+        // Fail closed: a route without a rule requires the admin role.
         let Some(of_path) = self.0.get(path.as_str()) else { return Role::Admin.into() };
         let rule = of_path.iter().find(|(of, _)| of.as_ref().is_none_or(|of| of == method));
         rule.map_or(Role::Viewer.into(), |(_, access)| *access)

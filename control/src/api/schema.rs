@@ -44,7 +44,7 @@ pub(super) struct Components {
     responses: SchemaGenerator,
 }
 
-/// What `None` looks like in a property that is not required.
+/// How `None` is represented in an optional property.
 #[derive(Clone, Copy, PartialEq)]
 enum OptionalProperty {
     Absent,

@@ -1,8 +1,7 @@
-//! Takes connections and serves HTTP/1.1 over them, with upgrades.
+//! An HTTP/1.1 server with upgrade support.
 //!
-//! It runs over any [`Listener`], so over simulated sockets as well. Invariants: there are never more connections than the limit,
-//! those aside that became sockets of workers, which belong to the gateway then; who sends nothing is cut off, and so is who does not
-//! read.
+//! It runs over any [`Listener`], including simulated sockets. Invariants: the connection limit is never exceeded, not
+//! counting worker WebSockets, which the gateway owns. Clients that stop sending or reading are disconnected.
 
 use super::limits::{ANSWER_TIMEOUT, CONNECTIONS, HEAD_TIMEOUT};
 use super::read_allowance::{AllowedReads, ReadAllowance};
@@ -19,10 +18,10 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
-/// How long to wait after a connection could not be taken, ms: mostly there are too many open files.
+/// The backoff after a failed accept, which usually means too many open files.
 const ACCEPT_PAUSE_MS: u64 = 50;
 
-/// Where a request comes from, among its extensions.
+/// The client's address, available as a request extension.
 #[derive(Clone, Debug)]
 pub struct ClientAddress(Arc<str>);
 
@@ -38,12 +37,12 @@ impl ClientAddress {
     }
 }
 
-/// Serves until `stop` is true, then ends: requests under way are answered, for a while.
+/// Serves until `stop` is true, then gives in-flight requests up to `grace` to finish.
 pub async fn serve(mut listener: Box<dyn Listener>, router: Router, mut stop: watch::Receiver<bool>, grace: Duration) {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
-        // Nobody is taken from the queue before there is room.
+        // Accept a connection only when a slot is free.
         let permit = tokio::select! {
             permit = room.clone().acquire_owned() => permit.expect("it is never closed"),
             () = stopped(&mut stop) => break,
@@ -70,11 +69,11 @@ pub async fn serve(mut listener: Box<dyn Listener>, router: Router, mut stop: wa
     }
     drop(listener);
     let all = async { while connections.join_next().await.is_some() {} };
-    // What is left then is cut with the set.
+    // Dropping the set aborts the remaining connections.
     _ = tokio::time::timeout(grace, all).await;
 }
 
-/// Comes back when it is time to stop, or when there is nobody who could say so.
+/// Waits until a stop is requested or the sender is dropped.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     _ = stop.wait_for(|stop| *stop).await;
 }
@@ -113,7 +112,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::Instant;
 
-    /// Takes one connection.
+    /// A listener that accepts a single connection.
     struct Once(Option<DuplexStream>);
 
     impl Listener for Once {
@@ -135,7 +134,7 @@ mod tests {
         let router = Router::new().route("/", get(|| async { "x".repeat(1 << 20) }));
         let (_running, stop) = watch::channel(false);
         let serving = tokio::spawn(serve(Box::new(Once(Some(server))), router, stop, Duration::ZERO));
-        client.write_all(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n").await.expect("it is taken");
+        client.write_all(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n").await.expect("the write succeeds");
         let began = Instant::now();
         // Writing fails once the other end is gone.
         while client.write_all(b" ").await.is_ok() {

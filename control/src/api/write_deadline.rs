@@ -1,7 +1,7 @@
-//! Cuts off who does not read what it is sent.
+//! Disconnects clients that do not read their responses.
 //!
-//! The clock begins when a write finds no room and ends when all of what was to be written has found some: who takes a byte now and
-//! then is as slow as who takes none. Invariant: a connection is never held for longer than the limit by one piece of an answer.
+//! The timer starts when a write blocks and stops only when the whole buffer is written, so reading an occasional byte
+//! does not reset it. Invariant: one write never holds a connection for longer than the limit.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::time::{Sleep, sleep};
 pub(super) struct WriteDeadline<S> {
     stream: S,
     limit: Duration,
-    /// Runs while something waits for room.
+    /// Runs while a write is blocked.
     clock: Option<Pin<Box<Sleep>>>,
 }
 
@@ -23,7 +23,7 @@ impl<S> WriteDeadline<S> {
         WriteDeadline { stream, limit, clock: None }
     }
 
-    /// What becomes of a write of so many bytes that has come this far.
+    /// Updates the timer from the result of writing `bytes` bytes.
     fn judge(
         &mut self,
         cx: &mut Context<'_>,
@@ -32,7 +32,7 @@ impl<S> WriteDeadline<S> {
     ) -> Poll<io::Result<usize>> {
         match written {
             Poll::Ready(Ok(taken)) if taken < bytes => {
-                // It is written on with the next call.
+                // A partial write continues with the next call.
                 self.start();
                 written
             }
@@ -107,7 +107,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// Writes more than there is room for, to somebody who reads so many bytes each second; how it ends and when.
+    /// Writes more than the buffer holds to a reader with the given rate. Returns the result and the elapsed time.
     async fn write_to(bytes_per_second: usize) -> (io::Result<()>, Duration) {
         let (mut reader, writer) = duplex(64);
         let mut writer = WriteDeadline::new(writer, LIMIT);
@@ -138,7 +138,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_is_slow_and_reads_is_served() {
         let (written, took) = write_to(50).await;
-        written.expect("it has taken all");
+        written.expect("the write completes");
         assert!(took > Duration::from_secs(15) && took < LIMIT, "{took:?}");
     }
 }

@@ -1,20 +1,20 @@
-//! When a sign of life is to say what each pipeline does, and when it may be brief.
+//! Decides which heartbeats carry per-pipeline metrics and which may be brief.
 
 use crate::wire::{DETAILS_INTERVAL, FEW_PIPELINES};
 use tokio::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct DetailsPace {
-    /// Of how many pipelines was told last.
+    /// The number of pipelines in the last detailed report.
     pub pipelines: usize,
     /// When details were last due.
     last: Option<Instant>,
 }
 
 impl DetailsPace {
-    /// May the one of this moment be brief? If not, the following ones may.
+    /// Returns whether this heartbeat may be brief. If not, restarts the interval.
     pub fn may_be_brief(&mut self, now: Instant) -> bool {
-        // Signs of life come a little sooner or later than they are due.
+        // Allow for heartbeat jitter.
         let is_recent = self.last.is_some_and(|last| now.saturating_duration_since(last) < DETAILS_INTERVAL * 9 / 10);
         let is_brief = is_recent && self.pipelines > FEW_PIPELINES;
         self.last = if is_brief { self.last } else { Some(now) };

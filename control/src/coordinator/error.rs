@@ -1,4 +1,4 @@
-//! The errors that only coordinators answer, and which status and code a refusal of the replicated state or of Raft gets.
+//! Coordinator-specific API errors, and the mapping from state machine and Raft errors to statuses and codes.
 
 use crate::api::error::ApiError;
 use crate::api::limits::RETRY_AFTER_S;
@@ -8,12 +8,12 @@ use crate::raft::{COMMAND_LIMIT_BYTES, SubmitError};
 use axum::http::StatusCode;
 
 impl ApiError {
-    /// The request is right in form and cannot be done.
+    /// The request is well-formed but cannot be performed.
     pub fn invalid(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "invalid_operation", message)
     }
 
-    /// A connector that is wrong.
+    /// An invalid connector.
     pub fn connector(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "connector_validation", message)
     }
@@ -28,7 +28,7 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "group_not_found", format!("there is no pipeline group {id}"))
     }
 
-    /// A worker that is being emptied gets nothing.
+    /// The worker is draining and accepts no pipelines.
     pub fn draining(name: &str) -> ApiError {
         let message = format!("worker {name} is being drained: choose another one");
         ApiError::new(StatusCode::CONFLICT, "worker_draining", message)
@@ -44,13 +44,13 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "migration_not_found", format!("there is no migration {id}"))
     }
 
-    /// Nobody can run anything.
+    /// No worker is ready.
     pub fn no_workers_available() -> ApiError {
         let message = "no worker is ready: start one, or deploy with ?wait_for_workers=true";
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no_workers_available", message).retry_after(RETRY_AFTER_S)
     }
 
-    /// The client wants the leader itself.
+    /// The request must be sent to the leader.
     pub fn not_leader(leader: Option<&str>) -> ApiError {
         let message = match leader {
             Some(address) => format!("this coordinator is not the leader; {address} is"),
@@ -59,7 +59,7 @@ impl ApiError {
         ApiError::new(StatusCode::MISDIRECTED_REQUEST, "not_leader", message)
     }
 
-    /// A worker did not do what it was asked on behalf of the client.
+    /// A request that was forwarded to a worker has failed.
     pub fn routing(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_GATEWAY, "routing_failed", message)
     }

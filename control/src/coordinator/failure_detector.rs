@@ -1,7 +1,7 @@
-//! The leader's failure detector: takes the liveness reports of all coordinators, and says which workers live.
+//! The leader's failure detector, which determines worker liveness from the reports of all coordinators.
 //!
-//! Shared by the route that takes reports and the loop that acts on them. Invariant: nothing of an earlier term is left when a new one
-//! begins.
+//! It is shared by the route that receives reports and the loop that acts on them. Invariant: all state is reset when a
+//! new term begins.
 
 use super::liveness_report::{ClusterHealth, HealthSweep, LivenessReport};
 use super::rates::Rates;
@@ -48,13 +48,12 @@ impl DetectorState {
 }
 
 impl FailureDetector {
-    /// One that has heard nothing.
     pub fn new(node: CoordinatorId, deadlines: Deadlines, now: Instant) -> FailureDetector {
         let inner = Mutex::new(DetectorState::new(0, deadlines, now));
         FailureDetector { node, deadlines, inner, heard: Notify::new() }
     }
 
-    /// This node leads in this term, if it is not an old one. What was heard in it so far stays.
+    /// Records that this node leads in `term`. The state is reset only if the term is newer.
     pub fn lead(&self, term: u64, now: Instant) {
         let mut inner = self.inner.lock();
         if term > inner.term {
@@ -62,7 +61,7 @@ impl FailureDetector {
         }
     }
 
-    /// A report has come in this term; gives what is seen with it.
+    /// Records a report received in `term`, and returns the resulting cluster health.
     pub fn hear(&self, report: LivenessReport, term: u64, now: Instant) -> ClusterHealth {
         self.lead(term, now);
         let mut inner = self.inner.lock();
@@ -85,12 +84,13 @@ impl FailureDetector {
         self.heard.notified().await;
     }
 
-    /// Returns the longest time between calls of [`FailureDetector::verdicts`] that is safely not taken for a pause of this process.
+    /// Returns the longest interval between calls of [`FailureDetector::verdicts`] that is not mistaken for a process
+    /// pause.
     pub fn longest_interval(&self) -> Duration {
         (self.deadlines.ping * 3 / 10).min(Duration::from_millis(300))
     }
 
-    /// What is known of every worker.
+    /// Returns the liveness of every worker.
     pub fn verdicts(&self, state: &ClusterState, now: Instant) -> BTreeMap<WorkerId, Liveness> {
         let mut inner = self.inner.lock();
         inner.liveness.tick(state, now);
@@ -102,18 +102,18 @@ impl FailureDetector {
         state.workers.keys().map(|id| (id.clone(), verdict(id))).collect()
     }
 
-    /// Overrides what the connections say about this process, for the current term.
+    /// Declares a process dead for the current term, regardless of its connections.
     pub fn declare_gone(&self, worker: WorkerId, instance: Uuid, why: String) {
         self.inner.lock().declared.insert(worker, (instance, why));
         self.heard.notify_one();
     }
 
-    /// Records per second that come into each pipeline.
+    /// Returns the input rate of each pipeline, in records per second.
     pub fn rates(&self, now: Instant) -> BTreeMap<PipelineKey, f64> {
         self.inner.lock().rates.per_second(now)
     }
 
-    /// Workers were looked after.
+    /// Records the result of a health sweep.
     pub fn swept(&self, sweep: HealthSweep) {
         self.inner.lock().sweep = sweep;
     }

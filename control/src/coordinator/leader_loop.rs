@@ -1,10 +1,11 @@
-//! What a coordinator does while it leads: compare the replicated state with what is observed, and submit the changes that follow.
+//! The leader's reconciliation loop: compares the replicated state with observations, and submits the resulting
+//! changes.
 //!
 //! ```text
 //!   state, reports, time ──> reconcile ──> changes, one after the other ──> consensus ──> state …
 //! ```
-//! Invariants: nothing is decided before this node has applied everything that earlier leaders decided; a change is decided by this
-//! node's own leadership of one term or not at all; there is never more than one change under way.
+//! Invariants: the loop starts only after this node has applied all entries of earlier leaders. A change is committed
+//! within this node's current term as leader or not at all. At most one change is in flight.
 
 use super::failure_detector::FailureDetector;
 use super::liveness_report::HealthSweep;
@@ -22,44 +23,42 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// Time between looks while a change or a verdict is pending, ms. Otherwise the liveness reports set the pace.
+/// The interval between passes while a change or verdict is pending. Otherwise, liveness reports trigger the passes.
 const TICK_MS: u64 = 50;
 
-/// Time for which changes of the state are gathered before they are looked at, ms.
+/// How long state changes are batched before a pass.
 const GATHER_MS: u64 = 2;
 
-/// Time for the read with which a leader begins, ms.
+/// The timeout of the read barrier at the start of a term.
 const BARRIER_MS: u64 = 1_000;
 
-/// Time after which something that failed is tried again, ms.
 const AGAIN_MS: u64 = 20;
 
-/// While neither the state nor a verdict changes, only time can make something due. That is looked for after a millisecond for each
-/// pipeline, and after so many at the most: a look goes through all of them.
+/// The maximum delay between full passes while the state and verdicts are unchanged, and only timeouts can become due.
+/// A pass visits every pipeline, so the delay is 1 ms per pipeline up to this limit.
 const CALM_MS: usize = 500;
 
-/// A look from which nothing followed.
+/// A pass that produced no changes.
 struct CalmPass {
     state: Arc<ClusterState>,
     workers: BTreeMap<WorkerId, Liveness>,
-    /// So long it stands for others that would see the same.
+    /// Passes with the same inputs are skipped until this time.
     until: Instant,
 }
 
-/// What the loop works with.
+/// The dependencies of the loop.
 #[derive(Clone)]
 pub struct LeaderLoop {
-    /// The replicated state, and who leads.
+    /// The replicated state and leadership.
     pub consensus: Arc<dyn ReplicatedState>,
-    /// What is seen.
     pub detector: Arc<FailureDetector>,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Draws ids for migrations.
+    /// Generates migration IDs.
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// Waits for a state in which something else was decided than checkpoints; `None`: there will be none.
+/// Waits for a state change other than a checkpoint commit. Returns `None` if consensus has shut down.
 async fn decided(states: &mut watch::Receiver<Arc<ClusterState>>, known: &ClusterState) -> Option<()> {
     loop {
         states.changed().await.ok()?;
@@ -70,7 +69,7 @@ async fn decided(states: &mut watch::Receiver<Arc<ClusterState>>, known: &Cluste
 }
 
 impl LeaderLoop {
-    /// Runs until consensus is gone.
+    /// Runs until consensus shuts down.
     pub async fn run(&self) {
         let mut leading = self.consensus.watch_leader();
         loop {
@@ -111,7 +110,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Looks once, and has done what follows. `calm`: the last look, if nothing followed from it.
+    /// Runs one reconciliation pass and commits its changes. `idle` holds the last pass if it changed nothing.
     ///
     /// Returns whether there was nothing to change and every worker has a verdict.
     async fn pass(&self, state: &Arc<ClusterState>, term: u64, calm: &mut Option<CalmPass>) -> bool {
@@ -149,7 +148,7 @@ impl LeaderLoop {
         is_settled
     }
 
-    /// Has a change decided, at this node and now; false if it was not.
+    /// Commits a change on this node without waiting for a leader. Returns whether it succeeded.
     async fn decide(&self, change: Change) -> bool {
         tell(&change);
         match self.consensus.submit(change, Duration::ZERO).await {
@@ -172,7 +171,6 @@ impl LeaderLoop {
     }
 }
 
-/// Tells people what is decided.
 fn tell(change: &Change) {
     match change {
         Change::WorkerStatus { worker, status, reason, moves, .. } => {

@@ -1,4 +1,4 @@
-//! The leader's loop over a consensus of one, with reports made by hand.
+//! Tests the leader loop with single-node consensus and synthetic reports.
 
 use super::*;
 use crate::coordinator::liveness_report::{ContactKind, LivenessReport, WorkerContact};
@@ -6,7 +6,7 @@ use crate::coordinator::testing::{CAPACITY, ConsensusOfOne, Counting, DEADLINES,
 use crate::model::ids::{Uuid, WorkerId};
 use crate::wire::{PROTOCOL, WorkerMetrics};
 
-/// A leader's loop, and what it works with. Time is simulated.
+/// A leader loop fixture on simulated time.
 struct LeaderBench {
     consensus: Arc<ConsensusOfOne>,
     detector: Arc<FailureDetector>,
@@ -14,7 +14,7 @@ struct LeaderBench {
 }
 
 impl LeaderBench {
-    /// With workers `w`, which has the pipeline, and `v`.
+    /// Creates the workers `v` and `w`, with the pipeline on `w`.
     async fn new() -> LeaderBench {
         let mut state = formed();
         state.workers.clear();
@@ -28,7 +28,7 @@ impl LeaderBench {
                 protocol: PROTOCOL,
                 capacity: CAPACITY,
             };
-            consensus.submit(change, Duration::ZERO).await.expect("it is decided");
+            consensus.submit(change, Duration::ZERO).await.expect("the change is committed");
         }
         let detector = Arc::new(FailureDetector::new(1, DEADLINES, Instant::now()));
         let leader_loop = LeaderLoop {
@@ -41,7 +41,7 @@ impl LeaderBench {
         LeaderBench { consensus, detector, reports: 0 }
     }
 
-    /// These workers are heard, for so long.
+    /// Reports these workers as alive for `ms`.
     async fn pass(&mut self, ms: u64, names: &[&str], term: u64) {
         for _ in 0..ms.div_ceil(100) {
             let contacts = names.iter().map(|name| WorkerContact {
@@ -65,7 +65,7 @@ impl LeaderBench {
         }
     }
 
-    /// Where the pipeline is, and its epoch.
+    /// Returns the pipeline's worker and epoch.
     fn placed(&self) -> Option<(String, u64)> {
         let state = self.consensus.watch().borrow().clone();
         let placement = state.groups[&key().group].pipelines[&key()].placement.as_ref()?;
@@ -83,7 +83,7 @@ async fn what_ran_on_a_worker_that_is_gone_runs_elsewhere() {
     bench.pass(2_000, &["v", "w"], 1).await;
     assert_eq!(bench.placed(), Some(("w".into(), 3)));
     bench.pass(100, &["v"], 1).await;
-    assert_eq!(bench.placed(), Some(("v".into(), 4)), "its socket ended, so at once");
+    assert_eq!(bench.placed(), Some(("v".into(), 4)), "a closed socket fails over immediately");
     assert_eq!(bench.status("w"), WorkerStatus::Unhealthy);
     bench.pass(100, &["v", "w"], 1).await;
     assert_eq!(bench.status("w"), WorkerStatus::Ready, "it is back");

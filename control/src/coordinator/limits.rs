@@ -1,62 +1,62 @@
-//! How much a coordinator takes beside what all servers limit (`api/limits.rs`), and how long it waits.
+//! Coordinator-specific limits and timeouts. Those of all servers are in `api/limits.rs`.
 
 use crate::api::limits::{PROGRAM_BYTES, check_name};
 use crate::model::spec::GroupSpec;
 use axum::http::Uri;
 use std::time::Duration;
 
-/// Events of a batch.
+/// The maximum number of events per batch.
 pub const BATCH_EVENTS: usize = 200_000;
 
-/// Bytes of the events of one call to a worker.
+/// The maximum size of the events in one request to a worker.
 pub const BATCH_CALL_BYTES: usize = 4 << 20;
 
-/// Errors of a batch that are told.
+/// The maximum number of errors reported per batch.
 pub const BATCH_ERRORS: usize = 100;
 
-/// Pipelines of a group.
+/// The maximum number of pipelines per group.
 pub const GROUP_PIPELINES: usize = 256;
 
-/// Routes of a group.
+/// The maximum number of routes per group.
 pub const GROUP_ROUTES: usize = 1024;
 
-/// Replicas of a pipeline.
+/// The maximum number of replicas per pipeline.
 pub const REPLICAS: u16 = 64;
 
-/// Bytes of an address, a key, a description or the value of a parameter.
+/// The maximum size of an address, key, description or parameter value.
 pub const TEXT_BYTES: usize = 4096;
 
-/// Parameters of a connector.
+/// The maximum number of parameters per connector.
 pub const CONNECTOR_PARAMS: usize = 64;
 
-/// Connectors of a cluster.
+/// The maximum number of connectors per cluster.
 pub const CONNECTORS: usize = 10_000;
 
-/// Groups of a cluster.
+/// The maximum number of groups per cluster.
 pub const GROUPS: usize = 10_000;
 
-/// How long a change waits for a leader and its decision.
+/// How long a write waits for a leader and the commit.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a read waits for the leader before it is answered from what this coordinator knows.
+/// How long a read waits for the leader before it falls back to the local state.
 pub const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a deployment waits for its placements.
 pub const DEPLOY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a worker may take to answer a request that is handed on to it.
+/// The timeout of a request that is forwarded to a worker.
 pub const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long requests under way may take when a coordinator ends.
+/// The grace period for in-flight requests at shutdown.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a drain waits if nobody says.
+/// The default drain timeout.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a drain waits at the most, s.
+/// The maximum drain timeout.
 pub const DRAIN_TIMEOUT_MAX_S: u64 = 600;
 
-/// What is wrong with a text.
+/// Validates the length of a string.
 pub fn check_text(what: &str, text: &str) -> Result<(), String> {
     if text.len() > TEXT_BYTES {
         return Err(format!("{what} has {} bytes; the limit is {TEXT_BYTES}", text.len()));
@@ -64,7 +64,7 @@ pub fn check_text(what: &str, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// What is wrong with the address of a worker: a URL, or its host and port alone.
+/// Validates a worker address, which is a URL or `host:port`.
 pub fn check_address(address: &str) -> Result<(), String> {
     check_text("the address", address)?;
     let fits = |uri: Uri| {
@@ -77,7 +77,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
     if address.parse().is_ok_and(fits) { Ok(()) } else { Err("the address must have the form http://host:port".into()) }
 }
 
-/// What is wrong with a group before its programs are looked at.
+/// Validates a group without compiling its programs.
 pub fn check_group(spec: &GroupSpec) -> Result<(), String> {
     check_name("the group", &spec.name)?;
     let count = spec.pipelines.len();

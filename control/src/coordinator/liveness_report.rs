@@ -1,6 +1,6 @@
-//! What is known of workers and not replicated: the report of each coordinator to the leader, and the leader's view of all reports.
+//! Unreplicated worker health: each coordinator's report to the leader, and the leader's combined view.
 //!
-//! Data only. Coordinators of different versions send it to each other as JSON, so the names of its fields there stay.
+//! Coordinators of different versions exchange these types as JSON, so the serialized field names must not change.
 
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
 use crate::model::state::{WorkerRecord, WorkerStatus};
@@ -8,32 +8,31 @@ use crate::wire::WorkerMetrics;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a worker keeps in touch.
+/// The channel over which a worker reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContactKind {
-    /// A socket of our own protocol.
+    /// An agent protocol WebSocket.
     Agent,
-    /// A socket of heartbeat frames.
+    /// A heartbeat WebSocket.
     Frames,
     /// Heartbeats over REST.
     Rest,
 }
 
-/// A worker as one coordinator sees it on one line.
+/// One coordinator's view of a worker on one channel.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerContact {
     pub worker: WorkerId,
-    /// Its process; `None`: it does not say, the one that is registered is taken for it.
+    /// The instance ID. With `None`, the registered instance is assumed.
     pub instance: Option<Uuid>,
-    /// How it keeps in touch.
     #[serde(rename = "line")]
     pub kind: ContactKind,
-    /// Since it was heard, ms.
+    /// The time since the last message.
     pub age_ms: u64,
-    /// Was it not heard for its deadline?
+    /// Whether the worker has missed its deadline.
     pub silent: bool,
-    /// What it last said that it does.
+    /// The last reported metrics.
     pub metrics: WorkerMetrics,
 }
 
@@ -41,13 +40,14 @@ pub struct WorkerContact {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LivenessReport {
     pub node: CoordinatorId,
-    /// Random, drawn when its process started: sockets of an earlier one did not end, their coordinator did.
+    /// A random ID of the coordinator process. A change means that the coordinator restarted, not that its workers
+    /// disconnected.
     pub boot: u64,
-    /// Grows with every report of a process; an older one that comes late is dropped.
+    /// A per-process sequence number. Out-of-order reports are dropped.
     pub number: u64,
     #[serde(rename = "sights")]
     pub contacts: Vec<WorkerContact>,
-    /// Does it leave out what each pipeline does? Then the answer is to do the same.
+    /// Whether per-pipeline metrics are omitted. If so, the response omits them too.
     #[serde(default)]
     pub is_brief: bool,
 }
@@ -55,36 +55,33 @@ pub struct LivenessReport {
 /// A worker as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerHealth {
-    /// Its process.
     pub instance: Option<Uuid>,
-    /// The coordinator that heard it last.
+    /// The coordinator that last received a message from it.
     pub home: CoordinatorId,
-    /// How it keeps in touch.
     #[serde(rename = "line")]
     pub kind: ContactKind,
-    /// Since it was heard, ms.
+    /// The time since the last message.
     pub age_ms: u64,
-    /// Was it not heard for its deadline?
+    /// Whether the worker has missed its deadline.
     pub silent: bool,
-    /// What it last said that it does.
+    /// The last reported metrics.
     pub metrics: WorkerMetrics,
 }
 
-/// Everything that the leader sees.
+/// The leader's view of all workers and coordinators.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterHealth {
-    /// The leader that made it; `None`: no leader has answered so far.
+    /// The leader that built this view, or `None` if no leader has responded yet.
     pub leader: Option<CoordinatorId>,
-    /// By worker.
     pub workers: BTreeMap<WorkerId, WorkerHealth>,
-    /// Processes that hold a socket of our own protocol, whether they are heard or not.
+    /// The instances with an open agent socket, including silent ones.
     #[serde(default)]
     pub connected: BTreeSet<(WorkerId, Uuid)>,
-    /// By coordinator, since its report came, ms.
+    /// The age of each coordinator's last report, in ms.
     pub coordinators: BTreeMap<CoordinatorId, u64>,
-    /// What was found when workers were last looked after.
+    /// The result of the last health sweep.
     pub sweep: HealthSweep,
-    /// Does that leader understand brief reports? Earlier versions do not.
+    /// Whether the leader supports brief reports. Earlier versions do not.
     #[serde(default)]
     pub takes_brief: bool,
 }
@@ -97,12 +94,12 @@ impl ClusterHealth {
     }
 }
 
-/// Outcome of looking after the workers.
+/// The result of a liveness check of all workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthSweep {
-    /// Workers that were looked at.
+    /// The number of workers checked.
     pub checked: usize,
-    /// Those found gone that were not known to be.
+    /// The number of workers newly found dead.
     pub lost: usize,
     /// How long it took, µs.
     pub took_us: u64,

@@ -1,7 +1,7 @@
-//! Sends this coordinator's liveness report to the leader, and takes the leader's view of all workers back.
+//! Sends this coordinator's liveness report to the leader, and receives the leader's view of all workers.
 //!
-//! One request at a time: when a socket opens, closes, falls silent or comes back, and every interval besides. Invariant: a report goes
-//! to the leader that is known when it is made; one that leads no more is not waited for.
+//! Reports are sent one at a time, periodically and whenever a socket opens, closes, falls silent or recovers.
+//! Invariant: a report goes to the currently known leader, and is abandoned if leadership changes.
 
 use super::details_pace::DetailsPace;
 use super::failure_detector::FailureDetector;
@@ -30,34 +30,31 @@ pub const REPORT_PATH: &str = "/internal/digest";
 /// Time between reports, ms.
 pub const REPORT_MS: u64 = 250;
 
-/// Time for one post, ms.
+/// The request timeout.
 const POST_MS: u64 = 500;
 
-/// Time after which a post that failed is tried again, ms.
 const AGAIN_MS: u64 = 50;
 
-/// Bytes of a report at the most.
+/// The maximum size of a report.
 const BODY_LIMIT_BYTES: usize = 16 << 20;
 
-/// Says whether a caller is a coordinator of this cluster.
+/// Returns whether a caller is a coordinator of this cluster.
 pub type PeerCheck = Arc<dyn Fn(Option<&str>) -> bool + Send + Sync>;
 
-/// What posting and taking reports needs.
+/// Sends and receives liveness reports.
 #[derive(Clone)]
 pub struct LivenessReporter {
     /// This coordinator.
     pub node: CoordinatorId,
-    /// Its sockets.
     pub gateway: Arc<WorkerGateway>,
-    /// Where they go when it leads.
+    /// Receives the reports while this node leads.
     pub detector: Arc<FailureDetector>,
-    /// Says who leads, and where that is.
+    /// Provides the leader and its URL.
     pub consensus: Arc<dyn ReplicatedState>,
-    /// Carries them.
     pub http: HttpClient,
-    /// Proof towards other coordinators.
+    /// The key sent to other coordinators.
     pub key: Option<Secret>,
-    /// Proof of others.
+    /// Authenticates other coordinators.
     pub is_peer: PeerCheck,
 }
 
@@ -103,7 +100,7 @@ impl LivenessReporter {
         }
     }
 
-    /// Tells the leader; false if it was not told.
+    /// Sends a report to the leader. Returns whether it was delivered.
     async fn post(&self, leading: &Leadership, details: &mut DetailsPace) -> bool {
         let Some(leader) = leading.leader else { return false };
         let now = Instant::now();

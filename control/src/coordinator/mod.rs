@@ -1,12 +1,13 @@
-//! A coordinator: a member of the control plane. It answers REST calls, holds the sockets of workers, and decides while it leads.
+//! The coordinator, a member of the control plane. It serves the REST API, holds worker connections, and reconciles the
+//! cluster while it is the leader.
 //!
 //! ```text
 //!   clients ── REST ─────> http ────┬──> raft ──> ClusterState ──> leader_loop (on the leader)
 //!   workers ── sockets ──> gateway ─┘                                ^
-//!                             │                                      │ which workers live
+//!                             │                                      │ worker liveness
 //!                             └── liveness reports to the leader ──> failure_detector
 //! ```
-//! Other parts of the program start one ([`Coordinator::start`]) and know nothing of its inside.
+//! Other modules only start a coordinator ([`Coordinator::start`]) and do not depend on its internals.
 
 mod details_pace;
 mod error;

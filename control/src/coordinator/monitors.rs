@@ -1,6 +1,6 @@
-//! What the REST interface reads of the other parts of a coordinator: the state of consensus, and the health of workers.
+//! The interfaces through which the REST API reads consensus status and worker health.
 //!
-//! Both are traits, so that the interface can be tested without a network and without time.
+//! Both are traits, so that the API can be tested without a network or clock.
 
 use super::gateway::WorkerGateway;
 use super::liveness_report::ClusterHealth;
@@ -10,12 +10,12 @@ use crate::raft::{Consensus, RaftMetrics};
 use crate::wire::WorkerMetrics;
 use std::sync::Arc;
 
-/// The replicated state, and how those who agree on it are doing.
+/// The replicated state and the status of Raft.
 pub trait ConsensusMonitor: ReplicatedState {
-    /// How Raft is doing at this coordinator.
+    /// Returns the local Raft metrics.
     fn raft_metrics(&self) -> RaftMetrics;
 
-    /// Why this coordinator takes part no more, if it had to give up.
+    /// Returns the fatal error that stopped this coordinator's Raft node, if any.
     fn given_up(&self) -> Option<String>;
 }
 
@@ -29,15 +29,15 @@ impl ConsensusMonitor for Consensus {
     }
 }
 
-/// What is seen of workers.
+/// Provides worker health.
 pub trait WorkerMonitor: Send + Sync {
-    /// What the leader sees, as this coordinator knows it.
+    /// Returns this coordinator's copy of the leader's view.
     fn health(&self) -> Arc<ClusterHealth>;
 
-    /// Live sockets of workers at this very coordinator.
+    /// Returns the number of live worker sockets on this coordinator.
     fn live_sockets(&self) -> usize;
 
-    /// A heartbeat, or a registration, has come over REST.
+    /// Records a heartbeat or registration received over REST.
     fn heartbeat(&self, worker: &WorkerId, metrics: WorkerMetrics);
 }
 

@@ -1,6 +1,7 @@
-//! How many records come into pipelines, from the counters that workers send.
+//! Computes pipeline input rates from the counters that workers report.
 //!
-//! Time is an argument. Invariant: a rate covers at least [`SPAN_S`]; a counter that went back belongs to a new placement and starts anew.
+//! Time is an argument. Invariant: a rate covers at least [`SPAN_S`]. A counter that decreases belongs to a new
+//! placement, and restarts the measurement.
 
 use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::wire::PipelineMetrics;
@@ -8,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time over which records are counted at least, s.
+/// The minimum measurement interval.
 const SPAN_S: u64 = 1;
 
-/// Time after which a pipeline that nobody speaks of is forgotten, s.
+/// The time after which an unreported pipeline is evicted.
 const MEMORY_S: u64 = 10;
 
 /// The load of each pipeline, in records per second.
@@ -25,14 +26,14 @@ struct Sample {
     epoch: EpochNumber,
     events: u64,
     since: Instant,
-    /// The same by the clock of the worker, if that says it: what is heard may have been counted a second before.
+    /// The start by the worker's clock, if reported. A counter may be sampled a second before it is received.
     counted_ms: u64,
     heard: Instant,
     per_second: f64,
 }
 
 impl Rates {
-    /// A worker has said what its pipelines do.
+    /// Records the counters from a worker's report.
     pub fn hear(&mut self, pipelines: &[PipelineMetrics], now: Instant) {
         for it in pipelines {
             let first = Sample {
@@ -59,7 +60,7 @@ impl Rates {
         }
     }
 
-    /// Records per second, of all that were heard of lately.
+    /// Returns the records per second of all recently reported pipelines.
     pub fn per_second(&mut self, now: Instant) -> BTreeMap<PipelineKey, f64> {
         let memory = Duration::from_secs(MEMORY_S);
         self.samples.retain(|_, sample| now.saturating_duration_since(sample.heard) < memory);

@@ -1,7 +1,7 @@
-//! Consensus as the gateway and the leader's loop see it, so that both can be tested without Raft.
+//! The consensus interface of the gateway and the leader loop, so that both can be tested without Raft.
 //!
-//! Invariants of every implementation: changes are applied in one order everywhere; [`ReplicatedState::read`] is linearizable: it gives
-//! a state that is not older than anything that was decided before the call.
+//! Invariants of every implementation: changes are applied in the same order everywhere. [`ReplicatedState::read`] is
+//! linearizable: its result includes everything committed before the call.
 
 use crate::model::command::{Change, CommandOutcome};
 use crate::model::state::ClusterState;
@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The state that all coordinators agree on, and the way to change it.
+/// Read and write access to the replicated cluster state.
 pub trait ReplicatedState: Send + Sync {
-    /// The newest state here, and a sign of every change.
+    /// Subscribes to the local state.
     fn watch(&self) -> watch::Receiver<Arc<ClusterState>>;
-    /// Who leads, and a sign of every change.
+    /// Subscribes to leadership changes.
     fn watch_leader(&self) -> watch::Receiver<Leadership>;
-    /// Has a change decided, by whoever leads.
+    /// Commits a change through the leader.
     fn submit(&self, change: Change, patience: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>>;
-    /// A state that holds everything decided before this call; `None`: nobody could tell in time.
+    /// Performs a linearizable read. Returns `None` on timeout.
     fn read(&self, patience: Duration) -> Pending<'static, Option<Arc<ClusterState>>>;
-    /// Was a majority heard within this time?
+    /// Returns whether a quorum has responded within `limit`.
     fn has_quorum_within(&self, limit: Duration) -> bool;
 }
 

@@ -1,12 +1,12 @@
-//! Whether a worker is heard on one socket, or over its heartbeats, as the coordinator that holds it sees it.
+//! Tracks a worker's liveness on one socket, or from its REST heartbeats.
 //!
-//! Time is an argument. Invariants: a worker is silent when nothing was heard of it for a whole deadline in which this process itself was
-//! awake; once it is silent, only what is heard from then on brings it back.
+//! Time is an argument. Invariants: a worker is silent if nothing was received for a full deadline during which this
+//! process was not paused. Only a new message ends the silence.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// When a worker was last heard on one socket, and whether it counts as silent.
+/// The time of a worker's last message, and whether it counts as silent.
 #[derive(Clone, Debug)]
 pub struct SessionLiveness {
     deadline: Duration,
@@ -16,19 +16,19 @@ pub struct SessionLiveness {
 }
 
 impl SessionLiveness {
-    /// Something was heard for the first time.
+    /// Starts tracking at the first message.
     pub fn new(deadline: Duration, now: Instant) -> SessionLiveness {
         SessionLiveness { deadline, heard: now, ticked: now, silent: false }
     }
 
-    /// Something was heard. True if that ended a silence.
+    /// Records a message. Returns whether it ended a silence.
     pub fn heard(&mut self, now: Instant) -> bool {
         self.heard = now;
         std::mem::take(&mut self.silent)
     }
 
-    /// To be called much more often than half a deadline. True if the silence begins with this call. A longer gap between two
-    /// calls means that this process was held: what was sent meanwhile may not have been read, so the deadline begins anew.
+    /// Returns whether the worker became silent in this call. Must be called much more often than every half deadline.
+    /// A longer gap means that this process was paused and may have unread messages, so the deadline restarts.
     pub fn tick(&mut self, now: Instant) -> bool {
         let gap = now.saturating_duration_since(self.ticked);
         self.ticked = now;
@@ -47,12 +47,12 @@ impl SessionLiveness {
         (!self.silent).then(|| self.heard + self.deadline + Duration::from_millis(1))
     }
 
-    /// Was nothing heard for a deadline?
+    /// Returns whether the worker has missed its deadline.
     pub fn is_silent(&self) -> bool {
         self.silent
     }
 
-    /// Time since something was heard.
+    /// Returns the time since the last message.
     pub fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.heard)
     }
@@ -68,7 +68,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Ticks every 50 ms and gives the ticks at which a silence began.
+    /// Ticks every 50 ms and returns the times at which a silence began.
     fn ticks(liveness: &mut SessionLiveness, start: Instant, range: std::ops::Range<u64>) -> Vec<u64> {
         range.step_by(50).filter(|at| liveness.tick(start + ms(*at))).collect()
     }
@@ -108,6 +108,6 @@ mod tests {
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert_eq!(ticks(&mut liveness, start, 0..500), [0u64; 0]);
         assert!(!liveness.tick(start + ms(10_000)), "held for 9.5 s");
-        assert_eq!(ticks(&mut liveness, start, 10_050..13_000), [11_050], "one deadline from when it went on");
+        assert_eq!(ticks(&mut liveness, start, 10_050..13_000), [11_050], "one deadline after resuming");
     }
 }

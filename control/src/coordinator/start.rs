@@ -1,6 +1,6 @@
-//! Puts a coordinator together, and takes it apart.
+//! Coordinator startup and shutdown.
 //!
-//! Invariant: its address is listened on before it takes part in consensus, because the others answer there.
+//! Invariant: the listener is bound before the node joins consensus, because its peers connect to it.
 
 use super::failure_detector::FailureDetector;
 use super::gateway::{GatewayConfig, GatewayParts, WorkerGateway};
@@ -35,47 +35,44 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// What a coordinator is to be.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
-    /// Where it listens, `host:port`.
+    /// The listen address, `host:port`.
     pub listen: String,
-    /// Its number.
+    /// The Raft node ID.
     pub node: CoordinatorId,
-    /// By number, where all coordinators are (`http://host:port`), this one included; none: a cluster of one.
+    /// The URLs of all coordinators by ID, including this one. Empty for a single-node cluster.
     pub peers: BTreeMap<CoordinatorId, String>,
     /// Runs the trials of the editor.
     pub trials: Option<Arc<dyn TrialRunner>>,
-    /// Who may do what.
     pub keys: ApiKeys,
-    /// Changes per second from one address; 0: no limit.
+    /// The maximum writes per second per address. 0 disables the limit.
     pub rate_limit: u32,
-    /// Whose pages may call: origins, or `*`.
+    /// The allowed CORS origins, or `*`.
     pub cors_origins: Vec<String>,
-    /// Between pings to workers.
+    /// The interval between pings to workers.
     pub ping_interval: Duration,
-    /// Silence after which a worker that answers pings is gone.
+    /// The silence after which a pinged worker is considered dead.
     pub ping_deadline: Duration,
-    /// Between heartbeats of workers that send some.
+    /// The interval for workers that send heartbeats.
     pub heartbeat_interval: Duration,
-    /// Silence after which such a worker is gone.
+    /// The silence after which such a worker is considered dead.
     pub heartbeat_timeout: Duration,
-    /// When consensus acts.
+    /// The Raft timeouts.
     pub timings: Timings,
-    /// How it writes to its disk.
+    /// How Raft writes are flushed to disk.
     pub flush: Flush,
-    /// What is known of connectors.
     pub connector_rules: ConnectorRules,
     pub scaling: ScalingOptions,
 }
 
 impl CoordinatorConfig {
-    /// Whose pages may call.
+    /// Returns the origins that may call the API.
     pub fn origins(&self) -> PageOrigins {
         PageOrigins { allowed: self.cors_origins.clone(), advertised: self.peers.get(&self.node).cloned() }
     }
 
-    /// A cluster of one with the usual times, open to everybody.
+    /// Returns a single-node configuration with default timeouts and no authentication.
     pub fn alone(listen: &str) -> CoordinatorConfig {
         CoordinatorConfig {
             listen: listen.into(),
@@ -101,22 +98,18 @@ impl CoordinatorConfig {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Its address cannot be listened on.
+    /// The listen address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
-    Listen {
-        address: String,
-        /// What the system says.
-        source: io::Error,
-    },
+    Listen { address: String, source: io::Error },
     /// There are keys and none of them has the role admin.
     #[error("no key has the role admin, which coordinators need to authenticate to each other: add one")]
     NoAdminKey,
-    /// A time is zero, or a silence shorter than what it is to be broken by.
+    /// An interval is zero, or its deadline is not longer than it.
     #[error("{deadline} must be longer than {interval}")]
     Times {
-        /// The silence.
+        /// The name of the deadline option.
         deadline: &'static str,
-        /// What breaks it.
+        /// The name of the interval option.
         interval: &'static str,
     },
     /// Consensus cannot start.
@@ -134,17 +127,17 @@ pub struct Coordinator {
     address: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
-    /// Loops that end with it.
+    /// Background tasks that are aborted at shutdown.
     loops: Vec<JoinHandle<()>>,
 }
 
 impl Coordinator {
-    /// Starts one with what is on its disk. It serves when this returns; whether it is ready says `/ready`.
+    /// Starts a coordinator from its persisted state. It is serving when this returns; `/ready` reports readiness.
     pub async fn start(config: CoordinatorConfig, seams: Seams) -> Result<Coordinator, StartError> {
         Coordinator::start_with(config, seams, |rest| rest).await
     }
 
-    /// The same; it serves what `around` makes of its REST interface.
+    /// Like `start`, but wraps the REST router with `around`.
     pub async fn start_with(
         config: CoordinatorConfig,
         seams: Seams,
@@ -226,12 +219,12 @@ impl Coordinator {
         Ok(Coordinator { consensus, gateway, overview, detector, rest, address, stop, serving, loops })
     }
 
-    /// Where it listens, `host:port`.
+    /// Returns the listen address, `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its part in what all agree on.
+    /// Returns the local Raft node.
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
     }
@@ -250,15 +243,15 @@ impl Coordinator {
         self.detector.declare_gone(worker, instance, why);
     }
 
-    /// Waits until it can take part no more, because its disk has failed; gives the reason. Only a restart helps.
+    /// Waits until a disk failure stops the Raft node, and returns the error. Recovery requires a restart.
     pub async fn until_given_up(&self) -> String {
         self.consensus.until_given_up().await
     }
 
-    /// Sends its workers elsewhere, hands the lead over, answers what was asked already, and ends.
+    /// Disconnects workers, transfers leadership, completes in-flight requests, and stops.
     pub async fn shutdown(self) {
         self.gateway.close();
-        // The others answer over its own address while the lead goes to one of them.
+        // Keep serving during the leadership transfer, because peers still connect to this address.
         self.consensus.shutdown().await;
         self.stop.send_replace(true);
         if let Err(error) = self.serving.await {
@@ -266,7 +259,7 @@ impl Coordinator {
         }
         for task in self.loops {
             task.abort();
-            // Its part of the disk is given back before this returns.
+            // Wait for the task to release its disk handle.
             _ = task.await;
         }
     }

@@ -1,4 +1,4 @@
-//! Whole coordinators on real sockets and folders.
+//! Tests complete coordinators with real sockets and directories.
 
 use super::*;
 use crate::http_client::HttpResponse;
@@ -11,10 +11,9 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// How long anything may take.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A folder that is removed with its value.
+/// A temporary directory that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -45,7 +44,7 @@ impl Client {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.key.map(|key| ("x-api-key", key)));
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
-        self.http.request(&self.url, method, path, &headers, body, PATIENCE).await.expect("it answers")
+        self.http.request(&self.url, method, path, &headers, body, PATIENCE).await.expect("the request succeeds")
     }
 
     async fn get(&self, path: &str) -> (u16, Value) {
@@ -68,7 +67,7 @@ impl Client {
 }
 
 async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
-    // Tasks of one that has just ended may hold the folder for a moment.
+    // The tasks of a coordinator that has just stopped may briefly hold the directory lock.
     let deadline = Instant::now() + PATIENCE;
     let seams = loop {
         match seams(&folder.0) {
@@ -135,8 +134,8 @@ async fn every_one_of_three_does_everything() {
         let config = CoordinatorConfig {
             node: place as CoordinatorId + 1,
             peers: peers.clone(),
-            keys: ApiKeys::none().with_admin("a").expect("it is a key"),
-            // On a busy machine, too, nobody else is to lead while something is written.
+            keys: ApiKeys::none().with_admin("a").expect("a valid key"),
+            // Long election timeouts avoid a leader change during a write, even on a busy host.
             timings: Timings { election_min_ms: 1_000, election_max_ms: 2_000, ..Timings::default() },
             ..CoordinatorConfig::alone(&ports[place].to_string())
         };
@@ -154,11 +153,11 @@ async fn every_one_of_three_does_everything() {
         }
     }
     assert_eq!(Client::of(running[0].address(), None).get("/api/v1/cluster/connectors").await.0, 401);
-    let leader = running.iter().position(|it| it.consensus().leadership().is_self).expect("somebody leads");
+    let leader = running.iter().position(|it| it.consensus().leadership().is_self).expect("there is a leader");
     running.remove(leader).shutdown().await;
     for (place, client) in clients.iter().enumerate().filter(|(place, _)| *place != leader) {
         client.until_ready().await;
-        assert_eq!(client.connect(&format!("d{place}")).await, 201, "the others go on");
+        assert_eq!(client.connect(&format!("d{place}")).await, 201, "the remaining nodes accept writes");
     }
     let last = running.pop().expect("two are left");
     running.pop().expect("one more").shutdown().await;
@@ -166,10 +165,10 @@ async fn every_one_of_three_does_everything() {
     let start = Instant::now();
     let (status, health) = client.get("/health").await;
     assert_eq!((status, &health["role"]), (200, &json!("coordinator")));
-    assert!(start.elapsed() < Duration::from_secs(10), "health waits for nobody");
+    assert!(start.elapsed() < Duration::from_secs(10), "health does not block");
     assert_eq!(client.get("/ready").await.0, 503, "one of three cannot write");
     assert_eq!(client.connect("e").await, 503);
-    assert_eq!(client.get("/api/v1/cluster/connectors").await.1["total"], 5, "it knows what it knew");
+    assert_eq!(client.get("/api/v1/cluster/connectors").await.1["total"], 5, "stale reads still work");
     last.shutdown().await;
 }
 
@@ -181,7 +180,7 @@ async fn what_is_no_http_harms_nobody() {
     let head = "a".repeat(1 << 20);
     for garbage in [&b"\x16\x03\x01\x02\x00"[..], b"GET\r\n\r\n", b"\0\0\0\0\r\n\r\n", head.as_bytes()] {
         let mut stream = TcpStream::connect(coordinator.address()).await.expect("it listens");
-        // It may have been cut off before everything was sent.
+        // The server may disconnect before the write completes.
         _ = stream.write_all(garbage).await;
         _ = stream.shutdown().await;
         let mut answer = Vec::new();
@@ -197,12 +196,12 @@ async fn what_is_no_http_harms_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_body_is_waited_for_without_the_key() {
     let folder = Folder::new();
-    let keys = ApiKeys::none().with_admin("a").expect("it is a key");
+    let keys = ApiKeys::none().with_admin("a").expect("a valid key");
     let coordinator = start(&CoordinatorConfig { keys, ..CoordinatorConfig::alone("127.0.0.1:0") }, &folder).await;
     let document = crate::coordinator::http::openapi();
     let paths = document["paths"].as_object().expect("a document has paths");
     let of_path = |(path, calls): (&String, &Value)| {
-        let calls = calls.as_object().expect("a path has calls").clone().into_iter();
+        let calls = calls.as_object().expect("a path has operations").clone().into_iter();
         let keyed = calls.filter(|(_, call)| call["x-rarog-role"].is_string());
         keyed.map(|(method, _)| (method.to_uppercase(), path.replace(['{', '}'], ""))).collect::<Vec<_>>()
     };
@@ -211,10 +210,10 @@ async fn no_body_is_waited_for_without_the_key() {
     for (method, path) in paths.iter().flat_map(of_path).chain(calls) {
         let mut stream = TcpStream::connect(coordinator.address()).await.expect("it listens");
         let head = "host: here\r\ncontent-type: application/json\r\ncontent-length: 1000000\r\n\r\n";
-        stream.write_all(format!("{method} {path} HTTP/1.1\r\n{head}").as_bytes()).await.expect("it is taken");
+        stream.write_all(format!("{method} {path} HTTP/1.1\r\n{head}").as_bytes()).await.expect("the write succeeds");
         let mut status = [0; 12];
         let answer = tokio::time::timeout(PATIENCE, stream.read_exact(&mut status)).await;
-        answer.unwrap_or_else(|_| panic!("{method} {path} waits for the body")).expect("it answers");
+        answer.unwrap_or_else(|_| panic!("{method} {path} waits for the body")).expect("the request succeeds");
         assert_eq!(&status, b"HTTP/1.1 401", "{method} {path}");
     }
     coordinator.shutdown().await;
@@ -222,7 +221,7 @@ async fn no_body_is_waited_for_without_the_key() {
 
 #[tokio::test]
 async fn what_cannot_work_is_refused_at_the_start() {
-    let viewer = ApiKeys::none().with_json(r#"{"keys":[{"key":"k","role":"viewer"}]}"#).expect("it is right");
+    let viewer = ApiKeys::none().with_json(r#"{"keys":[{"key":"k","role":"viewer"}]}"#).expect("the input is valid");
     let alone = || CoordinatorConfig::alone("127.0.0.1:0");
     let taken = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let taken = taken.local_addr().map(|address| (taken, address.to_string())).expect("it is bound");
@@ -246,7 +245,7 @@ async fn health_does_not_wait_for_a_compiler() {
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let address = coordinator.address().to_owned();
     Client::of(&address, None).until_ready().await;
-    // More than there are threads, each almost as long as a body may be.
+    // More requests than threads, each close to the body size limit.
     let program: String = (0..40_000).map(|at| format!("let a{at} = {at} + 1\n")).collect();
     let compiling: Vec<_> = (0..4)
         .map(|_| {
@@ -259,10 +258,10 @@ async fn health_does_not_wait_for_a_compiler() {
     let mut asked = 0;
     while !compiling.iter().any(|task| task.is_finished()) {
         let answer = tokio::time::timeout(PATIENCE, client.get("/health")).await;
-        assert_eq!(answer.expect("it answers").0, 200);
+        assert_eq!(answer.expect("the request succeeds").0, 200);
         asked += usize::from(!compiling.iter().any(|task| task.is_finished()));
     }
-    assert!(asked > 0, "it waits for nobody");
+    assert!(asked > 0, "health does not block");
     for task in compiling {
         assert_eq!(task.await.expect("no panic").as_u16(), 200);
     }
@@ -281,10 +280,10 @@ async fn web_pages_do_not_get_the_sockets_of_workers() {
                 "GET {path} HTTP/1.1\r\nhost: {address}\r\n{origin}connection: upgrade\r\nupgrade: websocket\r\n\
                  sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
             );
-            stream.write_all(request.as_bytes()).await.expect("it reads");
+            stream.write_all(request.as_bytes()).await.expect("the read succeeds");
             let mut answer = [0; 12];
             let read = tokio::time::timeout(PATIENCE, stream.read_exact(&mut answer)).await;
-            read.expect("it answers").expect("a whole status");
+            read.expect("the request succeeds").expect("a whole status");
             assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {status}"), "{path} {origin}");
         }
     }

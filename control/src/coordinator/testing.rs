@@ -1,4 +1,4 @@
-//! What tests of this module have in common: consensus of one, a state with placements, sockets of workers.
+//! Shared test fixtures: single-node consensus and a cluster state with a placement.
 
 use super::replicated_state::ReplicatedState;
 use super::worker_liveness::Deadlines;
@@ -16,14 +16,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Deadlines of tests: short, and long enough for a busy machine.
+/// Test deadlines: short, but long enough for a busy host.
 pub(super) const DEADLINES: Deadlines =
     Deadlines { ping: Duration::from_millis(600), heartbeat: Duration::from_millis(600) };
 
-/// The cluster of tests.
 pub(super) const CLUSTER: Uuid = Uuid::from_u128(77);
 
-/// Consensus that always agrees with itself, unless it was told to fail.
+/// A single-node consensus that commits immediately, unless configured to fail.
 pub(super) struct ConsensusOfOne {
     states: watch::Sender<Arc<ClusterState>>,
     leading: watch::Sender<Leadership>,
@@ -31,7 +30,7 @@ pub(super) struct ConsensusOfOne {
     has_leader: AtomicBool,
 }
 
-/// Node 1 leads, or node 2.
+/// Returns a leadership in which node 1 leads if `is_self`, and otherwise node 2.
 fn leads(term: u64, is_self: bool) -> Leadership {
     Leadership { term, leader: Some(if is_self { 1 } else { 2 }), url: None, is_self }
 }
@@ -46,7 +45,7 @@ impl ConsensusOfOne {
         })
     }
 
-    /// What was asked for so far.
+    /// Returns the changes submitted so far.
     pub(super) fn submitted(&self) -> Vec<Change> {
         self.submitted.lock().clone()
     }
@@ -61,12 +60,12 @@ impl ConsensusOfOne {
         });
     }
 
-    /// Another term begins.
+    /// Starts a new term.
     pub(super) fn set_term(&self, term: u64, is_self: bool) {
         self.leading.send_replace(leads(term, is_self));
     }
 
-    /// From now on there is a leader, or none.
+    /// Sets whether a leader is available.
     pub(super) fn set_leader(&self, has_leader: bool) {
         self.has_leader.store(has_leader, Ordering::SeqCst);
     }
@@ -106,10 +105,9 @@ impl ReplicatedState for ConsensusOfOne {
     }
 }
 
-/// The time of tests, Unix time, ms.
+/// The fixed Unix time of the tests.
 const NOW_MS: u64 = 1_000_000;
 
-/// A clock that stands still.
 pub(super) struct Still;
 
 impl Clock for Still {
@@ -118,7 +116,7 @@ impl Clock for Still {
     }
 }
 
-/// Numbers in order.
+/// An entropy source that counts up.
 #[derive(Default)]
 pub(super) struct Counting(AtomicU64);
 
@@ -179,5 +177,5 @@ pub(super) fn formed() -> ClusterState {
     state
 }
 
-/// What workers of tests can carry.
+/// The capacity of test workers.
 pub(super) const CAPACITY: Capacity = Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 };

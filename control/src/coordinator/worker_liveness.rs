@@ -1,14 +1,14 @@
-//! Which workers live: the leader's judgement over the reports of all coordinators.
+//! Determines worker liveness on the leader, from the reports of all coordinators.
 //!
-//! Time is an argument; nothing is decided here about pipelines. The rules, for the process of a worker that is registered:
-//! - it is heard by a coordinator whose reports come: it lives;
-//! - its socket ended at a coordinator whose reports come, and it has no other: it is gone, at once, unless a heartbeat came over
-//!   REST after that;
-//! - all coordinators that hold a socket of it find it silent: it is gone;
-//! - its coordinator is lost, or has started anew: it has two deadlines, from the last report of that process, to come elsewhere;
-//! - it was not heard of since this leader began, or since it registered: it has one deadline.
+//! Time is an argument, and no pipeline decisions are made here. The rules for a worker's registered instance:
+//! - It is alive if a reporting coordinator receives its messages.
+//! - It is dead immediately if its only socket closed at a reporting coordinator, unless a REST heartbeat arrived
+//!   later.
+//! - It is dead if all coordinators that hold a socket of it find it silent.
+//! - If its coordinator is lost or has restarted, it has two deadlines from that process's last report to reconnect.
+//! - If it has not been seen since this leader started or since it registered, it has one deadline.
 //!
-//! Invariant: a pause of the leader itself makes nobody gone, it gives everybody one deadline.
+//! Invariant: a pause of the leader never marks a worker dead. Every worker gets a new deadline instead.
 
 use super::liveness_report::{ClusterHealth, ContactKind, HealthSweep, LivenessReport, WorkerContact, WorkerHealth};
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
@@ -18,28 +18,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After how long silence means that a worker is gone.
+/// The silence after which a worker is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// For workers that answer our pings.
+    /// For workers that respond to pings.
     pub ping: Duration,
-    /// For those that send heartbeats.
+    /// For workers that send heartbeats.
     pub heartbeat: Duration,
 }
 
-/// What the reports of all coordinators say about each worker, and the judgement that follows.
+/// The latest reports of all coordinators, from which liveness verdicts are derived.
 #[derive(Debug)]
 pub struct WorkerLiveness {
     deadlines: Deadlines,
-    /// When this leader began, or went on after a pause.
+    /// When this leader started, or resumed after a pause.
     since: Instant,
     ticked: Instant,
     nodes: BTreeMap<CoordinatorId, ReportingCoordinator>,
-    /// By process, until when it may come back after its coordinator was lost.
+    /// The reconnect deadline of each instance whose coordinator was lost.
     moving: BTreeMap<(WorkerId, Uuid), Instant>,
     /// Processes whose sockets have ended, and when.
     ended: BTreeMap<(WorkerId, Uuid), Instant>,
-    /// By worker, its process and since when it is registered.
+    /// Each worker's registered instance, and when the registration was first seen.
     registered: BTreeMap<WorkerId, (Uuid, Instant)>,
 }
 
@@ -48,7 +48,7 @@ struct ReportingCoordinator {
     boot: u64,
     number: u64,
     heard: Instant,
-    /// When its report came. Unlike the time above it is not moved by a pause.
+    /// When the report arrived. Unlike `last_seen`, it is not reset after a pause.
     came: Instant,
     contacts: Vec<WorkerContact>,
 }
@@ -61,14 +61,13 @@ impl ReportingCoordinator {
             .filter_map(|s| Some((s.worker.clone(), s.instance?)))
     }
 
-    /// Is it a line of REST heartbeats, such as the one that a registration begins, that has brought nothing since then?
+    /// Returns whether `contact` is a REST contact, such as from a registration, without a heartbeat since `then`.
     fn is_older(&self, contact: &WorkerContact, then: Instant) -> bool {
         contact.kind == ContactKind::Rest && self.came <= then + Duration::from_millis(contact.age_ms)
     }
 }
 
 impl WorkerLiveness {
-    /// A leader begins.
     pub fn new(deadlines: Deadlines, now: Instant) -> WorkerLiveness {
         WorkerLiveness {
             deadlines,
@@ -81,7 +80,6 @@ impl WorkerLiveness {
         }
     }
 
-    /// A report has come.
     pub fn hear(&mut self, mut report: LivenessReport, now: Instant) {
         for contact in report.contacts.iter_mut().filter(|contact| contact.metrics.is_brief) {
             let mut known = self.nodes.values().flat_map(|node| &node.contacts);
@@ -113,7 +111,7 @@ impl WorkerLiveness {
         self.nodes.insert(report.node, node);
     }
 
-    /// To be called much more often than half a deadline: forgets coordinators that are lost, and notices pauses of this one.
+    /// Evicts lost coordinators and detects local pauses. Must be called much more often than every half deadline.
     pub fn tick(&mut self, state: &ClusterState, now: Instant) {
         let gap = now.saturating_duration_since(self.ticked);
         self.ticked = now;
@@ -133,7 +131,7 @@ impl WorkerLiveness {
         self.ended.retain(|(id, instance), _| state.workers.get(id).is_some_and(|w| w.instance == *instance));
     }
 
-    /// Everybody gets one deadline.
+    /// Restarts all deadlines after a pause.
     fn resume(&mut self, now: Instant) {
         self.since = now;
         for node in self.nodes.values_mut() {
@@ -141,7 +139,7 @@ impl WorkerLiveness {
         }
     }
 
-    /// What is known of the registered process of a worker.
+    /// Returns the liveness of a worker's registered instance.
     pub fn verdict(&self, id: &WorkerId, state: &ClusterState, now: Instant) -> Liveness {
         let Some(worker) = state.workers.get(id) else { return Liveness::Unknown };
         let deadline = if worker.protocol > 0 { self.deadlines.ping } else { self.deadlines.heartbeat };
@@ -186,7 +184,7 @@ impl WorkerLiveness {
         }
     }
 
-    /// Everything that is seen.
+    /// Builds the leader's view of the cluster.
     pub fn health(&self, leader: CoordinatorId, sweep: HealthSweep, now: Instant) -> ClusterHealth {
         let mut workers: BTreeMap<WorkerId, WorkerHealth> = BTreeMap::new();
         for (home, node) in &self.nodes {

@@ -1,4 +1,4 @@
-//! The rules of [`super`], one by one.
+//! Tests for each rule of [`super`].
 
 use super::*;
 use crate::model::state::{Capacity, WorkerRecord, WorkerStatus};
@@ -6,7 +6,7 @@ use crate::wire::WorkerMetrics;
 
 const DEADLINES: Deadlines = Deadlines { ping: Duration::from_secs(1), heartbeat: Duration::from_secs(15) };
 
-/// A leader, its workers `w` (ours) and `old` (heartbeats), and a clock that is moved by hand.
+/// A leader with the workers `w` (agent protocol) and `old` (heartbeats), and a manual clock.
 struct LivenessBench {
     liveness: WorkerLiveness,
     state: ClusterState,
@@ -195,7 +195,7 @@ fn a_newly_registered_process_has_one_deadline_to_be_heard() {
     let mut bench = LivenessBench::new();
     bench.pass(5000);
     assert!(bench.gone("w"));
-    bench.state.workers.get_mut(&WorkerId::new("w")).expect("it is there").instance = Uuid::from_u128(2);
+    bench.state.workers.get_mut(&WorkerId::new("w")).expect("the entry exists").instance = Uuid::from_u128(2);
     bench.pass(0);
     bench.pass(1000);
     assert_eq!(bench.verdict("w"), Liveness::Unknown);
@@ -211,7 +211,7 @@ fn heartbeats_without_an_instance_count_for_the_registered_one() {
     bench.report(3, 1, &[beat]);
     assert_eq!(bench.verdict("old"), Liveness::Alive);
     bench.report(3, 1, &[]);
-    assert!(!bench.gone("old"), "a line of heartbeats has no end, only a silence");
+    assert!(!bench.gone("old"), "REST contacts only time out");
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn what_came_over_rest_before_a_socket_does_not_outlive_it() {
     registration.age_ms = 0;
     bench.pass(50);
     bench.report(3, 1, &[registration]);
-    assert_eq!(bench.verdict("old"), Liveness::Alive, "it goes on with heartbeats over REST");
+    assert_eq!(bench.verdict("old"), Liveness::Alive, "it continues with heartbeats over REST");
     bench.now += Duration::from_secs(1);
     bench.liveness.tick(&bench.state, bench.now);
     assert_eq!(bench.verdict("old"), Liveness::Alive, "a pause of the leader does not take it away either");

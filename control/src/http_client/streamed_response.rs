@@ -1,6 +1,6 @@
-//! Answers that go on for a long time, read piece by piece.
+//! Long-lived responses that are read chunk by chunk.
 //!
-//! Each has a connection of its own, which ends with it.
+//! Each has a dedicated connection, which closes when the response is dropped.
 
 use super::{BODY_LIMIT_BYTES, HttpClient, HttpConnection, HttpError, HttpResponse, ServerUrl, build};
 use bytes::Bytes;
@@ -10,17 +10,17 @@ use hyper::{HeaderMap, Method, StatusCode};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// An answer that may go on.
+/// A response with a streaming body.
 pub struct StreamedResponse {
     pub status: StatusCode,
     url: String,
     body: Incoming,
-    /// The connection lives as long as it does.
+    /// Keeps the connection open.
     _sender: HttpConnection,
 }
 
 impl HttpClient {
-    /// Asks with GET; `patience` is for the head of the answer, its body may take for ever.
+    /// Sends a GET request. `head_timeout` applies to the response head; the body has no time limit.
     pub async fn follow(
         &self,
         base_url: &str,
@@ -44,7 +44,7 @@ impl HttpClient {
 }
 
 impl StreamedResponse {
-    /// The next piece; `None`: it has ended.
+    /// Returns the next chunk, or `None` at the end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, HttpError> {
         while let Some(frame) = self.body.frame().await {
             let frame =
@@ -56,7 +56,7 @@ impl StreamedResponse {
         Ok(None)
     }
 
-    /// All of it, if it was one that ends.
+    /// Reads a finite body to its end.
     pub async fn whole(self) -> Result<HttpResponse, HttpError> {
         let body = Limited::new(self.body, BODY_LIMIT_BYTES).collect().await;
         let unreadable =

@@ -1,8 +1,8 @@
-//! Everything that can happen to the state of a cluster.
+//! The commands that change the cluster state.
 //!
-//! Commands carry the time at which they were made and every id that was drawn for them, so that applying them needs neither
-//! a clock nor randomness. Those that depend on what their maker saw name it (an instance, an epoch, a revision), and are
-//! refused when that is no longer so.
+//! Commands carry their timestamp and all generated IDs, so applying them needs neither a clock nor randomness. A
+//! command that depends on observed state (an instance, epoch or revision) includes it, and is rejected if it has
+//! changed.
 
 use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use super::scaling::ScalingPolicy;
@@ -14,176 +14,148 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A change that is asked for, and when.
+/// A timestamped change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ModelCommand {
-    /// Unix time at which it was made.
+    /// The Unix time at which the command was issued.
     pub at_ms: u64,
     pub change: Change,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// The cluster gets its identity. Refused if it has one.
-    Form {
-        /// The identity.
-        cluster: Uuid,
-    },
-    /// A coordinator is reached at this address.
+    /// Sets the cluster ID. Rejected if a different one is set.
+    Form { cluster: Uuid },
+    /// Sets or removes a coordinator's address.
     Coordinator {
-        /// Its number.
         node: CoordinatorId,
-        /// `http://host:port`; `None`: it is not a member any more.
+        /// `http://host:port`, or `None` if it has left the cluster.
         address: Option<String>,
     },
-    /// A worker has called. An instance other than the known one supersedes it: its placements are to be confirmed or moved.
+    /// Registers a worker. A new instance supersedes the known one, whose placements must then be renewed or moved.
     Register {
-        /// Its name.
         worker: WorkerId,
-        /// Where its REST interface is reached.
+        /// The base URL of its REST API.
         address: String,
-        /// The key that it asks for.
+        /// The key that its API requires.
         api_key: Option<Secret>,
-        /// Its process.
         instance: Uuid,
-        /// Version of our protocol that it speaks; 0: none, so it gets no pipelines.
+        /// Its agent protocol version. With 0, it gets no pipelines.
         protocol: u16,
-        /// What it can carry.
         capacity: Capacity,
     },
     /// A worker's status has changed.
     WorkerStatus {
-        /// Its name.
         worker: WorkerId,
-        /// The process that is meant; refused for another.
+        /// The command is rejected if another instance is registered.
         instance: Uuid,
-        /// The new status.
         status: WorkerStatus,
         reason: Option<String>,
-        /// What is decided together with it, so that losing a worker costs one round.
+        /// Moves that are applied with the status change, so that a failover takes one consensus round.
         moves: Vec<Relocation>,
     },
-    /// The process of a worker is about to end: what runs there is moved away while it lives.
+    /// A worker is shutting down, so its pipelines are migrated while it is still alive.
     Leave {
-        /// Its name.
         worker: WorkerId,
-        /// The process that is meant; refused for another.
+        /// The command is rejected if another instance is registered.
         instance: Uuid,
     },
-    /// A worker is forgotten; what is placed there loses its placement.
-    Deregister {
-        /// Its name.
-        worker: WorkerId,
-    },
-    /// A connector is stored: new, or changed if `replace`.
-    PutConnector {
-        /// What to store.
-        spec: ConnectorSpec,
-        /// Change one that is there.
-        replace: bool,
-    },
-    /// A connector is removed. Refused while a group names it.
+    /// Removes a worker and the placements on it.
+    Deregister { worker: WorkerId },
+    /// Creates a connector, or updates it if `replace` is set.
+    PutConnector { spec: ConnectorSpec, replace: bool },
+    /// Removes a connector. Rejected while a group uses it.
     RemoveConnector { name: String },
-    /// A group is deployed, or changed to this spec if `replace`. Its first placements are decided when it is applied, so that
-    /// groups that are deployed at the same time through several coordinators are spread.
+    /// Deploys a group, or updates it if `replace` is set. Initial placements are chosen when the command is applied,
+    /// so that concurrent deployments through different coordinators are still spread over the workers.
     Deploy {
-        /// Id for it, if it is new.
+        /// The ID to use if the group is new.
         id: Uuid,
         spec: GroupSpec,
-        /// Change the group of that name.
+        /// Whether to update an existing group of the same name.
         replace: bool,
-        /// By pipeline name, what compiling has found.
+        /// The compiler's findings, by pipeline name.
         facts: BTreeMap<Arc<str>, ProgramFacts>,
     },
-    /// Pipelines of old incarnations end, because the new ones take records. Refused for others.
-    Retire {
-        /// Those that end.
-        pipelines: Vec<PipelineKey>,
-    },
-    /// A group and everything of it is to go.
+    /// Removes old incarnations once the new ones are running. Rejected for a newest incarnation.
+    Retire { pipelines: Vec<PipelineKey> },
+    /// Deletes a group with its pipelines.
     Delete { group: Uuid },
-    /// Pipelines get placements.
+    /// Places pipelines on workers.
     Place {
-        /// Each by itself: one that was overruled does not hold the others back.
+        /// Applied independently: a rejected move does not block the others.
         moves: Vec<Relocation>,
     },
-    /// A planned move of a pipeline whose state is to go with it begins; the placement changes when the state has arrived.
+    /// Starts a planned migration of a stateful pipeline. The placement changes once the state is handed over.
     Release {
         pipeline: PipelineKey,
-        /// The newest epoch that its maker saw; refused if there is a newer one.
+        /// The epoch that the issuer observed. The command is rejected if a newer one exists.
         seen: EpochNumber,
-        /// Where it is to run.
+        /// The target worker.
         to: WorkerId,
-        /// Its number as a migration.
+        /// The migration ID.
         migration: Uuid,
-        /// What the move is for.
         reason: MigrationReason,
     },
-    /// A migration has ended without its move.
+    /// Marks a migration as failed.
     FailMigration { migration: Uuid, reason: String },
-    /// A worker says what became of a placement.
+    /// A worker reports the phase of a placement.
     Report {
         pipeline: PipelineKey,
-        /// The placement; refused for another.
+        /// Must be the current epoch.
         epoch: EpochNumber,
-        /// The worker that says it.
+        /// The reporting worker.
         worker: WorkerId,
         phase: Phase,
-        /// What became of the state that was there before; `None`: all of it goes on.
+        /// A note on lost state, or `None` if the previous state was fully restored.
         note: Option<String>,
     },
-    /// A pipeline is about to make these sessions at brokers. Those that it made before and no longer names are to be removed.
+    /// Records the broker sessions that a pipeline is about to create. Its earlier sessions that are not listed become
+    /// tombstones.
     Clients {
         pipeline: PipelineKey,
-        /// The placement; refused for another.
+        /// Must be the current epoch.
         epoch: EpochNumber,
         /// By client id.
         clients: BTreeMap<String, ClientSession>,
     },
-    /// Sessions of tombstones are removed at their brokers.
-    Buried {
-        /// Their names.
-        sessions: Vec<String>,
-    },
-    /// Moves that ended long ago are forgotten.
+    /// Deletes the tombstones of sessions that were removed from their brokers.
+    Buried { sessions: Vec<String> },
+    /// Prunes old finished migrations.
     ForgetMigrations {
-        /// Those that ended before this Unix time.
+        /// Migrations that ended before this Unix time are pruned.
         before_ms: u64,
     },
-    /// Pipelines were spread over newcomers, or need not be.
+    /// Marks the rebalance after a worker join as done or unnecessary.
     Rebalanced,
-    /// A worker has stored checkpoints. Each counts if its placement is the newest one of its pipeline that took records, and
-    /// nobody else can have begun without it.
-    Checkpoints {
-        worker: WorkerId,
-        /// Its process.
-        instance: Uuid,
-        checkpoints: Vec<NewCheckpoint>,
-    },
-    /// A group is changed, and some of its pipelines, which get other replicas, go on with the state of those before them.
+    /// Commits checkpoints that a worker has stored. Each is accepted if its placement is the pipeline's newest one to
+    /// have run, and no other placement can have started without it.
+    Checkpoints { worker: WorkerId, instance: Uuid, checkpoints: Vec<NewCheckpoint> },
+    /// Updates a group, and hands the state of rescaled pipelines to their new replicas.
     Rescale {
-        /// Id for the group, if it is gone.
+        /// The ID to use if the group no longer exists.
         id: Uuid,
         spec: GroupSpec,
-        /// By pipeline name, what compiling has found.
+        /// The compiler's findings, by pipeline name.
         facts: BTreeMap<Arc<str>, ProgramFacts>,
-        /// The names of these pipelines.
+        /// The names of the rescaled pipelines.
         pipelines: BTreeSet<Arc<str>>,
     },
-    /// As [`Change::Deploy`], of a group that has settings, or had some.
+    /// Like [`Change::Deploy`], for a group that has or had settings.
     DeployWithSettings {
-        /// Id for it, if it is new.
+        /// The ID to use if the group is new.
         id: Uuid,
         spec: GroupSpec,
-        /// Change the group of that name.
+        /// Whether to update an existing group of the same name.
         replace: bool,
-        /// By pipeline name, what compiling has found.
+        /// The compiler's findings, by pipeline name.
         facts: BTreeMap<Arc<str>, ProgramFacts>,
-        /// By pipeline name, those that have settings.
+        /// The non-default settings, by pipeline name.
         settings: GroupSettings,
         /// See [`Change::Rescale`].
         rescaled: BTreeSet<Arc<str>>,
-        /// The revision of the group that its maker saw, and compared with this one; 0: there was none. Refused for another.
+        /// The group revision that the issuer validated against, or 0 for a new group. The command is rejected if it
+        /// has changed.
         seen: u64,
     },
     /// Like [`Change::DeployWithSettings`], and the keyed replicas that it creates route each record after decoding.
@@ -215,30 +187,29 @@ pub struct SeenPlacement {
     pub checkpoint: Option<CheckpointId>,
 }
 
-/// A checkpoint that is stored and is to count.
+/// A stored checkpoint to commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCheckpoint {
     pub pipeline: PipelineKey,
     pub id: CheckpointId,
     /// See [`super::state::CommittedCheckpoint::copies`].
     pub copies: Vec<WorkerId>,
-    /// Its size.
     pub bytes: u64,
 }
 
-/// A pipeline gets a new placement.
+/// A new placement for a pipeline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Relocation {
     pub pipeline: PipelineKey,
-    /// The newest epoch that its maker saw; refused if there is a newer one.
+    /// The epoch that the issuer observed. The move is rejected if a newer one exists.
     pub seen: EpochNumber,
-    /// Where it is to run; `None`: nowhere.
+    /// The target worker, or `None` to leave the pipeline unplaced.
     pub to: Option<WorkerId>,
-    /// Its number as a migration and why, if it is one.
+    /// The ID and reason, if the move is a migration.
     pub migration: Option<(Uuid, MigrationReason)>,
 }
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CommandOutcome {
     /// It has changed the state.
@@ -246,14 +217,14 @@ pub enum CommandOutcome {
     /// A group was stored, or was there already with the same content.
     Group {
         id: Uuid,
-        /// Was it there already?
+        /// Whether an identical group already existed.
         existed: bool,
     },
-    /// The state has it already.
+    /// The command was a no-op.
     Unchanged,
-    /// It did not fit the state and has changed nothing.
+    /// The command was rejected and changed nothing.
     Refused(CommandRefusal),
-    /// Checkpoints count, but for those of these pipelines, which others have taken over.
+    /// The checkpoints were committed, except for those of the listed pipelines, whose placements were superseded.
     Checkpoints { overruled: Vec<PipelineKey> },
 }
 
@@ -276,42 +247,42 @@ pub enum CommandRefusal {
     /// Another process of that worker is known.
     #[error("another process of that worker is registered: {known}")]
     OtherInstance {
-        /// The one that is known.
+        /// The registered instance.
         known: Uuid,
     },
     /// A newer placement is known.
     #[error("epoch {given} is stale: the newest is {newest}")]
     OldEpoch {
-        /// The one that was named.
+        /// The epoch in the command.
         given: EpochNumber,
         newest: EpochNumber,
     },
-    /// This process was drained; a new one of the same name is welcome.
+    /// This instance was drained. A new instance with the same name may register.
     #[error("this process of worker {0} was drained: start a new one")]
     Drained(WorkerId),
-    /// There is no such migration that has not ended.
+    /// There is no such active migration.
     #[error("there is no migration {0} in progress")]
     UnknownMigration(Uuid),
-    /// The worker cannot be given pipelines: it is not ready, is full, or does not speak the protocol.
+    /// The worker is not ready, is full, or does not support the agent protocol.
     #[error("worker {0} cannot accept pipelines: it is not ready, is full, or does not support the protocol")]
     NoTarget(WorkerId),
     /// The name is taken by something with other content.
     #[error("{0} already exists with different content: replace it, or choose another name")]
     NameTaken(String),
-    /// Groups name the connector.
+    /// Groups still use the connector.
     #[error("connector {connector} is used by {}: change them first", by.join(", "))]
     InUse {
         connector: String,
-        /// Their names.
+        /// The group names.
         by: Vec<String>,
     },
-    /// The cluster has an identity.
+    /// The cluster already has an ID.
     #[error("the cluster has already formed, with id {0}")]
     Formed(Uuid),
-    /// Anything else, in words.
+    /// Any other error, with a message.
     #[error("{0}")]
     Invalid(String),
-    /// The group is not the one that its maker saw.
+    /// The group has changed since the issuer read it.
     #[error("group {0} was changed concurrently: deploy it again")]
     ChangedMeanwhile(String),
 }

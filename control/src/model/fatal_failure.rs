@@ -1,4 +1,4 @@
-//! Failures that take the worker with them.
+//! Detects pipeline failures that crash the worker.
 //!
 //! A worker that has to stop a pipeline in order to survive first reports that the pipeline *endangers* it, and an ordinary
 //! failure once the pipeline is gone. If the worker dies in between, the first report stays, and the pipeline is not placed

@@ -1,4 +1,4 @@
-//! Small clusters for tests: everything about them has a short name, and every command is checked to be applied.
+//! Small test clusters, with short names and helpers that assert each command's outcome.
 
 use super::apply::apply;
 use super::command::{Change, CommandOutcome, CommandRefusal, ModelCommand, Relocation};
@@ -45,7 +45,7 @@ pub(crate) fn client(filter: &str) -> ClientSession {
 }
 
 impl Fixture {
-    /// A cluster with its identity and these workers, `worker-1` and so on; the instance of `worker-n` is `n`.
+    /// Creates a formed cluster with the workers `worker-1` and so on. The instance of `worker-n` is `n`.
     pub fn with_workers(count: u32) -> Fixture {
         let mut fixture = Fixture { state: ClusterState::default(), now_ms: 1_000, drawn: 1 << 100 };
         fixture.done(Change::Form { cluster: id(u128::MAX) });
@@ -59,7 +59,7 @@ impl Fixture {
         apply(&mut self.state, &ModelCommand { at_ms: self.now_ms, change })
     }
 
-    /// Applies what must not be refused.
+    /// Applies a change and asserts that it is accepted.
     #[track_caller]
     pub fn done(&mut self, change: Change) -> CommandOutcome {
         let outcome = self.apply(change);
@@ -67,7 +67,7 @@ impl Fixture {
         outcome
     }
 
-    /// Applies what must be refused, and looks that nothing has changed.
+    /// Applies a change and asserts that it is rejected without effect.
     #[track_caller]
     pub fn refused(&mut self, change: Change) -> CommandRefusal {
         let mut before = self.state.clone();
@@ -127,12 +127,12 @@ impl Fixture {
         pipeline.placement.as_ref().expect("it is placed")
     }
 
-    /// Names of the workers of these pipelines.
+    /// Returns the worker name of each pipeline.
     pub fn where_are(&self, keys: &[PipelineKey]) -> Vec<String> {
         keys.iter().map(|key| self.placement(key).worker.to_string()).collect()
     }
 
-    /// What the worker of a pipeline reports.
+    /// Reports a phase from the pipeline's worker.
     #[track_caller]
     pub fn report(&mut self, key: &PipelineKey, phase: Phase) {
         let placement = self.placement(key);
@@ -141,7 +141,7 @@ impl Fixture {
         self.done(Change::Report { pipeline: key.clone(), epoch, worker, phase, note: None });
     }
 
-    /// Every placement takes records.
+    /// Reports all placements as running.
     pub fn run_all(&mut self) {
         let mut pipelines = self.state.pipelines_in_order();
         pipelines.retain(|(_, pipeline)| pipeline.placement.is_some());

@@ -1,4 +1,4 @@
-//! A group as it is asked for over the REST interface: its spec, with the settings of each pipeline among the fields of that.
+//! The REST request body for a group: its spec, with each pipeline's settings flattened into the pipeline.
 
 use super::settings::{
     ByteSize, CheckpointInterval, GroupSettings, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
@@ -60,7 +60,7 @@ pub struct RequestedSettings {
 }
 
 impl RequestedSettings {
-    /// Those that a pipeline has. The default state is left out, as if nobody had thought of it.
+    /// Converts a pipeline's current settings. The default state setting is omitted, as if it was never specified.
     pub fn of(settings: &PipelineSettings) -> RequestedSettings {
         RequestedSettings {
             state: Some(settings.state).filter(|state| *state != StateSetting::default()),
@@ -72,7 +72,7 @@ impl RequestedSettings {
         }
     }
 
-    /// With the defaults for what was not given.
+    /// Returns the settings, with defaults for omitted values.
     pub fn settings(&self) -> PipelineSettings {
         PipelineSettings {
             state: self.state.unwrap_or_default(),
@@ -85,7 +85,7 @@ impl RequestedSettings {
 }
 
 impl GroupRequest {
-    /// What would change nothing of a group that has these settings.
+    /// Builds the request that would leave a group with these settings unchanged.
     pub fn of(spec: &GroupSpec, settings: impl Fn(&str) -> PipelineSettings) -> GroupRequest {
         let pipeline = |spec: &PipelineSpec| PipelineRequest {
             spec: spec.clone(),
@@ -95,7 +95,7 @@ impl GroupRequest {
         GroupRequest { name: spec.name.clone(), pipelines, routes: spec.routes.clone() }
     }
 
-    /// The same for an existing group with these settings: `required` and `paused` hold until a request says otherwise.
+    /// Carries over `required` and `paused` from an existing group's settings, unless the request overrides them.
     pub fn keeping(mut self, known: impl Fn(&str) -> PipelineSettings) -> GroupRequest {
         for PipelineRequest { spec, settings } in &mut self.pipelines {
             let known = known(&spec.name);
@@ -105,13 +105,13 @@ impl GroupRequest {
         self
     }
 
-    /// What is asked for without settings.
+    /// Returns the requested spec, without settings.
     pub fn spec(&self) -> GroupSpec {
         let pipelines = self.pipelines.iter().map(|pipeline| pipeline.spec.clone()).collect();
         GroupSpec { name: self.name.clone(), pipelines, routes: self.routes.clone() }
     }
 
-    /// By pipeline, the settings that are not the defaults, as they are stored.
+    /// Returns the non-default settings in their stored form, by pipeline.
     pub fn stored_settings(&self) -> GroupSettings {
         let stored = self.pipelines.iter().map(|it| (it.spec.name.clone(), it.settings.settings().stored()));
         stored.filter(|(_, settings)| !settings.is_empty()).collect()
@@ -129,13 +129,13 @@ mod tests {
             {"name": "a", "source": "", "replicas": 2, "state": "memory", "checkpoint_interval": "5s"},
             {"name": "b", "source": ""},
         ]});
-        let request: GroupRequest = serde_json::from_value(text).expect("it is right");
+        let request: GroupRequest = serde_json::from_value(text).expect("the input is valid");
         let spec = request.spec();
         assert_eq!((spec.pipelines[0].replicas, spec.pipelines[1].replicas), (2, 1));
         let stored = request.stored_settings();
         assert_eq!(stored.keys().map(|name| &**name).collect::<Vec<_>>(), ["a"]);
         assert!(PipelineSettings::of(&stored["a"]).is_in_memory());
-        // Coordinators that know no settings take a group that has none.
+        // A pipeline without settings must stay readable by coordinators that predate them.
         let sent = json!(request);
         assert_eq!(sent["pipelines"][0]["checkpoint_interval"], "5s");
         assert_eq!(sent["pipelines"][1], json!(request.pipelines[1].spec));

@@ -7,9 +7,9 @@ use super::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The earlier revisions that are kept of each group.
+/// The number of earlier revisions kept per group.
 pub const REVISIONS: usize = 10;
-/// The size of their programs in all groups together.
+/// The maximum total program size of all kept revisions.
 const REVISION_BYTES: usize = 16 << 20;
 pub const AUDIT_ENTRIES: usize = 2000;
 
@@ -32,7 +32,7 @@ pub struct AuditRecord {
     pub action: String,
 }
 
-/// Pausing a group does not make a revision that it could return to.
+/// Removes the paused flag, because pausing does not create a revision to roll back to.
 fn unpaused(settings: &GroupSettings) -> GroupSettings {
     let mut settings = settings.clone();
     for of in settings.values_mut() {

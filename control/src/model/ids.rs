@@ -1,7 +1,7 @@
-//! The names by which workers, groups, pipelines and coordinators are known.
+//! Identifiers of workers, groups, pipelines and coordinators.
 //!
-//! What they turn into towards brokers is in [`super::names`]. Invariant: a [`PipelineKey`] that was given away once never means
-//! anything else, so whoever holds one that is gone cannot be mistaken for its successor.
+//! The names that brokers see are derived in [`super::names`]. Invariant: a [`PipelineKey`] is never reused, so the
+//! holder of a removed key cannot be mistaken for its successor.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::cmp::Ordering;
@@ -10,24 +10,22 @@ use std::str::FromStr;
 use std::sync::Arc;
 pub use uuid::Uuid;
 
-/// Number of a coordinator: its place in the list of peers, from 1.
+/// A coordinator's 1-based position in the peer list.
 pub type CoordinatorId = u64;
 
 /// Generation of a placement.
 pub type EpochNumber = u64;
 
-/// Name of a worker. Its order is the natural one: `worker-2` comes before `worker-10`.
+/// A worker name, in natural sort order: `worker-2` comes before `worker-10`.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WorkerId(Arc<str>);
 
 impl WorkerId {
-    /// The worker of this name.
     pub fn new(name: &str) -> WorkerId {
         WorkerId(name.into())
     }
 
-    /// Its name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -57,17 +55,18 @@ impl Ord for WorkerId {
     }
 }
 
-/// One replica of one incarnation of one pipeline of one group. In JSON, where it is also a key of maps, it is the text that
-/// [`fmt::Display`] gives.
+/// Identifies a replica by group, pipeline name and incarnation. In JSON, where it is also a map key, it is its
+/// [`fmt::Display`] string.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PipelineKey {
     pub group: Uuid,
     /// Its bare name within the group.
     pub name: Arc<str>,
-    /// Its identity towards brokers, from 1: another one when what they hold for it no longer fits (another number of replicas,
-    /// a state that was thrown away). The old one runs beside it until the new one is subscribed.
+    /// The pipeline's identity at brokers, counted from 1. It changes when the broker sessions no longer apply, such as
+    /// after a change of the replica count or discarded state. The old incarnation runs until the new one has
+    /// subscribed.
     pub incarnation: u64,
-    /// From 0; a pipeline without replicas has this one alone.
+    /// Counted from 0. An unreplicated pipeline has only replica 0.
     pub replica: u16,
 }
 
@@ -84,7 +83,7 @@ impl fmt::Display for PipelineKey {
     }
 }
 
-/// A text that is no pipeline's key.
+/// An error parsing a pipeline key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{0}\" is not a pipeline key: expected group-uuid/name@incarnation#replica")]
 pub struct NoPipelineKey(String);
@@ -128,7 +127,7 @@ impl<'de> Deserialize<'de> for PipelineKey {
     }
 }
 
-/// Compares texts with numbers in them as people do: runs of digits by their value, all else by characters.
+/// Compares strings in natural order: runs of digits by value, and everything else by character.
 pub fn natural(a: &str, b: &str) -> Ordering {
     let mut a = a;
     let mut b = b;

@@ -1,4 +1,4 @@
-//! Questions to the state that several deciders ask. Reads only; whatever is computed here is stored nowhere.
+//! Shared read-only queries on the cluster state. Their results are never stored.
 
 use super::ids::{PipelineKey, Uuid, WorkerId};
 use super::settings::PipelineSettings;
@@ -15,40 +15,40 @@ impl ClusterState {
         self.groups.get(&key.group)?.pipelines.get(key)
     }
 
-    /// A pipeline, to be changed by `apply`.
+    /// Mutable access to a pipeline, for `apply`.
     pub(super) fn pipeline_mut(&mut self, key: &PipelineKey) -> Option<&mut PipelineState> {
         Arc::make_mut(self.groups.get_mut(&key.group)?).pipelines.get_mut(key)
     }
 
-    /// What was asked for.
+    /// Returns the deployed spec of a pipeline.
     pub fn spec_of(&self, key: &PipelineKey) -> Option<&PipelineSpec> {
         self.groups.get(&key.group)?.spec.pipelines.iter().find(|spec| spec.name == key.name)
     }
 
-    /// What it was given beside its spec.
+    /// Returns the settings of a pipeline, or the defaults.
     pub fn settings_of(&self, group: Uuid, name: &str) -> PipelineSettings {
         let stored = self.settings.get(&group).and_then(|of_group| of_group.get(name));
         stored.map(|stored| PipelineSettings::of(stored)).unwrap_or_default()
     }
 
-    /// What compiling its program has found.
+    /// Returns the compiler's findings about a pipeline's program.
     pub fn facts_of(&self, key: &PipelineKey) -> Option<&ProgramFacts> {
         self.groups.get(&key.group)?.facts.get(&key.name)
     }
 
-    /// Does it keep state between records?
+    /// Returns whether the pipeline keeps state between records.
     pub fn is_stateful(&self, key: &PipelineKey) -> bool {
         self.facts_of(key).is_some_and(|facts| facts.stateful)
     }
 
-    /// Is there a state that a planned move has to take along? One that has failed has none.
+    /// Returns whether a planned migration must transfer state. A failed pipeline has none.
     pub fn has_state(&self, key: &PipelineKey) -> bool {
         let placement = self.pipeline(key).and_then(|pipeline| pipeline.placement.as_ref());
         self.is_stateful(key) && placement.is_some_and(|it| !matches!(it.phase, Phase::Failed { .. } | Phase::Standby))
     }
 
-    /// The worker that has let go of a pipeline and keeps its state, until another placement takes records. One that speaks no
-    /// protocol of ours cannot be asked for it.
+    /// Returns the worker that has released a pipeline and holds its state until another placement runs. It must
+    /// support the agent protocol.
     pub fn state_keeper(&self, key: &PipelineKey) -> Option<&WorkerId> {
         let run = self.pipeline(key)?.last_run.as_ref().filter(|run| run.has_let_go)?;
         let is_it = |worker: &&WorkerRecord| worker.instance == run.instance && worker.protocol > 0;
@@ -61,7 +61,7 @@ impl ClusterState {
         self.groups.iter().find(|(_, group)| group.spec.name == name).map(|(id, group)| (*id, &**group))
     }
 
-    /// Is there nothing but new checkpoints in one of two states that the other has not? Nobody has to decide anything then.
+    /// Returns whether two states differ at most in checkpoints, in which case no reconciliation is needed.
     pub fn is_as_decided(&self, other: &ClusterState) -> bool {
         let same_group = |(a, b): (&Arc<PipelineGroup>, &Arc<PipelineGroup>)| Arc::ptr_eq(a, b);
         self.groups.len() == other.groups.len()
@@ -84,7 +84,7 @@ impl ClusterState {
         self.pipelines_where(|_, _| true)
     }
 
-    /// Some pipelines, in the order in which they are placed.
+    /// Returns the pipelines that satisfy `wanted`, in placement order.
     pub fn pipelines_where(
         &self,
         wanted: impl Fn(&PipelineKey, &PipelineState) -> bool,
@@ -93,30 +93,30 @@ impl ClusterState {
         groups.flat_map(|(_, group)| group.in_order_where(&wanted)).collect()
     }
 
-    /// The pipelines whose placement names this worker, in the order in which they are placed.
+    /// Returns the pipelines placed on a worker, in placement order.
     pub fn placed_on(&self, worker: &WorkerId) -> Vec<(&PipelineKey, &PipelineState)> {
         self.pipelines_where(|_, pipeline| pipeline.placement.as_ref().is_some_and(|it| it.worker == *worker))
     }
 
-    /// The move of a pipeline whose state is still with the worker that runs it.
+    /// Returns a pipeline's pending migration, whose source has not yet handed over the state.
     pub fn pending(&self, key: &PipelineKey) -> Option<(Uuid, &Migration)> {
         let mut migrations = self.migrations.iter();
         let found = migrations.find(|(_, it)| it.pipeline == *key && it.status == MigrationStatus::Pending);
         found.map(|(id, migration)| (*id, migration))
     }
 
-    /// The moves that are decided and whose state is still with the worker that runs the pipeline, by pipeline.
+    /// Returns all pending migrations, by pipeline.
     pub fn all_pending(&self) -> BTreeMap<&PipelineKey, (Uuid, &Migration)> {
         let pending = self.migrations.iter().filter(|(_, it)| it.status == MigrationStatus::Pending);
         pending.map(|(id, migration)| (&migration.pipeline, (*id, migration))).collect()
     }
 
-    /// The moves that have not ended.
+    /// Returns the migrations that are pending or in progress.
     pub fn active_migrations(&self) -> impl Iterator<Item = (Uuid, &Migration)> {
         self.migrations.iter().filter(|(_, it)| it.status.is_active()).map(|(id, migration)| (*id, migration))
     }
 
-    /// The names of the groups that name a connector.
+    /// Returns the names of the groups that use a connector.
     pub fn users_of(&self, connector: &str) -> Vec<String> {
         let groups = self.groups_in_order().into_iter();
         let users = groups.filter(|(_, group)| group.facts.values().any(|facts| facts.connectors.contains(connector)));
@@ -125,7 +125,7 @@ impl ClusterState {
 }
 
 impl PipelineGroup {
-    /// Its pipelines as they are placed: as the spec has them, older incarnations first, by replica.
+    /// Returns the pipelines in placement order: by position in the spec, then by incarnation and replica.
     pub fn in_order(&self) -> Vec<(&PipelineKey, &PipelineState)> {
         self.in_order_where(&|_, _| true)
     }
@@ -148,14 +148,14 @@ impl PipelineGroup {
         self.pipelines.keys().filter(|key| *key.name == *name).map(|key| key.incarnation).max()
     }
 
-    /// Is there a newer incarnation, so that this one ends once that takes records?
+    /// Returns whether a newer incarnation exists, which replaces this one once it runs.
     pub fn is_retiring(&self, key: &PipelineKey) -> bool {
         self.incarnation_of(&key.name).is_some_and(|newest| newest > key.incarnation)
     }
 }
 
 impl MigrationStatus {
-    /// Has it not ended?
+    /// Returns whether the migration is pending or in progress.
     pub fn is_active(&self) -> bool {
         matches!(self, MigrationStatus::Pending | MigrationStatus::InProgress)
     }

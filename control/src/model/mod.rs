@@ -1,12 +1,11 @@
-//! The state of a cluster, and everything that is decided about it: pure functions of state, command and time.
+//! The cluster state and its decision logic, as pure functions of state, command and time.
 //!
 //! ```text
 //!   Command ──> apply ──> ClusterState ──┬──> reconcile(state, observations, now) ──> Command …
 //!   (ordered by Raft)                    └──> views, orders for workers
 //! ```
-//! Invariants: [`ClusterState`] changes through `apply` alone; `apply` gives the same result for the same state and command on every
-//! coordinator (no clock, no randomness, ordered maps only); a command that was overruled meanwhile is refused by it and
-//! changes nothing. Nothing here does I/O.
+//! Invariants: only `apply` changes [`ClusterState`]. It is deterministic across coordinators (no clock, no randomness,
+//! ordered maps only), and rejects a stale command without effect. Nothing here does I/O.
 
 pub mod apply;
 pub mod command;

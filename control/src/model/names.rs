@@ -1,8 +1,8 @@
-//! What brokers and outputs know pipelines by.
+//! The IDs by which brokers and outputs identify pipelines.
 //!
-//! Invariants: an id depends on the cluster, the group, the pipeline's name and its replica alone; a client id moreover on its
-//! incarnation, the connector and the direction; neither on the worker or the epoch, so that a successor takes over what
-//! its predecessor has made. They are the same on every machine and in every version.
+//! Invariants: a pipeline ID depends only on the cluster, group, pipeline name and replica. A client ID also depends on
+//! the incarnation, connector and direction. Neither depends on the worker or epoch, so a successor takes over its
+//! predecessor's sessions. Both are stable across hosts and versions.
 
 use super::ids::{PipelineKey, Uuid};
 use super::spec::ConnectorSpec;
@@ -10,27 +10,25 @@ use rarog_lang::hash::hash128;
 use rarog_lang::topic::MARKER_TOPICS;
 use serde_json::Value;
 
-/// Characters of a client id at the most.
+/// The maximum length of a client ID.
 pub const CLIENT_ID_LIMIT_CHARS: usize = 64;
 
-/// Characters of the hash: 128 bits, five in each.
+/// The length of the 128-bit hash in base32.
 const HASH_CHARS: usize = 26;
 
 const MARK: &str = "rarog-";
 
-/// RFC 4648, small letters.
+/// The lowercase base32 alphabet of RFC 4648.
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// Which end of a pipeline a client serves: the two never share a connection.
+/// The role of a broker client in a pipeline. Different roles never share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PipelineEnd {
-    /// Records come in.
     Source,
-    /// Records go out.
     Sink,
-    /// Records go out, and are to arrive once.
+    /// An exactly-once sink.
     OnceSink,
-    /// What arrived of those comes back.
+    /// Reads back the outputs of an exactly-once sink.
     Echo,
 }
 
@@ -57,8 +55,8 @@ pub fn pipeline_id(cluster: Uuid, key: &PipelineKey) -> Uuid {
     uuid::Builder::from_custom_bytes(hash.to_be_bytes()).into_uuid()
 }
 
-/// The client id of one end of a pipeline at the broker of a connector: letters, digits and hyphens. Of a prefix that the user
-/// has set only these are kept, up to [`CLIENT_ID_LIMIT_CHARS`] in all.
+/// Returns the broker client ID of a pipeline endpoint, which consists of letters, digits and hyphens. A user's prefix
+/// is filtered to these characters, and truncated so that the ID fits in [`CLIENT_ID_LIMIT_CHARS`].
 ///
 /// ```
 /// use rarog_control::model::ids::Uuid;
@@ -89,10 +87,10 @@ pub fn client_id(pipeline: Uuid, incarnation: u64, connector: &str, end: Pipelin
     id
 }
 
-/// The parameters of connectors that say where a broker is.
+/// The connector parameters that make up a broker's address.
 pub const PLACE: [&str; 5] = ["host", "url", "brokers", "servers", "port"];
 
-/// The name of a session: a client id, and the broker that has it as far as the parameters of its connector tell brokers apart.
+/// Returns a session name: the client ID and the broker address from the connector's parameters.
 ///
 /// ```
 /// use rarog_control::model::names::{client_of, session};
@@ -113,7 +111,8 @@ pub fn client_of(session: &str) -> &str {
     session.split_once('@').map_or(session, |(client, _)| client)
 }
 
-/// The replica for a record with this key, wherever it comes in. Texts count as they are, all else as JSON.
+/// Returns the replica for a partition key, regardless of the record's source. Strings are hashed directly, and other
+/// values as JSON.
 ///
 /// ```
 /// use rarog_control::model::names::replica_of;
@@ -127,8 +126,8 @@ pub fn replica_of(key: &Value, replicas: u16) -> u16 {
     u16::try_from(hash128(text.as_bytes()).0 % u64::from(replicas.max(1))).expect("it is less than a u16")
 }
 
-/// The topic of the message that separates what the replicas of an incarnation take from what those before them have taken. `first`:
-/// the id of its first replica.
+/// Returns the topic of the marker that separates an incarnation's input from that of its predecessors. `first` is the
+/// ID of its first replica.
 ///
 /// ```
 /// use rarog_control::model::ids::Uuid;
@@ -140,7 +139,7 @@ pub fn marker_topic(first: Uuid, incarnation: u64) -> String {
     format!("{MARKER_TOPICS}rescale/{first}/{incarnation}")
 }
 
-/// Hashes parts so that no two lists of parts give the same bytes.
+/// Hashes length-prefixed parts, so that different lists never encode to the same bytes.
 fn hash_of(parts: &[&[u8]]) -> u128 {
     let mut bytes = Vec::new();
     for part in parts {

@@ -1,42 +1,41 @@
-//! What the leader sees and nobody agrees on: who lives, and how much runs through pipelines. The other input of `reconcile`.
+//! The leader's unreplicated observations of worker liveness and pipeline load, which are the second input of
+//! `reconcile`.
 
 use super::ids::{PipelineKey, WorkerId};
 use super::state::ClusterState;
 use std::collections::BTreeMap;
 
-/// What is known of the registered process of a worker.
+/// The liveness of a worker's registered instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// It lives.
     Alive,
-    /// It does not, and why, for people.
+    /// The worker is dead, with a human-readable reason.
     Gone(String),
-    /// Not known so far: what was decided before stays, and nothing is placed there.
+    /// Not yet determined. Existing placements stay, and no new ones are made on the worker.
     Unknown,
 }
 
-/// What the leader knows of workers and load at one moment.
+/// A snapshot of worker liveness and load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observations {
-    /// By worker; one that is missing is [`Liveness::Unknown`].
+    /// A missing worker counts as [`Liveness::Unknown`].
     pub workers: BTreeMap<WorkerId, Liveness>,
-    /// Records per second that came in lately; a pipeline that is missing had none.
+    /// Recent input rates in records per second. A missing pipeline had no input.
     pub rates: BTreeMap<PipelineKey, f64>,
 }
 
 impl Observations {
-    /// As if every worker lived that is registered: for plans that somebody asks for.
+    /// Assumes that all registered workers are alive, for user-requested rebalances.
     pub fn trusting(state: &ClusterState, rates: BTreeMap<PipelineKey, f64>) -> Observations {
         let workers = state.workers.keys().map(|id| (id.clone(), Liveness::Alive)).collect();
         Observations { workers, rates }
     }
 
-    /// Does a worker live?
     pub fn is_alive(&self, worker: &WorkerId) -> bool {
         self.workers.get(worker) == Some(&Liveness::Alive)
     }
 
-    /// Why a worker does not live, if that is so.
+    /// Returns the reason if a worker is dead.
     pub fn why_gone(&self, worker: &WorkerId) -> Option<&str> {
         match self.workers.get(worker) {
             Some(Liveness::Gone(why)) => Some(why),
@@ -44,7 +43,7 @@ impl Observations {
         }
     }
 
-    /// Records per second that came into a pipeline lately.
+    /// Returns a pipeline's recent input rate, in records per second.
     pub fn rate(&self, pipeline: &PipelineKey) -> f64 {
         self.rates.get(pipeline).copied().unwrap_or(0.0)
     }

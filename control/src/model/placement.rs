@@ -1,26 +1,26 @@
-//! Where a pipeline is to run: its affinity if that worker can take it, else a worker without a replica of the same pipeline,
-//! the least loaded among those, the first by name among equals.
+//! Chooses the worker for a pipeline. Its affinity wins if that worker is eligible. Otherwise, workers are ranked by
+//! the number of replicas of the same pipeline, then by load, then by name.
 //!
-//! Load is pipelines per processor; what is placed counts, not what workers say of themselves, because the latter is late. A
-//! pipeline whose move is pending counts where it goes, and takes up room where it leaves until it has left. Pure: the same state gives the same target on every coordinator.
-//! Invariant: a target is ready, speaks the protocol, has room, and was allowed by whoever asks.
+//! Load is pipelines per processor. It is computed from placements, because workers' own reports lag. A pending
+//! migration counts as load on its target, and occupies capacity on its source until it completes. The same state
+//! yields the same target on every coordinator. Invariant: a target is ready, supports the agent protocol, has
+//! capacity, and passes the caller's filter.
 
 use super::ids::{PipelineKey, WorkerId};
 use super::state::ClusterState;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Which pipelines are where. Whoever plans several moves does them here as well, so that each sees those before it.
+/// The pipelines on each worker. A planner records each move here, so that later moves account for it.
 #[derive(Debug)]
 pub struct Occupancy<'a> {
     state: &'a ClusterState,
     on: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
-    /// What is about to leave, and has not left.
+    /// The pipelines with a pending migration away from each worker.
     leaving: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
 }
 
 impl<'a> Occupancy<'a> {
-    /// As it is in this state.
     pub fn of(state: &'a ClusterState) -> Occupancy<'a> {
         let mut occupancy = Occupancy { state, on: BTreeMap::new(), leaving: BTreeMap::new() };
         let pending = state.all_pending();
@@ -37,7 +37,8 @@ impl<'a> Occupancy<'a> {
         occupancy
     }
 
-    /// The worker that a pipeline should run on; `None`: no allowed one can take it. Where it is now counts against it.
+    /// Returns the best worker for a pipeline, or `None` if no allowed one is eligible. The pipeline counts towards its
+    /// current worker's load.
     pub fn target(&self, key: &PipelineKey, allowed: &dyn Fn(&WorkerId) -> bool) -> Option<WorkerId> {
         let workers = self.state.workers.iter();
         let fit = workers.filter(|(id, worker)| worker.takes_pipelines() && self.has_room(id) && allowed(id));
@@ -48,12 +49,12 @@ impl<'a> Occupancy<'a> {
         wanted.or_else(best).map(|(id, _)| (*id).clone())
     }
 
-    /// A pipeline is here now.
+    /// Adds a pipeline to a worker.
     pub fn put(&mut self, key: &PipelineKey, worker: &WorkerId) {
         self.on.entry(worker.clone()).or_default().insert(key.clone());
     }
 
-    /// A pipeline is not here any more.
+    /// Removes a pipeline from a worker.
     pub fn take(&mut self, key: &PipelineKey, worker: &WorkerId) {
         for keys in [self.on.get_mut(worker), self.leaving.get_mut(worker)].into_iter().flatten() {
             keys.remove(key);
@@ -65,12 +66,11 @@ impl<'a> Occupancy<'a> {
         self.on.get(worker).into_iter().flatten()
     }
 
-    /// Their number.
+    /// Returns the number of pipelines on a worker.
     pub fn count(&self, worker: &WorkerId) -> u64 {
         self.on.get(worker).map_or(0, |keys| keys.len() as u64)
     }
 
-    /// What a worker carries.
     pub fn load(&self, worker: &WorkerId) -> Load {
         let processors = self.state.workers.get(worker).map_or(1, |it| u64::from(it.capacity.cpu_cores.max(1)));
         Load { pipelines: self.count(worker), processors }
@@ -83,7 +83,7 @@ impl<'a> Occupancy<'a> {
         keys.map_or(0, |keys| keys.filter(|other| *other != key).count())
     }
 
-    /// Is a worker below the number of pipelines that it says it can carry?
+    /// Returns whether a worker is below its pipeline limit.
     pub fn has_room(&self, worker: &WorkerId) -> bool {
         let most = self.state.workers.get(worker).map_or(0, |it| it.capacity.max_pipelines);
         let leaving = self.leaving.get(worker).map_or(0, |keys| keys.len() as u64);
@@ -91,7 +91,7 @@ impl<'a> Occupancy<'a> {
     }
 }
 
-/// Pipelines for processors; ordered by their ratio.
+/// Pipelines per processor, ordered by that ratio.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pipelines: u64,
@@ -99,7 +99,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Does the higher of two loads become lower when a pipeline goes from this one to the other?
+    /// Returns whether moving one pipeline from `self` to `to` lowers the maximum of the two loads.
     pub fn is_relieved_by(self, to: Load) -> bool {
         Load { pipelines: to.pipelines + 1, ..to } < self
     }
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn load_is_per_processor_and_ends_at_the_limit() {
         let mut fixture = Fixture::with_workers(2);
-        let capacity = &mut fixture.state.workers.get_mut(&worker(1)).expect("it is there").capacity;
+        let capacity = &mut fixture.state.workers.get_mut(&worker(1)).expect("the entry exists").capacity;
         (capacity.cpu_cores, capacity.max_pipelines) = (12, 4);
         fixture.deploy_filters(6);
         let keys: Vec<_> = (1..=6).map(|n| fixture.filter(n)).collect();
@@ -174,10 +174,10 @@ mod tests {
         fixture.deploy(9, group("g", vec![]));
         fixture.set_status(1, WorkerStatus::Unhealthy);
         fixture.set_status(2, WorkerStatus::Draining);
-        fixture.state.workers.get_mut(&worker(3)).expect("it is there").protocol = 0;
+        fixture.state.workers.get_mut(&worker(3)).expect("the entry exists").protocol = 0;
         let target = |fixture: &Fixture| Occupancy::of(&fixture.state).target(&key(9, "a", 0), &|_| true);
         assert_eq!(target(&fixture), Some(worker(4)));
-        fixture.state.workers.get_mut(&worker(4)).expect("it is there").capacity.max_pipelines = 0;
+        fixture.state.workers.get_mut(&worker(4)).expect("the entry exists").capacity.max_pipelines = 0;
         assert_eq!(target(&fixture), None);
     }
 }

@@ -1,4 +1,5 @@
-//! What holds whatever happens: random commands against the invariants of the state, and random states against the leader.
+//! Property tests: random commands must preserve the state's invariants, and reconciliation must converge from random
+//! states.
 
 use super::apply::apply;
 use super::command::{Change, CommandOutcome, ModelCommand, NewCheckpoint, Relocation};
@@ -17,19 +18,19 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Choices that become a change once there is a state to choose from.
+/// Random choices that are turned into a change against the current state.
 type RandomStep = [u8; 4];
 
 const WORKERS: u8 = 4;
 
-/// A history: its state, its commands, and what has to hold of them.
+/// A sequence of applied commands, with the bookkeeping for invariant checks.
 #[derive(Default)]
 struct CommandHistory {
     state: ClusterState,
     commands: Vec<ModelCommand>,
     epochs: BTreeMap<PipelineKey, EpochNumber>,
     gone: BTreeSet<PipelineKey>,
-    /// Sessions that were recorded and not buried since.
+    /// The sessions that were recorded and not yet removed.
     clients: BTreeSet<String>,
     drawn: u128,
 }
@@ -50,7 +51,7 @@ impl CommandHistory {
         id(self.drawn)
     }
 
-    /// Applies a change and looks at what it did.
+    /// Applies a change and checks the invariants.
     fn run(&mut self, change: Change) -> CommandOutcome {
         let command = ModelCommand { at_ms: 1_000 + 10 * self.commands.len() as u64, change };
         let before = self.state.clone();
@@ -70,7 +71,7 @@ impl CommandHistory {
         outcome
     }
 
-    /// No session is ever forgotten: each is a live pipeline's or a tombstone, never both.
+    /// Checks that no session leaks: each belongs to a live pipeline or is a tombstone, never both.
     fn follow_clients(&mut self, before: &ClusterState, change: &Change, outcome: &CommandOutcome) {
         match change {
             Change::Clients { clients, .. } if *outcome == CommandOutcome::Applied => {
@@ -110,17 +111,17 @@ impl CommandHistory {
         let mut moving = BTreeSet::new();
         for (id, migration) in self.state.active_migrations() {
             assert!(moving.insert(&migration.pipeline), "two moves of {}", migration.pipeline);
-            let pipeline = self.state.pipeline(&migration.pipeline).expect("what moves is there");
+            let pipeline = self.state.pipeline(&migration.pipeline).expect("a migrating pipeline exists");
             if migration.status == MigrationStatus::Pending {
                 assert_eq!(migration.epoch, pipeline.epoch + 1);
             } else {
-                let placement = pipeline.placement.as_ref().expect("what moves is placed");
+                let placement = pipeline.placement.as_ref().expect("a migrating pipeline is placed");
                 assert_eq!((placement.migration, placement.epoch), (Some(id), migration.epoch));
             }
         }
     }
 
-    /// Nothing goes back to an older state, and only what is there has one.
+    /// Checks that checkpoints never regress, and that only existing pipelines have one.
     fn check_checkpoints(&self, before: &ClusterState) {
         for (key, checkpoint) in &self.state.checkpoints {
             let pipeline = self.state.pipeline(key).expect("a pipeline that is gone has no checkpoint");
@@ -135,7 +136,7 @@ impl CommandHistory {
         assert!(self.state.settings.keys().all(|group| self.state.groups.contains_key(group)), "settings of nothing");
     }
 
-    /// A key that is there, or one that is not.
+    /// Picks an existing or a nonexistent key.
     fn key(&self, choice: u8) -> PipelineKey {
         let keys: Vec<_> = self.state.pipelines_in_order().into_iter().map(|(key, _)| key.clone()).collect();
         let gone = || self.gone.iter().next().cloned().unwrap_or(PipelineKey::new(id(7), "nothing", 0));
@@ -288,7 +289,7 @@ fn spec(a: u8, b: u8, c: u8) -> GroupSpec {
     group(&format!("g{}", a % 3), pipelines.collect())
 }
 
-/// What is seen of the workers, two bits for each.
+/// Builds observations from `seen`, with two bits per worker.
 fn observed(state: &ClusterState, seen: u8) -> Observations {
     let verdict = |(at, id): (usize, &WorkerId)| {
         let verdict = match seen >> (2 * (at % 4)) & 3 {
@@ -301,7 +302,7 @@ fn observed(state: &ClusterState, seen: u8) -> Observations {
     Observations { workers: state.workers.keys().enumerate().map(verdict).collect(), rates: BTreeMap::new() }
 }
 
-/// The same when there was time to find out.
+/// Like `observed`, but without unknown verdicts.
 fn settled(state: &ClusterState, seen: u8) -> Observations {
     let mut observed = observed(state, seen);
     for it in observed.workers.values_mut().filter(|verdict| **verdict == Liveness::Unknown) {
@@ -310,7 +311,7 @@ fn settled(state: &ClusterState, seen: u8) -> Observations {
     observed
 }
 
-/// A pass of the leader, applied; and a second one, which has to find nothing.
+/// Applies a reconciliation pass, and asserts that a second one finds nothing to do.
 fn pass(history: &mut CommandHistory, observed: &Observations) -> usize {
     let now_ms = 1_000 + 10 * history.commands.len() as u64;
     pass_at(history, observed, now_ms)
@@ -329,7 +330,7 @@ fn pass_at(history: &mut CommandHistory, observed: &Observations, now_ms: u64) -
     changes.len()
 }
 
-/// The leader gives pipelines to living workers alone, and only what a drained one gets back is an exception.
+/// Checks that targets are alive and accept pipelines, unless a draining worker gets its own pipeline back.
 fn check_targets(state: &ClusterState, observed: &Observations, change: &Change) {
     let moves = match change {
         Change::Place { moves } | Change::WorkerStatus { moves, .. } => moves.clone(),
@@ -348,7 +349,7 @@ fn check_targets(state: &ClusterState, observed: &Observations, change: &Change)
     }
 }
 
-/// Living workers do what they are told: hand over what is asked for, run what they have.
+/// Simulates live workers, which release and run pipelines as ordered.
 fn obey(state: &mut ClusterState, observed: &Observations, now_ms: u64) {
     let pipelines = state.pipelines_in_order().into_iter();
     let reports: Vec<Change> = pipelines
@@ -418,7 +419,7 @@ proptest! {
         let mut history = CommandHistory::after(&steps);
         let mut now_ms = 1_000 + 10 * history.commands.len() as u64;
         let mut last = 0;
-        // Where room is scarce each upgrade waits for the room of another one's old pipelines, which go after five seconds.
+        // With scarce capacity, each upgrade waits for another one's old pipelines, which retire after five seconds.
         for second in 0..90 {
             let observed = settled(&history.state, seen);
             if pass_at(&mut history, &observed, now_ms) > 0 {

@@ -1,27 +1,27 @@
-//! Texts without the secrets in them: URLs with passwords, and programs.
+//! Redacts secrets from URLs and programs.
 //!
-//! Invariant: what is hidden is hidden whole; of what is left as it was, nothing was a secret. A text without secrets stays the same.
+//! Invariant: every secret is redacted completely. Text without secrets is unchanged.
 
 use super::spec::{HIDDEN, SECRET_PARAMS, URL_PARAMS};
 use rarog_lang::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex};
 use rarog_lang::variables::is_variable;
 use std::collections::BTreeSet;
 
-/// A text in which no URL shows a user or a password.
+/// Redacts the user and password of every URL in a text.
 pub fn without_passwords(text: &str) -> String {
     each_url(text, |path| path.to_owned())
 }
 
-/// The same, and of each URL only the server: the path of a webhook is its secret, and queries hold keys.
+/// Redacts everything but the server of every URL, because webhook paths and query strings can be secrets.
 pub fn without_url_secrets(text: &str) -> String {
     each_url(text, |path| {
-        // What follows a URL in a sentence is no part of it.
+        // Trailing punctuation is not part of the URL.
         let whole = path.trim_end_matches([':', '.', ',', ')']);
         if whole.is_empty() || whole == "/" { path.to_owned() } else { format!("/{HIDDEN}{}", &path[whole.len()..]) }
     })
 }
 
-/// Writes every URL of a text anew: without user and password, and with its path as it is to be shown.
+/// Rewrites every URL in a text, redacting its credentials and mapping its path with `path`.
 fn each_url(text: &str, path: impl Fn(&str) -> String) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
@@ -29,7 +29,7 @@ fn each_url(text: &str, path: impl Fn(&str) -> String) -> String {
         let (before, after) = rest.split_at(at + 3);
         shown += before;
         let end = after.find(|c: char| c.is_whitespace() || "\"'`<>".contains(c)).unwrap_or(after.len());
-        // The next one of a list begins behind a comma.
+        // In a list, the next URL starts after a comma.
         let next = after[..end].find("://").and_then(|next| after[..next].rfind(','));
         let url = &after[..next.unwrap_or(end)];
         let (host, of_path) = parts(url);
@@ -40,13 +40,13 @@ fn each_url(text: &str, path: impl Fn(&str) -> String) -> String {
     shown + rest
 }
 
-/// What stands behind the scheme: the server without who calls it, and the rest.
+/// Splits a URL without its scheme into the authority, with credentials redacted, and the rest.
 fn parts(url: &str) -> (String, &str) {
     let (authority, path) = url.split_at(url.find(['/', '?', '#']).unwrap_or(url.len()));
     if let Some((_, host)) = authority.rsplit_once('@') {
         return (format!("{HIDDEN}@{host}"), path);
     }
-    // A password may have in it what ends a server: then what stands there is no port.
+    // A password may contain a character that ends the authority. In that case, the apparent port is not numeric.
     let port = authority.trim_end_matches(':').rsplit_once(':').map_or("", |(_, port)| port);
     let is_server = authority.contains(']') || port.chars().all(|c| c.is_ascii_digit());
     match path.rsplit_once('@') {
@@ -55,7 +55,7 @@ fn parts(url: &str) -> (String, &str) {
     }
 }
 
-/// A program without the texts that are given to secret parameters, and without secrets in its URLs. Names of variables stay.
+/// Redacts the string values of secret parameters, and URL secrets, in a program. Variable references are kept.
 pub fn program(source: &str) -> String {
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let TokenStream { tokens, lines } = lex(source, &OriginMap::identity(0, length), &mut Vec::new());
@@ -78,8 +78,8 @@ pub fn program(source: &str) -> String {
     shown + &comments(&source[from..])
 }
 
-/// What stands between two tokens. People put lines that they do not need any more into comments: there a line ends where a text is
-/// given to a secret parameter.
+/// Redacts the text between two tokens. Commented-out code can hold secrets, so a line is cut off at the value of a
+/// secret parameter.
 fn comments(between: &str) -> String {
     let line = |line: &str| {
         let given = SECRET_PARAMS.iter().flat_map(|name| line.match_indices(name)).filter_map(|(at, name)| {
@@ -94,14 +94,15 @@ fn comments(between: &str) -> String {
     if between.trim().is_empty() { between.into() } else { between.split_inclusive('\n').map(line).collect() }
 }
 
-/// The tokens of all expressions that are given to secret parameters or are added to URLs, and of the constants and functions that these name.
+/// Returns the tokens of expressions that are passed to secret parameters or appended to URLs, and of the constants and
+/// functions that they reference.
 fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Token) -> &'t str) -> BTreeSet<usize> {
     let indent = |token: &Token| lines.get(token.line as usize).map_or(0, |line| line.indent);
     let mut secret = BTreeSet::new();
     let mut names = BTreeSet::new();
     let is_file = |declared: &&[Token]| text(&declared[1]) == "=" && text(&declared[2]) == "file";
     let files: BTreeSet<&str> = tokens.windows(3).filter(is_file).map(|declared| text(&declared[0])).collect();
-    // For each bracket that is open: is `path` a part of a URL there?
+    // For each open bracket, whether a `path` parameter in it is part of a URL.
     let mut open: Vec<bool> = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
         let word = |index: usize| tokens.get(index).map_or("", &text);
@@ -116,7 +117,7 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
         let value = || expression(tokens, index + 2, |token, depth| depth == 0 && token.kind == TokenKind::Comma);
         match text(token) {
             name if SECRET_PARAMS.contains(&name) || (name == "path" && open[depth - 1]) => secret.extend(value()),
-            // Of a text with which a URL begins the server is shown.
+            // Skip a leading string literal, whose server stays visible.
             name if URL_PARAMS.contains(&name) || name == "webhook" => {
                 secret.extend(value().filter(|part| *part > index + 2 || tokens[*part].kind != TokenKind::Str));
             }
@@ -138,7 +139,7 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
             if ["const", "let", "var"].contains(&word) {
                 secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && token.line != line));
             } else if word == "fn" {
-                // The body is what is indented below.
+                // The body consists of the following indented lines.
                 let is_over = |token: &Token| token.line != line && indent(token) <= indent(&pair[0]);
                 secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && is_over(token)));
             }
@@ -147,7 +148,7 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
     }
 }
 
-/// The tokens from one on, up to the end of what they are nested in or to where it is said to end.
+/// Returns the tokens from `from` up to the enclosing bracket's end or the first one that satisfies `ends`.
 fn expression(tokens: &[Token], from: usize, ends: impl Fn(&Token, usize) -> bool) -> std::ops::Range<usize> {
     let mut depth = 0_usize;
     let end = tokens.iter().enumerate().skip(from).find(|(_, token)| {
@@ -187,7 +188,7 @@ mod tests {
         ] {
             assert_eq!(without_passwords(text), without_password);
             assert_eq!(without_url_secrets(text), server);
-            assert_eq!(without_url_secrets(server), server, "twice is once");
+            assert_eq!(without_url_secrets(server), server, "redaction is idempotent");
         }
     }
 

@@ -1,19 +1,19 @@
-//! Replicas in another number, or by another key, go on with the state of those before them.
+//! The state handover when a pipeline's replica count or partition key changes.
 //!
 //! ```text
 //!   Rescale ──> the old replicas subscribe to the topic of the marker
 //!           ──> the new ones make their sessions and stand by; the first of them last, for it publishes the marker
 //!           ──> the old ones end at the marker, each with a last checkpoint
-//!           ──> the new ones begin behind the marker with these checkpoints, and the old ones are removed
+//!           ──> the new ones start after the marker with these checkpoints, and the old ones are removed
 //! ```
-//! Each step follows from the state, so whoever dies is replaced and the step goes on. Invariant: in each session a record is either
-//! before the marker, and the old replicas have it, or behind it, and the new ones get it.
+//! Each step is derived from the cluster state, so the handover continues after any failover. Invariant: in each
+//! session, the old replicas process the records before the marker, and the new ones those after it.
 
 use super::ids::PipelineKey;
 use super::state::{ClusterState, Phase, PipelineState, Placement, Rescaling};
 
 impl ClusterState {
-    /// The replicas whose state a pipeline goes on with, as long as they are there; none if it begins by itself.
+    /// Returns the remaining replicas whose state a pipeline inherits. Empty if it starts without a handover.
     pub fn predecessors(&self, key: &PipelineKey) -> Vec<(&PipelineKey, &PipelineState)> {
         match self.rescalings.get(&first(key, key.incarnation)) {
             Some(rescaling) => self.replicas(&first(key, rescaling.before)),
@@ -21,7 +21,7 @@ impl ClusterState {
         }
     }
 
-    /// The first of the replicas that go on with the state of a pipeline.
+    /// Returns the first of the replicas that inherit a pipeline's state.
     pub fn successor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &Rescaling)> {
         let mut later = self.rescalings.range(first(key, key.incarnation + 1)..=first(key, u64::MAX));
         later.find(|(_, rescaling)| rescaling.before == key.incarnation)
@@ -35,19 +35,19 @@ impl ClusterState {
         }
     }
 
-    /// Are the records of a pipeline divided among its replicas as operators divide their state?
+    /// Returns whether records are partitioned among replicas by the same bins as operator state.
     pub fn divides_by_bins(&self, key: &PipelineKey) -> bool {
         let is_single = self.pipeline(key).is_some_and(|pipeline| pipeline.replicas == 1);
         is_single || self.routes_records(key) || self.rescalings.contains_key(&first(key, key.incarnation))
     }
 
-    /// Has a pipeline ended for others that go on with its state?
+    /// Returns whether a replica has stopped and released its state to its successors.
     pub fn has_handed_over(&self, key: &PipelineKey) -> bool {
         let placement = self.pipeline(key).and_then(|pipeline| pipeline.placement.as_ref());
         placement.is_some_and(|placement| placement.phase == Phase::Released) && self.successor(key).is_some()
     }
 
-    /// Have the replicas ended whose state a pipeline goes on with?
+    /// Returns whether all predecessors of a replica have stopped.
     pub fn has_predecessors_states(&self, key: &PipelineKey) -> bool {
         let has_ended = |(key, pipeline): &(&PipelineKey, &PipelineState)| {
             let phase = pipeline.placement.as_ref().map(|placement| &placement.phase);
@@ -56,15 +56,15 @@ impl ClusterState {
         self.predecessors(key).iter().all(has_ended)
     }
 
-    /// Has a pipeline failed before it took a record? Then nothing waits for it.
+    /// Returns whether a replica failed before processing any record, in which case the handover does not wait for it.
     fn has_never_run(&self, key: &PipelineKey, pipeline: &PipelineState) -> bool {
         let has_failed = matches!(&pipeline.placement, Some(Placement { phase: Phase::Failed { .. }, .. }));
-        // What it was to go on with is still in the checkpoints of those before it.
+        // If it has predecessors, its state is still in their checkpoints.
         let begins_anew = self.predecessors(key).is_empty();
         has_failed && begins_anew && pipeline.last_run.is_none() && !self.checkpoints.contains_key(key)
     }
 
-    /// Which of the replicas that a pipeline waits for has failed, and why: what waits for it at brokers would be lost without it.
+    /// Returns a failed predecessor and its error. Proceeding without it would lose its queued broker messages.
     pub fn failed_predecessor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &str)> {
         self.predecessors(key).into_iter().find_map(|(key, pipeline)| match &pipeline.placement.as_ref()?.phase {
             Phase::Failed { reason } if !self.has_never_run(key, pipeline) => Some((key, &**reason)),
@@ -72,7 +72,7 @@ impl ClusterState {
         })
     }
 
-    /// Is a pipeline not to be placed so far, because others have to subscribe before it?
+    /// Returns whether a replica must not be placed yet, because others have to subscribe first.
     pub fn is_held_back(&self, key: &PipelineKey) -> bool {
         let phase = |pipeline: &PipelineState| pipeline.placement.as_ref().map(|placement| placement.phase.clone());
         let hears = |(key, pipeline): &(&PipelineKey, &PipelineState)| {
@@ -82,12 +82,12 @@ impl ClusterState {
         if predecessors.is_empty() {
             return false;
         }
-        // The first one publishes the marker, and what follows that would never reach a session that is not there.
+        // The first replica publishes the marker, and later messages would miss any session that does not exist yet.
         let marks = key.replica == 0 && !self.has_predecessors_states(key);
         !predecessors.iter().all(hears) || (marks && self.not_subscribed(key).next().is_some())
     }
 
-    /// Of the other replicas that take over with one those that have not subscribed.
+    /// Returns the other replicas of the same incarnation that have not subscribed.
     fn not_subscribed<'s>(
         &'s self,
         key: &'s PipelineKey,
@@ -99,7 +99,7 @@ impl ClusterState {
         })
     }
 
-    /// Which of the replicas before a pipeline, or of those beside it, holds it back, and why.
+    /// Returns the predecessor or sibling that blocks a replica, and the reason.
     pub fn held_back_by<'s>(&'s self, key: &'s PipelineKey) -> Option<(&'s PipelineKey, &'s str)> {
         let before = self.predecessors(key).into_iter().filter(|(key, pipeline)| !self.has_never_run(key, pipeline));
         let mut others = before.chain(self.not_subscribed(key));

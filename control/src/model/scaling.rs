@@ -1,6 +1,6 @@
-//! The scaling policy, and the numbers of workers that follow from it.
+//! The scaling policy, which derives worker counts from load.
 //!
-//! Invariant: the thresholds for growing and shrinking are apart, so no number that was just chosen calls for the opposite step.
+//! Invariant: the thresholds have hysteresis, so a scaling step never triggers the opposite step.
 
 use super::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The share of the cores above which workers are added, and below which it must stay if one is removed.
+/// Workers are added above `CPU_HIGH` utilization, and removed only if utilization stays below `CPU_LOW`.
 const CPU_HIGH: f64 = 0.7;
 const CPU_LOW: f64 = 0.4;
 const LAG_MS: i64 = 30_000;
@@ -70,7 +70,7 @@ pub struct PipelineDemand {
 }
 
 impl PipelineDemand {
-    /// An idle input also lags, and no worker helps with that.
+    /// Requires CPU load too, because an idle input also lags and more workers would not help.
     pub fn is_lagging(&self) -> bool {
         self.lag_ms > Some(LAG_MS) && self.busy_workers >= CPU_LOW * f64::from(self.workers)
     }
@@ -122,12 +122,12 @@ impl ScalingPolicy {
     }
 }
 
-/// Delays a change until it has been wanted without interruption.
+/// Debounces scaling: a change applies only after it has been recommended continuously.
 #[derive(Debug, Default)]
 pub struct ScalingStabilizer {
     streak: Option<(usize, Ordering)>,
     since_ms: u64,
-    /// The least that was wanted during the streak.
+    /// The lowest recommendation during the streak.
     least: usize,
 }
 

@@ -1,7 +1,7 @@
-//! A text that must not show: keys and passwords.
+//! A wrapper for keys and passwords.
 //!
-//! Invariant: `Debug` never gives it away; it leaves the process only where it is serialised on purpose (Raft, orders to
-//! workers).
+//! Invariant: `Debug` never reveals the value. It leaves the process only through deliberate serialization (Raft,
+//! orders to workers).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,12 +12,11 @@ use std::fmt;
 pub struct Secret(String);
 
 impl Secret {
-    /// Hides a text.
     pub fn new(text: impl Into<String>) -> Secret {
         Secret(text.into())
     }
 
-    /// The text, for the one place that needs it.
+    /// Returns the plain value. Call this only where it is used.
     pub fn expose(&self) -> &str {
         &self.0
     }

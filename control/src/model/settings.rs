@@ -1,7 +1,7 @@
-//! What a pipeline may be given beside its [`super::spec::PipelineSpec`].
+//! Pipeline settings in addition to the [`super::spec::PipelineSpec`].
 //!
-//! That is stored in a format whose structs cannot get fields. So settings are stored beside it, as a list: it grows by new variants of
-//! [`StoredSetting`], and a pipeline without settings has none.
+//! The spec's storage format does not allow adding struct fields. Settings are therefore stored separately as a list of
+//! [`StoredSetting`], which is extended with new variants. A pipeline with default settings has no list.
 
 use rarog_lang::describe;
 use rarog_lang::eval::time::parse_duration;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The shortest time between two checkpoints.
 pub const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The longest. What came since the last one is read again after a crash.
+/// The longest time between two checkpoints. Input since the last one is read again after a crash.
 pub const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// How the operator state of a pipeline is kept.
@@ -31,10 +31,10 @@ pub enum StateSetting {
     Required,
 }
 
-/// The most workers of one pipeline.
+/// The maximum number of workers per pipeline.
 pub const MAX_WORKERS: u16 = 64;
 
-/// The most threads of one pipeline on all its workers together. Its keys are divided into that many bins.
+/// The maximum total number of threads per pipeline, which equals the number of key bins.
 pub const MAX_THREADS: u16 = 256;
 
 /// On how many workers a pipeline runs, and on how many threads of each.
@@ -62,7 +62,7 @@ impl Parallelism {
         self.workers > 1
     }
 
-    /// Checks it against the limits, for a pipeline with so many replicas.
+    /// Validates the parallelism for a pipeline with `replicas` replicas.
     pub fn check(self, replicas: u16) -> Result<(), String> {
         let Parallelism { workers, threads } = self;
         if !(1..=MAX_WORKERS).contains(&workers) {
@@ -89,18 +89,17 @@ impl fmt::Display for Parallelism {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PipelineSettings {
-    /// What becomes of its state.
     pub state: StateSetting,
-    /// Time between two checkpoints, unless somebody waits for one; `None`: as the worker has it.
+    /// The time between checkpoints, unless one is requested earlier. `None` uses the worker's default.
     pub checkpoint_interval: Option<Duration>,
-    /// What the state of each replica may take as it is stored, in bytes; `None`: what the worker has.
+    /// The maximum serialized state size per replica, in bytes. `None` uses the worker's default.
     pub max_state: Option<u64>,
     pub parallelism: Parallelism,
     /// Whether its sources stay closed.
     pub is_paused: bool,
 }
 
-/// By name, the settings of the pipelines of a group that have some.
+/// The non-default settings of a group, by pipeline name.
 pub type GroupSettings = BTreeMap<Arc<str>, Vec<StoredSetting>>;
 
 /// One setting, if it is not the default.
@@ -117,7 +116,7 @@ pub enum StoredSetting {
 }
 
 impl PipelineSettings {
-    /// From what is stored.
+    /// Reads the stored form.
     pub fn of(stored: &[StoredSetting]) -> PipelineSettings {
         let mut settings = PipelineSettings::default();
         for setting in stored {
@@ -132,7 +131,7 @@ impl PipelineSettings {
         settings
     }
 
-    /// As it is stored: the same settings are always the same list.
+    /// Returns the stored form, which is canonical: equal settings yield equal lists.
     pub fn stored(&self) -> Vec<StoredSetting> {
         let state = (self.state != StateSetting::default()).then_some(StoredSetting::State(self.state));
         let interval = self.checkpoint_interval.map(StoredSetting::CheckpointInterval);
@@ -144,12 +143,12 @@ impl PipelineSettings {
             .collect()
     }
 
-    /// Is its state in memory alone?
+    /// Returns whether the state is kept only in memory.
     pub fn is_in_memory(&self) -> bool {
         self.state == StateSetting::Memory
     }
 
-    /// Does a worker do the same with both?
+    /// Returns whether both settings are equivalent for a worker.
     pub fn runs_like(&self, other: &PipelineSettings) -> bool {
         let of_worker = |it: &PipelineSettings| {
             (it.is_in_memory(), it.checkpoint_interval, it.max_state, it.parallelism, it.is_paused)
@@ -158,7 +157,7 @@ impl PipelineSettings {
     }
 }
 
-/// A time between two checkpoints as people write it: `5s`.
+/// A checkpoint interval in human-readable form, such as `5s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct CheckpointInterval(pub Duration);
@@ -185,7 +184,7 @@ impl From<CheckpointInterval> for String {
     }
 }
 
-/// A size as people write it: `512MiB`.
+/// A size in human-readable form, such as `512MiB`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ByteSize(pub u64);
@@ -200,7 +199,7 @@ const SIZE_UNITS: [(&str, u64); 6] = [
     ("MB", 1_000_000),
 ];
 
-/// The least that a state may be bounded to: what an empty one takes is far less.
+/// The smallest allowed state limit, which is far above the size of an empty state.
 const SIZE_MIN: u64 = 1_000_000;
 
 impl TryFrom<String> for ByteSize {

@@ -1,6 +1,6 @@
-//! What users ask for: pipeline groups and connectors, in the shapes of the REST interface.
+//! User-supplied specs of pipeline groups and connectors, as the REST API represents them.
 //!
-//! Invariant: no field is left out when it is written, because the replicated state is also kept in a format without names.
+//! Invariant: no field is skipped during serialization, because the replicated state also uses a positional format.
 
 use super::redaction::without_url_secrets;
 use crate::api::limits::NAME_PATTERN;
@@ -49,7 +49,8 @@ impl PipelineSpec {
         self.partition_key.as_deref().filter(|_| self.replicas > 1)
     }
 
-    /// Do the sessions that replicas of one have made fit those of the other? A key means nothing to a single one.
+    /// Returns whether both specs partition input identically, so that their sessions are compatible. The key is
+    /// irrelevant for a single replica.
     pub fn divides_like(&self, other: &PipelineSpec) -> bool {
         self.replicas == other.replicas && (self.replicas == 1 || self.partition_key == other.partition_key)
     }
@@ -69,32 +70,31 @@ pub struct RouteSpec {
     pub mqtt_topic: Option<String>,
 }
 
-/// A connector that programs may name without declaring it.
+/// A connector that programs can use without declaring it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectorSpec {
     /// Name, unique in the cluster.
     pub name: String,
     /// `mqtt`, `http`, `console`, …
     pub connector_type: String,
-    /// Its parameters, all texts.
     #[serde(default)]
     pub params: BTreeMap<String, String>,
     #[serde(default)]
     pub description: Option<String>,
 }
 
-/// Parameters whose values must not show.
+/// The parameters whose values must be redacted.
 pub const SECRET_PARAMS: [&str; 8] =
     ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
 
 /// Parameters that hold URLs, whose paths may be secrets.
 pub const URL_PARAMS: [&str; 4] = ["url", "base_url", "servers", "brokers"];
 
-/// What stands for a value that must not show.
+/// The replacement for a redacted value.
 pub const HIDDEN: &str = "***";
 
 impl ConnectorSpec {
-    /// The same with hidden values in place of secrets, for answers and logs. The name of a variable is none.
+    /// Returns a copy with secrets redacted, for responses and logs. Variable references are kept.
     pub fn redacted(&self) -> ConnectorSpec {
         let mut shown = self.clone();
         for (name, value) in &mut shown.params {

@@ -1,8 +1,8 @@
 //! The replicated state of a cluster.
 //!
-//! Invariants: of every pipeline there is at most one placement; its epoch only grows, also over placements that are gone;
-//! whatever can be computed from the rest is not stored. It is stored in a format whose fields have no names: none may be left
-//! out, and enums carry their variant outside.
+//! Invariants: a pipeline has at most one placement. Its epoch only increases, even across removed placements. Derived
+//! data is not stored. The storage format has no field names, so no field may be skipped and enums must be externally
+//! tagged.
 
 use super::history::{AuditRecord, PastRevision};
 use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
@@ -16,14 +16,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-/// Everything that all coordinators agree on.
+/// The state that is replicated to all coordinators.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// Made when the cluster formed.
+    /// Generated when the cluster formed.
     pub cluster: Option<Uuid>,
     /// Number of commands applied so far.
     pub version: u64,
-    /// By node, where coordinators are reached (`http://host:port`).
+    /// The URL of each coordinator (`http://host:port`).
     pub coordinators: BTreeMap<CoordinatorId, String>,
     /// Workers that have registered and were not removed.
     pub workers: BTreeMap<WorkerId, WorkerRecord>,
@@ -31,25 +31,27 @@ pub struct ClusterState {
     pub connectors: BTreeMap<String, StoredConnector>,
     /// Groups, by id. Shared with earlier states: most commands change none or one.
     pub groups: BTreeMap<Uuid, Arc<PipelineGroup>>,
-    /// Moves that are under way or ended less than an hour ago.
+    /// Migrations that are in progress or ended less than an hour ago.
     pub migrations: BTreeMap<Uuid, Migration>,
-    /// By the name of the session ([`super::names::session`]), those that have to be removed at their brokers.
+    /// Sessions that must be removed from their brokers, by session name ([`super::names::session`]).
     pub tombstones: BTreeMap<String, Tombstone>,
     /// Number of the next group: groups are placed in the order of their numbers.
     pub next_group: u64,
-    /// Since when pipelines are to be moved to newcomers, Unix time: set by registrations, cleared when it is done.
+    /// The Unix time since which a rebalance is pending. Set when a worker registers and cleared when the rebalance is
+    /// done.
     pub rebalance_since_ms: Option<u64>,
-    /// The processes that were drained to the end: they are not let in again, others of the same name are.
+    /// Fully drained instances. They cannot register again, but new instances of the same worker can.
     pub drained: BTreeMap<WorkerId, Uuid>,
-    /// The newest checkpoint of each pipeline that has one. States of 0.1.0 end before it.
-    /// Every commit clones this map, so its entries are shared.
+    /// The latest checkpoint of each pipeline that has one. States written by 0.1.0 end before this field. Every commit
+    /// clones this map, so its entries are shared.
     pub checkpoints: BTreeMap<PipelineKey, Arc<CommittedCheckpoint>>,
-    /// By its first replica, each incarnation that goes on with the state of an earlier one: see [`super::rescaling`]. Its replicas
-    /// divide records as operators divide their state.
+    /// The incarnations that inherit the state of an earlier one, keyed by their first replica. See
+    /// [`super::rescaling`]. Their replicas partition records the same way as operators partition their state.
     pub rescalings: BTreeMap<PipelineKey, Rescaling>,
-    /// The settings of groups that have some. States of earlier versions end before it.
+    /// The settings of each group that has any. States written by earlier versions end before this field.
     pub settings: BTreeMap<Uuid, GroupSettings>,
-    /// The replicas that route each record after decoding: see [`super::routing`]. States of 0.2.0 end before it.
+    /// The replicas that route each record after decoding. See [`super::routing`]. States written by 0.2.0 end before
+    /// this field.
     pub record_routing: BTreeSet<PipelineKey>,
     /// Oldest first.
     pub revisions: Arc<VecDeque<PastRevision>>,
@@ -58,21 +60,21 @@ pub struct ClusterState {
     pub scaling: Option<Arc<ScalingPolicy>>,
 }
 
-/// What the replicas of an incarnation go on with.
+/// The origin of the state that an incarnation's replicas inherit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rescaling {
-    /// The incarnation before it.
+    /// The previous incarnation.
     pub before: u64,
-    /// The field by which that one divides records.
+    /// The partition key of the previous incarnation.
     pub partition_key: Option<String>,
 }
 
-/// Which checkpoint of a pipeline. The newest one is the largest.
+/// Identifies a checkpoint of a pipeline. Newer checkpoints compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CheckpointId {
-    /// The placement that has made it.
+    /// The epoch of the placement that took it.
     pub epoch: EpochNumber,
-    /// The chunk of input that it stands behind.
+    /// The last input chunk that it covers.
     pub chunk: u64,
 }
 
@@ -81,13 +83,12 @@ impl CheckpointId {
     pub const UNKNOWN: CheckpointId = CheckpointId { epoch: 0, chunk: 0 };
 }
 
-/// A checkpoint that counts: what its pipeline goes on from, wherever that is placed next.
+/// A committed checkpoint. The pipeline's next placement resumes from it, on any worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedCheckpoint {
     pub id: CheckpointId,
-    /// The workers that were to store it. A majority of them has.
+    /// The workers chosen to store it. A majority of them has done so.
     pub copies: Vec<WorkerId>,
-    /// Its size.
     pub bytes: u64,
     /// When it was committed, Unix time.
     pub at_ms: u64,
@@ -95,28 +96,27 @@ pub struct CommittedCheckpoint {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerRecord {
-    /// Where its REST interface is reached.
+    /// The address of its REST API.
     pub address: String,
-    /// The key that it asks for.
+    /// The API key that it requires.
     pub api_key: Option<Secret>,
-    /// Its present process.
+    /// Its current instance.
     pub instance: Uuid,
-    /// The version of our protocol that it speaks; 0: none, so it can be watched and gets no pipelines.
+    /// Its control protocol version. A worker with version 0 is monitored but gets no pipelines.
     pub protocol: u16,
-    /// What it says it can carry.
+    /// The capacity that it reported.
     pub capacity: Capacity,
-    /// Whether it is fit for pipelines.
     pub status: WorkerStatus,
-    /// Why, if it is not ready.
+    /// The reason, if it is not ready.
     pub reason: Option<String>,
     /// When the status last changed, Unix time.
     pub since_ms: u64,
-    /// Its process is about to end: it is drained like others, and stays in the lists.
+    /// Whether it is shutting down. It is drained as usual, but stays registered.
     pub leaves: bool,
 }
 
 impl WorkerRecord {
-    /// Can it be given pipelines, as far as everybody knows?
+    /// Returns whether it can be assigned pipelines, according to the replicated state.
     pub fn takes_pipelines(&self) -> bool {
         self.status == WorkerStatus::Ready && self.protocol > 0
     }
@@ -154,157 +154,154 @@ impl fmt::Display for WorkerStatus {
     }
 }
 
-/// A connector, and how often it was changed.
+/// A connector with its revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StoredConnector {
-    /// As it was given.
+    /// The spec as submitted.
     pub spec: ConnectorSpec,
-    /// From 1, one more with every change.
+    /// Starts at 1 and increases with every change.
     pub revision: u64,
 }
 
 /// A group of pipelines.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PipelineGroup {
-    /// As it was given.
+    /// The spec as submitted.
     pub spec: GroupSpec,
-    /// Its place in the order of deployment.
+    /// Its position in deployment order.
     pub number: u64,
     /// When it was deployed, Unix time.
     pub created_ms: u64,
-    /// From 1, one more with every change of its spec.
+    /// Starts at 1 and increases with every change of the spec.
     pub revision: u64,
-    /// The newest incarnation that a pipeline of it got.
+    /// The latest incarnation assigned to any of its pipelines.
     pub incarnation: u64,
-    /// By the name of the pipeline, what its program asks for.
+    /// The properties of each pipeline's program, by pipeline name.
     pub facts: BTreeMap<Arc<str>, ProgramFacts>,
-    /// Its pipelines; each replica is one. While the number of replicas changes those of the old incarnation are here as well.
+    /// One entry per replica. During a rescale, this includes the replicas of the old incarnation.
     pub pipelines: BTreeMap<PipelineKey, PipelineState>,
 }
 
-/// What compiling a pipeline's program has found and decisions depend on.
+/// The properties of a compiled program that scheduling depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramFacts {
-    /// Does it keep state between records? Then its replicas need a key, and planned moves take the state along.
+    /// Whether it keeps state between records. If so, its replicas need a partition key and planned migrations transfer
+    /// the state.
     pub stateful: bool,
-    /// Connectors of the cluster that it names.
+    /// The cluster connectors that it references.
     pub connectors: BTreeSet<String>,
 }
 
 /// One replica of a pipeline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PipelineState {
-    /// What brokers and outputs know it by, see [`super::names::pipeline_id`]; does not change while the group lives.
+    /// Identifies it to brokers and in outputs. See [`super::names::pipeline_id`]. Stable for the lifetime of the
+    /// group.
     pub id: Uuid,
-    /// The replicas among which records are divided, this one included.
+    /// The number of replicas that records are partitioned across, including this one.
     pub replicas: u16,
-    /// The group's revision whose source it is to run.
+    /// The group revision whose source it should run.
     pub revision: u64,
     /// The newest epoch, whether or not a placement with it exists.
     pub epoch: EpochNumber,
-    /// Where it runs or is to run; `None`: no worker can take it.
+    /// Where it runs or should run. `None` if no worker is eligible.
     pub placement: Option<Placement>,
-    /// The last placement that took records; `None`: none has.
+    /// The last placement that processed records, if any.
     pub last_run: Option<LastRun>,
-    /// By client id, what its present incarnation has made at brokers.
+    /// The broker sessions of its current incarnation, by client id.
     pub clients: BTreeMap<String, ClientSession>,
 }
 
-/// A placement that took records. The newest state of its pipeline is what it has gathered.
+/// A placement that processed records, and so produced the pipeline's latest state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
     pub worker: WorkerId,
-    /// The process.
     pub instance: Uuid,
-    /// The placement.
     pub epoch: EpochNumber,
-    /// It has stopped, and its worker keeps the state until another placement takes records.
+    /// Whether it has stopped. Its worker keeps the state until another placement processes records.
     pub has_let_go: bool,
 }
 
-/// The right and the duty of a worker to run a pipeline.
+/// The assignment of a pipeline to a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Placement {
     pub worker: WorkerId,
-    /// Its process.
+    /// The worker's instance.
     pub instance: Uuid,
     /// The generation of this placement.
     pub epoch: EpochNumber,
-    /// What the worker has reported.
+    /// The phase that the worker last reported.
     pub phase: Phase,
     /// When the phase last changed, Unix time.
     pub since_ms: u64,
-    /// The worker that ran it before, until this one is subscribed.
+    /// The previous worker. Cleared once this placement has subscribed.
     pub from: Option<WorkerId>,
-    /// The move that made it.
+    /// The migration that created it.
     pub migration: Option<Uuid>,
-    /// What became of the state that was there before it, for people; `None`: all of it goes on.
+    /// A human-readable note on what happened to the previous state. `None` if it was fully restored.
     pub note: Option<String>,
 }
 
-/// Where a placement is in its life.
+/// The lifecycle phase of a placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Ordered; the worker has not reported that it takes records.
+    /// The order was issued, but the worker has not reported the pipeline as running yet.
     Deploying,
-    /// It takes records.
+    /// It is processing records.
     Running,
-    /// It lives and does not take records, or cannot put them out.
+    /// It is alive but cannot receive records or deliver outputs.
     Degraded { reason: String },
-    /// It has stopped taking records and handed its state to the target of its migration.
+    /// It has stopped and handed its state over to the migration target.
     Released,
-    /// It has stopped taking records, and nobody took its state. A worker that reports this is to run it again, under a
-    /// higher epoch: no placement stays in this phase.
+    /// It has stopped, but no worker took over its state. The reporting worker restarts it with a higher epoch, so no
+    /// placement stays in this phase.
     Stranded { reason: String },
-    /// An error of its own ended it.
+    /// It was terminated by an error in the pipeline itself.
     Failed { reason: String },
-    /// It has its sessions at brokers, and takes no records before the replicas have ended whose state it goes on with.
+    /// It holds its broker sessions, but processes no records until the replicas whose state it inherits have stopped.
     Standby,
-    /// The set of its workers or sessions has to change. A worker that reports this is to run it again, under a higher epoch: no
+    /// Its set of workers or sessions must change. The reporting worker restarts it with a higher epoch, so no
     /// placement stays in this phase.
     Restarting { reason: String },
 }
 
-/// What a pipeline has made at a broker under one client id.
+/// A pipeline's broker session for one client id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientSession {
-    /// The connector, with all that is needed to reach its broker.
+    /// The connector, including everything needed to connect to the broker.
     pub connector: ConnectorSpec,
-    /// What it may be subscribed to; empty for a sink. An empty filter says that the session may not exist yet.
+    /// The filters that it may be subscribed to. Empty for a sink. An empty filter means that the session may not exist
+    /// yet.
     pub filters: Vec<String>,
 }
 
-/// A session that has to be removed at its broker.
+/// A session that must be removed from its broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
-    /// The connector, with all that is needed to reach its broker.
+    /// The connector, including everything needed to connect to the broker.
     pub connector: ConnectorSpec,
-    /// What it has subscribed to, if its client id lives on at another broker; empty: nobody uses the id. Two names may be of
-    /// one broker, so such a session is removed only when it is seen that nobody comes for it.
+    /// Its filters if the client id is still in use at another broker, otherwise empty. Two addresses may refer to the
+    /// same broker, so such a session is removed only after confirming that no client reconnects to it.
     pub moved: Vec<String>,
-    /// Whose it was, for people.
+    /// The display name of the pipeline that owned it.
     pub pipeline: String,
-    /// Since when, Unix time.
+    /// When the tombstone was created, Unix time.
     pub since_ms: u64,
 }
 
 /// A move of a pipeline from one worker to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Migration {
-    /// What moves.
     pub pipeline: PipelineKey,
-    /// From where; `None`: it ran nowhere.
+    /// `None` if the pipeline was not running anywhere.
     pub source: Option<WorkerId>,
-    /// To where.
     pub target: WorkerId,
-    /// The epoch of the placement that it makes: the next one while it is pending.
+    /// The epoch of the resulting placement. While the migration is pending, this is the next epoch.
     pub epoch: EpochNumber,
-    /// Does the state of the pipeline go with it, from worker to worker?
+    /// Whether the state is transferred directly between the workers.
     pub with_state: bool,
-    /// What the move is for.
     pub reason: MigrationReason,
-    /// How far it is.
     pub status: MigrationStatus,
     /// When it began, Unix time.
     pub started_ms: u64,
@@ -326,16 +323,17 @@ pub enum MigrationReason {
     Manual,
 }
 
-/// How far a move is.
+/// The progress of a migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationStatus {
-    /// Decided; the worker that runs it is asked to stop and to hand its state over. Its placement is the old one still.
+    /// The source worker has been ordered to stop and hand over the state. The old placement is still in effect.
     Pending,
-    /// The target has the order.
+    /// The order has been issued to the target.
     InProgress,
-    /// The target takes records.
+    /// The target is processing records.
     Completed,
-    /// It did not come about.
-    Failed { reason: String },
+    Failed {
+        reason: String,
+    },
 }

@@ -1,4 +1,4 @@
-//! Connectors over all pipelines that use them: where they lead, how they are, and what to do about their errors.
+//! Summarizes each connector across the pipelines that use it: address, health and remedies for errors.
 
 use super::outline::{ConnectorOutline, ProgramOutline};
 use super::tracker::PipelineSnapshot;
@@ -9,10 +9,10 @@ use crate::model::spec::ConnectorSpec;
 use crate::wire::PipelineMetrics;
 use std::collections::BTreeMap;
 
-/// Pipelines and topics that a connector names.
+/// The maximum number of pipelines and topics listed per connector.
 const NAMED: usize = 5;
 
-/// Ways out, by what the text of an error has in it, in lower case. The first that fits counts.
+/// Remedies, keyed by lowercase substrings of the error message. The first match wins.
 const WAYS_OUT: [(&[&str], &str); 9] = [
     (&["superseded", "taken over"], "another client uses the same client id: stop that client, or rename this one"),
     (&["support mqtt 5"], "check whether the broker expects TLS; if it lacks MQTT 5, set protocol: \"3.1.1\""),
@@ -38,7 +38,8 @@ const WAYS_OUT: [(&[&str], &str); 9] = [
 ];
 
 fn way_out(error: &str) -> &'static str {
-    // Addresses, URLs and paths are the user's text: a host called tls.example.com says nothing about the error.
+    // Ignore addresses, URLs and paths, which the user chose: a host named tls.example.com does not indicate a TLS
+    // error.
     let is_location = |word: &str| word.trim_end_matches([':', '.']).contains(['.', '/']);
     let words: Vec<&str> = error.split(' ').filter(|word| !is_location(word)).collect();
     let error = words.join(" ").to_lowercase();
@@ -46,7 +47,7 @@ fn way_out(error: &str) -> &'static str {
     known.map_or("check that the server is running, and read its log; rarog retries automatically", |(_, way)| way)
 }
 
-/// One problem for each connector whose requests fail, with the first pipeline that has it.
+/// Returns one problem per connector with failing requests, attributed to the first affected pipeline.
 pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
     let mut problems = BTreeMap::new();
     for pipeline in pipelines {
@@ -60,7 +61,7 @@ pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
     problems.into_values().collect()
 }
 
-/// The server or file of a connector with these parameters, without secrets.
+/// Returns a connector's server address or file path, with secrets redacted.
 pub(super) fn address(param: impl Fn(&str) -> Option<String>) -> String {
     let place = ["url", "base_url", "brokers", "servers", "host"].into_iter().find_map(&param);
     let has_file = place.is_none() && param("port").is_none();
@@ -76,7 +77,7 @@ pub(super) fn address(param: impl Fn(&str) -> Option<String>) -> String {
     }
 }
 
-/// Those of these pipelines, and the `registered` ones that none of them uses. Who is in trouble comes first.
+/// Summarizes the connectors of `pipelines` and any unused `registered` ones. Unhealthy connectors come first.
 pub(super) fn summaries<'p>(
     pipelines: impl Iterator<Item = (&'p PipelineSnapshot, &'p ProgramOutline)>,
     registered: &[ConnectorSpec],

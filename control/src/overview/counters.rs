@@ -1,23 +1,23 @@
-//! From the counters of one placement to what it does per second.
+//! Derives rates from the counters of one placement.
 //!
-//! Counters arrive late and at an uneven pace, so a rate is taken over the clock of who counts. Invariant: no rate spans two
-//! placements.
+//! Counters arrive late and at irregular intervals, so rates use the reporting worker's clock. Invariant: no rate spans
+//! two placements.
 
 use crate::api::types::Activity;
 use crate::wire::PipelineMetrics;
 use std::collections::VecDeque;
 
-/// A rate is taken over so long, if there are readings for that: windows give their results in bursts.
+/// The period over which rates are averaged, given enough readings. Windows emit their results in bursts.
 const SPAN_MS: u64 = 3_900;
 
-/// A reading counts for so long if no newer one comes; longer if they come more rarely.
+/// The age at which the latest reading becomes stale. Extended if readings arrive less often.
 const STALE_MS: u64 = 3_500;
 
-/// The last readings of a placement.
+/// The recent readings of a placement.
 #[derive(Debug, Default)]
 pub(super) struct CounterWindow {
     readings: VecDeque<CounterReading>,
-    /// When the last one came, Unix time.
+    /// When the latest reading arrived, Unix time.
     came_ms: u64,
 }
 
@@ -33,9 +33,9 @@ struct CounterReading {
 }
 
 impl CounterWindow {
-    /// Takes what was heard last, which may be what it has already.
+    /// Records the latest metrics, ignoring duplicates.
     pub fn take(&mut self, metrics: &PipelineMetrics, now_ms: u64) {
-        // Workers of earlier versions do not say when they have counted.
+        // Older workers do not timestamp their metrics.
         let at_ms = if metrics.load.at_ms == 0 { now_ms } else { metrics.load.at_ms };
         if let Some(last) = self.readings.back() {
             if last.at_ms == at_ms {
@@ -60,7 +60,7 @@ impl CounterWindow {
         }
     }
 
-    /// How fast a counter grows; `None` without two readings, the last of them new.
+    /// Returns a counter's rate per second, or `None` if there are fewer than two readings or the latest is stale.
     fn rate(&self, now_ms: u64, counter: impl Fn(&CounterReading) -> u64) -> Option<f64> {
         let first = self.readings.front()?;
         let last = self.readings.back()?;
@@ -78,7 +78,7 @@ impl CounterWindow {
         })
     }
 
-    /// Messages per second that a connector receives and sends, by its place in the metrics.
+    /// Returns the messages per second received and sent by the connector at this index in the metrics.
     pub fn messages(&self, connector: usize, now_ms: u64) -> [f64; 2] {
         let count = |reading: &CounterReading, way: usize| reading.messages.get(connector).map_or(0, |of| of[way]);
         [0, 1].map(|way| self.rate(now_ms, |reading| count(reading, way)).unwrap_or(0.0))

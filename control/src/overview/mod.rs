@@ -1,12 +1,13 @@
-//! A server at a glance, now and in the last hour: problems, rates, servers, pipelines, connectors and tables. Coordinators, workers
-//! and `rarog run --ui` offer it under the same paths.
+//! An overview of a server's current state and last hour: problems, rates, servers, pipelines, connectors and tables.
+//! Coordinators, workers and `rarog run --ui` serve it under the same paths.
 //!
 //! ```text
 //!   OverviewSource ── every second ──> Observation ──> Tracker ──┬──> Snapshot ─────────┬──> /api/v1/overview/…
 //!                                                                └──> Series, Timeline ─┘
 //! ```
-//! Invariants: an answer is made from memory, so it waits for no other server and costs them nothing, however many ask. Only a
-//! coordinator's timeline is stored; the rest is reset by a restart. No response contains a secret, for any role.
+//! Invariants: requests are served from memory, so they never wait for other servers or add load to them. Only a
+//! coordinator's timeline is persisted. Everything else is reset by a restart. No response contains a secret, for any
+//! role.
 
 mod connectors;
 mod counters;
@@ -36,7 +37,7 @@ use timeline::Timeline;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracker::{Snapshot, Tracker};
 
-/// Between two observations.
+/// The interval between observations.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 const TIMELINE_FILE: &str = "timeline.json";
@@ -51,12 +52,12 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// With a first observation.
+    /// Creates an overview and takes the first observation.
     pub fn new(source: Arc<dyn OverviewSource>, clock: Arc<dyn Clock>) -> Arc<Overview> {
         Overview::stored_on(None, source, clock)
     }
 
-    /// The same with a timeline that outlives the process. One that cannot be read is started again.
+    /// Like `new`, but persists the timeline on `disk`. An unreadable timeline is discarded.
     pub fn stored_on(
         disk: Option<Arc<dyn Disk>>,
         source: Arc<dyn OverviewSource>,
@@ -70,7 +71,7 @@ impl Overview {
         Arc::new(Overview { source, clock, tracker: Mutex::new(tracker), disk })
     }
 
-    /// Observes until it is dropped.
+    /// Takes observations periodically until the future is dropped.
     pub async fn keep_observing(self: Arc<Overview>) {
         let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
         let mut stored = Timeline::default();
@@ -83,7 +84,7 @@ impl Overview {
             let blocks = disk.blocks();
             let bytes = serde_json::to_vec(&timeline).expect("its keys are strings");
             let write = move || disk.replace(TIMELINE_FILE, &bytes).is_ok();
-            // A disk that fails is reported by consensus.
+            // Disk failures are reported by the consensus layer.
             if if blocks { tokio::task::spawn_blocking(write).await.unwrap_or(false) } else { write() } {
                 stored = timeline;
             }
@@ -96,12 +97,11 @@ impl Overview {
         snapshot.pipelines.iter().filter_map(|of| Some((of.observed.id, of.activity?))).collect()
     }
 
-    /// Adds a fault of a server that no observation shows.
+    /// Records a server fault that does not appear in observations.
     pub fn note_fault(&self, what: &str) {
         self.tracker.lock().timeline.add(Moment(self.clock.now_ms()), TimelineKind::Fault, None, what);
     }
 
-    /// Its calls.
     pub fn routes(self: &Arc<Overview>) -> RouteTable {
         RouteTable::new(routes::routes(), self.clone())
     }
@@ -116,7 +116,7 @@ impl Overview {
     }
 }
 
-/// Its calls, for a document.
+/// Returns the overview's operations for the OpenAPI document.
 pub(crate) fn calls() -> impl Iterator<Item = Operation> {
     routes::routes().into_iter().map(|route| route.call)
 }

@@ -1,4 +1,4 @@
-//! A time of day in answers.
+//! Timestamps in API responses.
 
 use rarog_lang::eval::text::write_time;
 use rarog_lang::eval::time::parse_rfc3339;
@@ -7,12 +7,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 use std::fmt;
 
-/// Unix time, ms. Written as RFC 3339.
+/// A Unix time in milliseconds, serialized as RFC 3339.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// Reads RFC 3339, from 1970 on.
+    /// Parses an RFC 3339 timestamp. Rejects times before 1970.
     pub fn parse(text: &str) -> Option<Moment> {
         u64::try_from(parse_rfc3339(text.as_bytes())? / 1_000_000).ok().map(Moment)
     }

@@ -1,4 +1,4 @@
-//! What a server knows at one moment, whatever kind of server it is.
+//! A point-in-time view of a server, common to all kinds of server.
 
 use super::{Moment, Problem};
 use crate::api::types::{
@@ -12,28 +12,27 @@ use std::sync::Arc;
 
 /// A server that can be observed.
 pub trait OverviewSource: Send + Sync {
-    /// What it knows now. It waits for nobody.
+    /// Returns the current state without blocking.
     fn observe(&self) -> Observation;
-    /// The plan of one of its pipelines, which may have to be compiled.
+    /// Returns the plan of a pipeline, compiling it if necessary.
     fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>>;
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// Who it is.
     pub kind: ServerKind,
     pub name: String,
-    /// Does it ask for a key?
+    /// Whether it requires an API key.
     pub has_key: bool,
-    /// Of servers; those of pipelines follow from their status.
+    /// Server problems only. Pipeline problems are derived from their status.
     pub problems: Vec<Problem>,
-    /// Of a cluster.
+    /// The cluster's coordinators.
     pub coordinators: Vec<CoordinatorSummary>,
-    /// Of a cluster, without their pipelines and activity.
+    /// The cluster's workers, without their pipelines and activity.
     pub workers: Vec<WorkerSummary>,
-    /// Each replica is one.
+    /// One entry per replica.
     pub pipelines: Vec<ObservedPipeline>,
-    /// Moves that have ended and are still remembered.
+    /// Finished migrations that are still retained.
     pub moves: Vec<ObservedMove>,
     /// The connectors of a cluster, without their secrets.
     pub registered: Vec<ConnectorSpec>,
@@ -41,31 +40,29 @@ pub struct Observation {
 
 #[derive(Clone, Debug, Default)]
 pub struct ObservedPipeline {
-    /// What it is known by.
     pub id: Uuid,
-    /// Its group; empty: it has none.
+    /// Empty if the pipeline is not in a group.
     pub group: String,
-    /// With `#replica` if there are several.
+    /// Ends in `#replica` if there are several replicas.
     pub name: String,
-    /// Its program, with all its secrets.
+    /// The program text, unredacted.
     pub source: Arc<str>,
     /// When it was first deployed, as far as this server knows.
     pub deployed: Moment,
-    /// Its counters begin anew with each one.
+    /// Counters reset with each epoch.
     pub epoch: EpochNumber,
-    /// On a cluster, where it runs or ran until now.
+    /// In a cluster, the current or most recent worker.
     pub worker: Option<String>,
-    /// What it is doing.
     pub status: PipelineStatus,
-    /// Why, if it does not run.
+    /// The reason, if it is not running.
     pub reason: Option<String>,
-    /// Since when, if the server keeps that.
+    /// When the status last changed, if the server tracks that.
     pub since: Option<Moment>,
-    /// What became of its state, if that is not all there.
+    /// What happened to its state, if it was not fully restored.
     pub note: Option<String>,
-    /// Its last one, if the server knows more of it than its metrics say.
+    /// The latest checkpoint, if the server has more detail than the metrics provide.
     pub checkpoint: Option<CheckpointSummary>,
-    /// What it has counted, if it is heard.
+    /// Its metrics, if they are being reported.
     pub metrics: Option<PipelineMetrics>,
 }
 
@@ -74,7 +71,7 @@ impl ObservedPipeline {
         if self.group.is_empty() { self.name.clone() } else { format!("{}/{}", self.group, self.name) }
     }
 
-    /// What all replicas of a pipeline have in common.
+    /// Returns a key shared by all replicas of a pipeline.
     pub(super) fn without_replica(&self) -> (&str, &str, Option<Uuid>) {
         let name = self.name.split('#').next().unwrap_or_default();
         // Pipelines outside a group can have the same name.
@@ -86,14 +83,13 @@ impl ObservedPipeline {
     }
 }
 
-/// A move of a pipeline that has ended.
+/// A finished pipeline migration.
 #[derive(Clone, Debug)]
 pub struct ObservedMove {
-    /// The move.
     pub id: Uuid,
     pub pipeline: Uuid,
     /// When it ended.
     pub at: Moment,
-    /// What is said behind the name of the pipeline: `moved from a to b (failover)`.
+    /// The text shown after the pipeline's name, such as `moved from a to b (failover)`.
     pub what: String,
 }

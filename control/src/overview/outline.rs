@@ -1,4 +1,4 @@
-//! What a program is about, what it reads and writes, and which connectors and tables it has. Without its secrets.
+//! Summarizes a program: its description, sources, sinks, connectors and tables. Secrets are redacted.
 
 use super::connectors::address;
 use crate::model::redaction;
@@ -8,10 +8,10 @@ use rarog_lang::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Characters of what a program is about, and of each of its ends.
+/// The maximum length in characters of the description and of each endpoint.
 const TEXT_CHARS: usize = 240;
 
-/// Ends that are named of each kind; more are counted.
+/// The maximum number of sources or sinks listed. The rest are only counted.
 const ENDS: usize = 6;
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(super) struct ConnectorOutline {
     pub kind: String,
     pub address: String,
     pub topics: Vec<String>,
-    /// Does `.enrich` alone use it?
+    /// Whether it is used only by `.enrich`.
     pub is_on_request: bool,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct TableOutline {
 }
 
 impl ProgramOutline {
-    /// Of a program; one that does not compile any more has no plan.
+    /// Builds the outline of a program. `plan` is `None` if the program no longer compiles.
     pub fn of(source: &str, plan: Option<&Plan>) -> ProgramOutline {
         let source = redaction::program(source);
         let about = about(&source);
@@ -72,7 +72,7 @@ impl ProgramOutline {
     }
 }
 
-/// The first paragraph of the comment with which a program begins.
+/// Returns the first paragraph of the program's leading comment.
 fn about(source: &str) -> String {
     let lines = source.trim_start_matches('\u{feff}').trim_start().lines().map(str::trim);
     let comments = lines.map_while(|line| line.strip_prefix('#').or_else(|| line.strip_prefix("//")));
@@ -85,7 +85,7 @@ fn shortened(text: String) -> String {
     text.char_indices().nth(TEXT_CHARS).map(|(end, _)| format!("{}…", &text[..end])).unwrap_or(text)
 }
 
-/// The topic of a use of a connector with these parameters.
+/// Returns the topic from `params`, falling back to the connector's own parameters.
 fn topic(connector: &Connector, params: &[(Arc<str>, Value)]) -> Option<String> {
     params
         .iter()
@@ -94,13 +94,13 @@ fn topic(connector: &Connector, params: &[(Arc<str>, Value)]) -> Option<String> 
         .map(|(_, topic)| shortened(to_text(topic)))
 }
 
-/// `mqtt sensors/#`; without a topic the name of the connector stands there.
+/// Describes a source or sink, such as `mqtt sensors/#`. Uses the connector name if there is no topic.
 fn end(plan: &Plan, connector: u32, params: &[(Arc<str>, Value)]) -> String {
     let Some(connector) = plan.connectors.get(connector as usize) else { return String::new() };
     format!("{} {}", connector.kind, topic(connector, params).unwrap_or_else(|| connector.name.to_string()))
 }
 
-/// The first different ones, and how many more there are.
+/// Returns the first few distinct endpoints and a count of the rest.
 fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut ends: Vec<String> = ends.filter(|end| seen.insert(end.clone())).collect();
@@ -112,7 +112,7 @@ fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
-    // By connector, the parameters of each `.from` and `.to`.
+    // The parameters of each `.from` and `.to`, by connector.
     let mut uses: BTreeMap<u32, Vec<&[_]>> = BTreeMap::new();
     for of in &plan.subscriptions {
         uses.entry(of.connector).or_default().push(&of.params);

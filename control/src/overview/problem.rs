@@ -1,4 +1,4 @@
-//! What can be wrong, and what to do then, in the words of `rarog status` and of the overview.
+//! Problem descriptions and remedies, shared by `rarog status` and the overview.
 
 use super::Moment;
 use crate::model::ids::Uuid;
@@ -23,35 +23,35 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// `subject`, and behind it the reason, which begins with a colon unless it is empty.
+    /// Appends `because` to `subject`. `because` is empty or starts with a colon.
     fn new(subject: String, because: &str, to_do: impl Into<String>) -> Problem {
         Problem { what: format!("{subject}{because}"), since: None, to_do: to_do.into(), pipeline_id: None, subject }
     }
 
-    /// The same with its beginning.
+    /// Sets the start time.
     pub fn since(self, since: Option<Moment>) -> Problem {
         Problem { since, ..self }
     }
 
-    /// There is no majority of coordinators.
+    /// The coordinators have no quorum.
     pub fn no_leader() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: restart the coordinators that are down; if their disks \
                      are lost, see `rarog members recover --help`";
         Problem::new("the coordinators have no leader".into(), "", to_do)
     }
 
-    /// Something keeps a coordinator from taking part.
+    /// A coordinator cannot participate in consensus.
     pub fn of_consensus(what: &str) -> Problem {
         Problem::new("a coordinator reports".into(), &format!(": {what}"), "see its log")
     }
 
-    /// A coordinator is away.
+    /// A coordinator is unreachable.
     pub fn coordinator_away(id: u64, address: &str) -> Problem {
         let to_do = "restart it: losing another coordinator may leave the cluster without a quorum";
         Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
     }
 
-    /// None of the records that the replicas of a pipeline have received has its partition key.
+    /// No record received by a pipeline's replicas contains the partition key.
     pub fn missing_partition_key(pipeline: &str, key: &str, records: u64) -> Problem {
         let because = format!(": one replica has received all {records} so far");
         let to_do = format!(
@@ -61,7 +61,7 @@ impl Problem {
         Problem::new(format!("no record of pipeline {pipeline} has its partition key {key}"), &because, to_do)
     }
 
-    /// A pipeline runs on fewer workers than it is set to.
+    /// A pipeline runs on fewer workers than configured.
     pub fn missing_workers(pipeline: &str, why: &str) -> Problem {
         let to_do = format!(
             "it takes up further workers as soon as they are ready and reachable; to settle for fewer, run `rarog rescale \
@@ -70,19 +70,19 @@ impl Problem {
         Problem::new(format!("pipeline {pipeline} lacks workers"), &format!(": {why}"), to_do)
     }
 
-    /// A worker reaches no coordinator.
+    /// A worker cannot reach any coordinator.
     pub fn no_coordinator() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: check that the coordinators are running and that this worker \
                      can reach them; its log has the reason";
         Problem::new("no coordinator is connected".into(), "", to_do)
     }
 
-    /// Nobody could run a pipeline.
+    /// No worker is available to run pipelines.
     pub fn no_worker() -> Problem {
         Problem::new("no worker is ready".into(), "", "start one: rarog server --coordinator URL")
     }
 
-    /// A worker is gone, hangs or is cut off. `because`: `: reason`, or nothing.
+    /// A worker is down, hung or unreachable. `because` is `: reason` or empty.
     pub fn worker_unhealthy(id: &str, because: &str) -> Problem {
         let to_do = format!("restart it; to remove it permanently: rarog workers rm {id}");
         Problem::new(format!("worker {id} is unhealthy"), because, to_do)
@@ -94,12 +94,12 @@ impl Problem {
         Problem::new(format!("worker {worker} cannot write to its disk"), &format!(": {error}"), to_do)
     }
 
-    /// The server that an `.enrich` asks does not answer as it should.
+    /// The requests of an `.enrich` are failing.
     pub(super) fn requests_fail(connector: &str, error: &str, way_out: &str) -> Problem {
         Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), way_out)
     }
 
-    /// A pipeline has a status in which it does not work. `because`: `: reason`, or nothing.
+    /// A pipeline has an unhealthy status. `because` is `: reason` or empty.
     pub fn of_pipeline(name: &str, status: &str, because: &str) -> Problem {
         let (is, to_do) = match status {
             "failed" => (

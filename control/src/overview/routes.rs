@@ -1,4 +1,4 @@
-//! The calls of the overview, and how each is answered from the last snapshot.
+//! The overview's routes and handlers, which are served from the latest snapshot.
 
 use super::outline::ProgramOutline;
 use super::tracker::{PipelineSnapshot, Snapshot};
@@ -19,13 +19,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Where the calls begin, at every kind of server.
+/// The path prefix of the overview, on every kind of server.
 pub const OVERVIEW_BASE: &str = "/api/v1/overview";
 
-/// Problems that are told; more are counted.
+/// The maximum number of problems listed. The rest are only counted.
 const PROBLEMS: usize = 20;
 
-/// Pipelines that are named for a worker, and for their dead letters.
+/// The maximum number of pipelines listed per worker and in the dead letter summary.
 const NAMED: usize = 5;
 
 type OverviewState = State<Arc<Overview>>;
@@ -114,7 +114,7 @@ impl Overview {
     }
 }
 
-/// Of the characters in the name of a pipeline of a cluster only that before its replica means something there.
+/// Escapes a cluster pipeline's name for a URL. Only the `#` before the replica number needs escaping.
 fn in_url(pipeline: &PipelineSnapshot) -> String {
     pipeline.observed.name.replace('#', "%23")
 }
@@ -167,7 +167,7 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
     })
 }
 
-/// Gives workers their pipelines.
+/// Fills in each worker's pipelines and activity.
 fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> Vec<WorkerSummary> {
     let mut by_name: BTreeMap<String, &mut WorkerSummary> = workers.iter_mut().map(|of| (of.id.clone(), of)).collect();
     for PipelineSnapshot { observed, activity, .. } in pipelines {
@@ -206,7 +206,7 @@ async fn pipelines(
     };
     let rank = |of: &PipelineSnapshot| {
         let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, .. } = of.activity.unwrap_or_default();
-        // Only the first digits count: lines do not swap places with every reading.
+        // Compare only the leading digits, so that rows do not reorder with every reading.
         let rough = |number: f64| (number.max(1e-9).ln() * 25.0).round() as i64;
         Reverse(match sort {
             PipelineOrder::In => rough(events_in_per_second),
@@ -218,7 +218,7 @@ async fn pipelines(
         })
     };
     let mut meant: Vec<&PipelineSnapshot> = snapshot.pipelines.iter().filter(is_meant).collect();
-    // The snapshot is in the order of names.
+    // The snapshot is already sorted by name.
     meant.sort_by_cached_key(|of| (!of.observed.status.is_problem(), rank(of)));
     let (pipelines, pagination) = page.of(meant.into_iter(), |of| overview.summary(snapshot.server.kind, of))?;
     Ok(Json(PipelineList { pipelines, total: pagination.total, pagination }))

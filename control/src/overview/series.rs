@@ -1,6 +1,6 @@
-//! Activity over the last hour, in steps that grow with the time that there is to show.
+//! A time series of the last hour's activity. The step size grows with the time span covered.
 //!
-//! Invariant: there are never more than [`STEPS`], so memory does not grow with time.
+//! Invariant: there are at most [`STEPS`] steps, so memory use is bounded.
 
 use super::{HISTORY_MS, Moment};
 use crate::api::types::{Activity, History};
@@ -13,10 +13,10 @@ const STEPS: usize = (HISTORY_MS / LONGEST_MS) as usize;
 #[derive(Debug)]
 pub(super) struct Series {
     step_ms: u64,
-    /// The number of the first step since 1970.
+    /// The index of the first step, counted from the Unix epoch.
     first: u64,
     steps: VecDeque<SeriesStep>,
-    /// Of all steps.
+    /// The total over all steps.
     dead_letters: u64,
 }
 
@@ -43,12 +43,12 @@ impl SeriesStep {
 }
 
 impl Series {
-    /// One that begins at a Unix time.
+    /// Creates a series that starts at the given Unix time.
     pub fn new(now_ms: u64) -> Series {
         Series { step_ms: SHORTEST_MS, first: now_ms / SHORTEST_MS, steps: VecDeque::new(), dead_letters: 0 }
     }
 
-    /// Takes an observation, and the dead letters since the one before.
+    /// Records an observation and the number of dead letters since the previous one.
     pub fn add(&mut self, now_ms: u64, activity: Option<&Activity>, dead_letters: u64) {
         let step = self.step_at(now_ms);
         let before = step.dead_letters;
@@ -64,8 +64,8 @@ impl Series {
         self.dead_letters += u64::from(step.dead_letters - before);
     }
 
-    /// The step of a time, with empty ones before it. If the clock is set back a little that is the last one; after a leap of more
-    /// than the history nothing earlier has a place.
+    /// Returns the step for `now_ms`, filling any gap with empty steps. After a small backward clock jump, this is the
+    /// last step. A jump longer than the history resets the series.
     fn step_at(&mut self, now_ms: u64) -> &mut SeriesStep {
         let end_ms = (self.first + self.steps.len() as u64) * self.step_ms;
         if now_ms > end_ms + HISTORY_MS || now_ms + 4 * LONGEST_MS < end_ms {
@@ -81,10 +81,10 @@ impl Series {
                 _ => self.steps.push_back(SeriesStep::default()),
             }
         }
-        self.steps.back_mut().expect("there is one by now")
+        self.steps.back_mut().expect("the loop adds a step")
     }
 
-    /// Makes one step of each two.
+    /// Merges adjacent pairs of steps.
     fn halve(&mut self) {
         let steps = std::mem::take(&mut self.steps);
         let first = self.first;
@@ -98,7 +98,7 @@ impl Series {
         self.dead_letters = self.steps.iter().map(|step| u64::from(step.dead_letters)).sum();
     }
 
-    /// Those of all steps.
+    /// Returns the total over all steps.
     pub fn dead_letters(&self) -> u64 {
         self.dead_letters
     }
@@ -148,7 +148,7 @@ mod tests {
             let steps = history.events_in_per_second.len() as u64;
             assert!(steps <= STEPS as u64 && history.from.0 + steps * history.step_ms > now_ms, "{second}");
             assert!(history.from.0 <= START_MS.max(now_ms - HISTORY_MS + LONGEST_MS), "{second}");
-            // The second step is a whole one: its observations say their own time.
+            // The second step is complete, and each observed value equals its own timestamp.
             let begins = (history.from.0 + history.step_ms - START_MS) as f32 / 1e3;
             let seconds = history.step_ms as f32 / 1e3;
             assert_eq!(history.events_in_per_second[1], Some(begins + (seconds - 1.0) / 2.0), "{second}");

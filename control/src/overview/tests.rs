@@ -1,4 +1,5 @@
-//! The calls of the overview on a server whose observations and clock the test sets. Every answer is held to the document.
+//! Tests the overview API with scripted observations and a fake clock. Every response is validated against the OpenAPI
+//! document.
 
 use super::*;
 use crate::api::types::{CoordinatorSummary, History, PipelineStatus, ServerKind, WorkerSummary};
@@ -19,7 +20,7 @@ const START_MS: u64 = 1_800_000_000_000;
 const PROGRAM: &str = "# Hot ones.\nconnector plant = mqtt(url: \"mqtt://u:SECRET@h:1\")\n\
     stream Hot = Reading\n    .from(plant, topic: \"in\")\n    .to(plant, topic: \"out\")\ntable Last = Hot\n    .key(id)\n";
 
-/// What is observed next, and when.
+/// The next observation and the current time.
 struct Staged(Mutex<(Observation, u64)>);
 
 impl OverviewSource for Staged {
@@ -79,10 +80,10 @@ fn pipeline(number: u128) -> ObservedPipeline {
 }
 
 fn metrics(observation: &mut Observation, place: usize) -> &mut PipelineMetrics {
-    observation.pipelines[place].metrics.as_mut().expect("it is heard")
+    observation.pipelines[place].metrics.as_mut().expect("metrics are present")
 }
 
-/// Each pipeline takes ten events a second for each of its number, and puts out one, over so many ms by its own clock.
+/// Advances each pipeline's clock by `ms`. Pipeline n receives 10 * n events per second and emits a tenth of them.
 fn work(observation: &mut Observation, ms: u64) {
     for (number, metrics) in (1..).zip(observation.pipelines.iter_mut().filter_map(|of| of.metrics.as_mut())) {
         metrics.load.at_ms += ms;
@@ -131,7 +132,7 @@ impl Watched {
         Watched(staged.clone(), Overview::new(staged.clone(), staged))
     }
 
-    /// A second passes, in which this changes.
+    /// Applies `change`, advances the clock by one second and takes an observation.
     fn second(&self, change: impl FnOnce(&mut Observation)) {
         let mut staged = self.0.0.lock();
         change(&mut staged.0);
@@ -142,7 +143,7 @@ impl Watched {
 
     async fn get(&self, below: &str) -> Value {
         let path = format!("{OVERVIEW_BASE}{below}");
-        let request = Request::get(&path).body(Body::empty()).expect("it is a request");
+        let request = Request::get(&path).body(Body::empty()).expect("a valid request");
         let Ok(response) = self.1.routes().into_router().oneshot(request).await;
         let status = response.status().as_u16();
         let body: Value =
@@ -154,7 +155,7 @@ impl Watched {
 
     async fn timeline(&self, below: &str) -> Vec<String> {
         let history: History =
-            serde_json::from_value(self.get(&format!("{below}/history")).await).expect("its own type");
+            serde_json::from_value(self.get(&format!("{below}/history")).await).expect("the response deserializes");
         history
             .timeline
             .iter()

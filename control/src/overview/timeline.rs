@@ -1,6 +1,7 @@
-//! What has happened in the last hour: faults, recoveries, moves and deployments.
+//! The events of the last hour: faults, recoveries, migrations and deployments.
 //!
-//! Invariant: what happens to many pipelines at one time is one entry, so a worker that dies does not push everything else out.
+//! Invariant: an event that affects many pipelines together is a single entry, so a worker failure does not evict all
+//! other entries.
 
 use super::{HISTORY_MS, Moment};
 use crate::api::types::{PipelineName, TimelineEntry, TimelineKind};
@@ -8,16 +9,16 @@ use crate::model::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Entries at the most; the oldest make room.
+/// The oldest entries are evicted beyond this limit.
 const ENTRIES: usize = 500;
 
-/// What happens within so long counts as one time, ms.
+/// Identical events within this period are merged.
 const TOGETHER_MS: u64 = 5_000;
 
-/// Pipelines that an entry names; more are counted.
+/// The maximum number of pipelines listed per entry. The rest are only counted.
 const NAMED: usize = 3;
 
-/// Characters of an entry.
+/// The maximum length of an entry, in characters.
 const TEXT_CHARS: usize = 400;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,9 +29,9 @@ struct Occurrence {
     at: Moment,
     kind: TimelineKind,
     what: String,
-    /// To whom; none: to a server.
+    /// The affected pipelines. Empty for a server event.
     pipelines: Vec<PipelineName>,
-    /// Whether an earlier process has recorded it. This one may find the same in the replicated state.
+    /// Whether it was recorded before a restart. This process may find the same event in the replicated state.
     #[serde(skip, default = "yes")]
     is_restored: bool,
 }
@@ -40,7 +41,7 @@ fn yes() -> bool {
 }
 
 impl Timeline {
-    /// Something has happened to a pipeline, or else to a server.
+    /// Records an event of a pipeline, or of a server if `pipeline` is `None`.
     pub fn add(&mut self, at: Moment, kind: TimelineKind, pipeline: Option<PipelineName>, what: &str) {
         let what: String = what.chars().take(TEXT_CHARS).collect();
         let is_same = |other: &&mut Occurrence| {
@@ -60,14 +61,14 @@ impl Timeline {
         }
     }
 
-    /// Drops what is too old, or too much.
+    /// Drops expired and excess entries.
     pub fn trim(&mut self, now_ms: u64) {
         while self.0.len() > ENTRIES || self.0.front().is_some_and(|first| first.at.0 + HISTORY_MS < now_ms) {
             self.0.pop_front();
         }
     }
 
-    /// All entries; or those about a pipeline, with those about servers.
+    /// Returns all entries, or only the server entries and those of `pipeline`.
     pub fn entries(&self, pipeline: Option<Uuid>) -> Vec<TimelineEntry> {
         let entry = |of: &Occurrence| {
             let named = match pipeline {

@@ -1,6 +1,6 @@
-//! Compares each observation with those before it: that gives rates, the history, and what has happened.
+//! Derives rates, history and timeline events by comparing successive observations.
 //!
-//! Pure: time is an argument. Invariant: nothing is kept of a pipeline that is gone but its entries in the timeline.
+//! This module is pure: the time is passed in. Invariant: a removed pipeline leaves only its timeline entries.
 
 use super::counters::CounterWindow;
 use super::outline::ProgramOutline;
@@ -12,22 +12,22 @@ use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// A problem of servers that does not say when it began counts after so long: elections and restarts pass sooner.
+/// The delay before a server problem without a start time is reported. Elections and restarts finish sooner.
 const PATIENCE_MS: u64 = 1_500;
 
-/// Dead letters after so long without any are an entry in the timeline.
+/// The first dead letter after this long without any creates a timeline entry.
 const QUIET_MS: u64 = 300_000;
 
-/// The last observation, with what follows from earlier ones.
+/// The latest observation, with values derived from earlier ones.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     pub at: Moment,
-    /// Without its pipelines and moves; its problems say since when.
+    /// The observation without its pipelines and moves. All its problems have a start time.
     pub server: Observation,
-    /// In the order of their names.
+    /// Sorted by name.
     pub pipelines: Vec<PipelineSnapshot>,
     pub activity: Option<Activity>,
-    /// Of the last hour.
+    /// The count for the last hour.
     pub dead_letters: u64,
 }
 
@@ -36,24 +36,24 @@ pub(super) struct Snapshot {
 pub(super) struct PipelineSnapshot {
     pub observed: ObservedPipeline,
     pub activity: Option<Activity>,
-    /// Of the last hour: how many, and when the last was counted.
+    /// The count for the last hour, and the time of the latest dead letter.
     pub dead_letters: (u64, Moment),
     /// Messages per second in and out, in the order of the connectors in its metrics.
     pub messages: Vec<[f64; 2]>,
-    /// By connector, its last error and when that was last seen.
+    /// The last error of each connector, and when it was last seen.
     pub errors: BTreeMap<String, (String, Moment)>,
-    /// Made for whoever asks first, and kept while the program stays.
+    /// Computed on first use and cached until the program changes.
     pub outline: Arc<OnceLock<ProgramOutline>>,
 }
 
 pub(super) struct Tracker {
     pub snapshot: Arc<Snapshot>,
-    /// Since when it has seen all that happens.
+    /// The time since which the tracker has seen every event.
     began: Moment,
     pipelines: BTreeMap<Uuid, TrackedPipeline>,
     series: Series,
     pub timeline: Timeline,
-    /// By subject, those of servers: since when, and whether the timeline has it.
+    /// Server problems by subject, with their start time and whether they are in the timeline.
     problems: BTreeMap<String, (Moment, bool)>,
     moves: BTreeSet<Uuid>,
     leader: Option<CoordinatorId>,
@@ -65,12 +65,12 @@ struct TrackedPipeline {
     outline: Arc<OnceLock<ProgramOutline>>,
     epoch: EpochNumber,
     status: (PipelineStatus, Moment),
-    /// Has the timeline said that it has a problem, and not that this is over?
+    /// Whether the timeline has an unresolved problem for this pipeline.
     has_problem: bool,
-    /// The placement whose counters were heard last. For a moment that is not the newest.
+    /// The epoch of the most recently received counters. It may briefly lag behind the current epoch.
     counting_epoch: EpochNumber,
     counters: CounterWindow,
-    /// As its placement has counted them; `None`: it ran before this process, and was not heard so far.
+    /// The placement's dead letter count. `None` if the pipeline predates this process and has not reported yet.
     dead_letters: Option<u64>,
     last_dead_letter: Option<Moment>,
     errors: BTreeMap<String, (String, Moment)>,
@@ -78,7 +78,7 @@ struct TrackedPipeline {
 }
 
 impl Tracker {
-    /// One that has seen this.
+    /// Creates a tracker from the first observation.
     pub fn new(first: Observation, now_ms: u64, timeline: Timeline) -> Tracker {
         let mut tracker = Tracker {
             snapshot: Arc::default(),
@@ -94,11 +94,11 @@ impl Tracker {
         tracker
     }
 
-    /// Takes the next observation.
+    /// Processes the next observation.
     pub fn take(&mut self, mut server: Observation, now_ms: u64) {
         let now = Moment(now_ms);
         if server.kind == ServerKind::Coordinator && self.leader.is_none() {
-            // It may not know so far what has been there all the time.
+            // Until it has seen a leader, a coordinator may not know about existing pipelines.
             self.began = now;
         }
         server.problems.extend(connectors::failing_requests(&server.pipelines));
@@ -126,7 +126,7 @@ impl Tracker {
         }
         self.follow_moves(std::mem::take(&mut server.moves));
         self.timeline.trim(now_ms);
-        // Of pipelines that run and are not heard nobody knows that they do nothing.
+        // If pipelines are running but not reporting, the activity is unknown rather than zero.
         let none_runs = pipelines.iter().all(|of| of.observed.status != PipelineStatus::Running);
         let activity = all.or(none_runs.then(Activity::default));
         self.series.add(now_ms, activity.as_ref(), dead_letters);
@@ -134,7 +134,7 @@ impl Tracker {
             Arc::new(Snapshot { at: now, server, pipelines, activity, dead_letters: self.series.dead_letters() });
     }
 
-    /// Of everything, or of a pipeline; `None`: there is no such pipeline.
+    /// Returns the history of the server or of one pipeline, or `None` if the pipeline does not exist.
     pub fn history(&self, pipeline: Option<Uuid>) -> Option<History> {
         let series = match pipeline {
             Some(id) => &self.pipelines.get(&id)?.series,
@@ -143,7 +143,7 @@ impl Tracker {
         Some(History { timeline: self.timeline.entries(pipeline), ..series.history(self.snapshot.at) })
     }
 
-    /// A pipeline is seen for the first time.
+    /// Starts tracking a newly observed pipeline.
     fn meet(&mut self, observed: &ObservedPipeline, kind: ServerKind, now: Moment) -> TrackedPipeline {
         // A cluster knows when a group was deployed, not when a pipeline was added to it.
         let is_new = now.0 > self.began.0 + 4 * PATIENCE_MS || observed.deployed >= self.began;
@@ -166,7 +166,7 @@ impl Tracker {
         }
     }
 
-    /// Gives problems of servers their beginning, and leaves out those that may pass.
+    /// Sets the start time of server problems and removes those that may be transient.
     fn follow_problems(&mut self, problems: &mut Vec<Problem>, now: Moment) {
         let mut before = std::mem::take(&mut self.problems);
         problems.retain_mut(|problem| {
@@ -203,7 +203,7 @@ impl Tracker {
 }
 
 impl TrackedPipeline {
-    /// Notes changes of its program and status.
+    /// Records changes to the program and status.
     fn follow(&mut self, observed: &mut ObservedPipeline, timeline: &mut Timeline, now: Moment) {
         if !Arc::ptr_eq(&self.source, &observed.source) {
             if self.source != observed.source {
@@ -231,11 +231,11 @@ impl TrackedPipeline {
         }
     }
 
-    /// Takes its counters; how many dead letters are new.
+    /// Records the counters and returns the number of new dead letters.
     fn count(&mut self, observed: &ObservedPipeline, timeline: &mut Timeline, now: Moment) -> u64 {
         let mut dead_letters = 0;
         if let Some(metrics) = &observed.metrics {
-            // Leaders of earlier versions do not hand the epoch on.
+            // Older leaders do not forward the epoch.
             let epochs = [std::mem::replace(&mut self.counting_epoch, metrics.load.epoch), metrics.load.epoch];
             if epochs[0] != epochs[1] && !epochs.contains(&0) {
                 (self.counters, self.dead_letters) = (CounterWindow::default(), self.dead_letters.map(|_| 0));

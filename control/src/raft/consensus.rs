@@ -1,6 +1,6 @@
-//! The handle that the rest of a coordinator has on consensus.
+//! The coordinator's handle to its Raft node.
 //!
-//! Invariant: clones are the same node; after [`Consensus::shutdown`] it takes part in nothing any more.
+//! Invariant: clones share one node, which stops participating after [`Consensus::shutdown`].
 
 use super::failure_detector;
 use super::formation;
@@ -29,38 +29,37 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Time that handing the lead over may take at shutdown, ms.
+/// Timeout for the leadership transfer at shutdown.
 const TRANSFER_MS: u64 = 1_000;
 
-/// What a node is to be.
+/// Configuration of a Raft node.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// Its number.
     pub node: CoordinatorId,
-    /// By number, where all coordinators are (`http://host:port`), this one included. Only this one, or none: a cluster of one.
+    /// The URLs (`http://host:port`) of all coordinators by id, including this one. Without other peers, the node forms
+    /// a single-node cluster.
     pub peers: BTreeMap<CoordinatorId, String>,
-    /// What other coordinators have to show, and this one shows to them.
+    /// The shared secret with which coordinators authenticate each other.
     pub key: Option<Secret>,
-    /// When it acts.
     pub timings: Timings,
-    /// How it writes to its disk.
+    /// How the log is flushed to disk.
     pub flush: Flush,
 }
 
-/// When a node acts.
+/// Raft timeouts and snapshot thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Between signs of life of a leader, ms.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// Silence after which another leader is looked for: at least, ms.
+    /// Lower bound of the election timeout, inclusive.
     pub election_min_ms: u64,
-    /// The same: less than this, ms.
+    /// Upper bound of the election timeout, exclusive.
     pub election_max_ms: u64,
-    /// Silence of a peer after which a new cluster forms without it, ms.
+    /// How long a peer may be unreachable before a new cluster forms without it.
     pub absent_ms: u64,
     /// Commands after which the log is replaced by a snapshot.
     pub snapshot_every: u64,
-    /// Entries before a snapshot that are kept for nodes that are slightly behind.
+    /// Number of entries retained before a snapshot, for followers that lag slightly.
     pub keep_entries: u64,
 }
 
@@ -86,31 +85,31 @@ pub enum RaftStartError {
         "coordinator {node} is not among its peers {peers:?}: list it, with the address at which the others reach it"
     )]
     NotListed { node: CoordinatorId, peers: Vec<CoordinatorId> },
-    /// The timings make no sense.
+    /// The timeouts are invalid.
     #[error("invalid Raft timeouts: {0}")]
     Timings(String),
-    /// The log or the snapshot.
+    /// The log or the snapshot cannot be read.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The file that says whose folder it is.
+    /// The identity file is unreadable or belongs to another node.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// There is nothing that could be recovered.
+    /// There is no state to recover.
     #[error("there is no state in {0}: a cluster can be recovered only where its state is")]
     NothingToRecover(String),
-    /// Anything else in Raft.
+    /// Any other Raft error.
     #[error("raft cannot start: {0}")]
     Raft(String),
 }
 
-/// Who leads.
+/// This node's view of the current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
-    /// The leader, if one is known and was heard lately.
+    /// The leader, if one is known and was in contact recently.
     pub leader: Option<CoordinatorId>,
     pub url: Option<String>,
-    /// Does this node lead, and has its state everything that earlier leaders have decided?
+    /// Whether this node is the leader and has applied all entries committed in earlier terms.
     pub is_self: bool,
 }
 
@@ -150,37 +149,38 @@ pub struct PeerLag {
     pub lag: u64,
 }
 
-/// A running Raft node: submits changes, reads, and says who leads.
+/// A running Raft node: submits changes, serves reads and reports the current leader.
 #[derive(Clone)]
 pub struct Consensus {
     pub(super) inner: Arc<RaftNode>,
 }
 
-/// What all parts of a node share.
+/// State shared by the node's tasks.
 pub(super) struct RaftNode {
     pub(super) config: RaftConfig,
     pub(super) seams: Seams,
-    /// Drawn for this process.
+    /// A random id of this process.
     pub(super) boot: u64,
     pub(super) peer_client: PeerClient,
     pub(super) identity: Arc<NodeIdentity>,
     pub(super) log: RaftLog,
     pub(super) published: Arc<PublishedState>,
     pub(super) leadership: watch::Sender<Leadership>,
-    /// Has the node been told to stop?
+    /// Whether shutdown was requested.
     pub(super) closing: watch::Sender<bool>,
-    /// Why the node takes part no more, although nobody has told it to stop.
+    /// The fatal error that stopped the node, if any.
     pub(super) given_up: watch::Sender<Option<String>>,
     raft: Mutex<Option<RaftHandle>>,
-    /// When a leader was last heard, and how long before it had heard from a majority.
+    /// The time of the last contact with a leader, and the age of that leader's last quorum acknowledgement at the
+    /// time.
     contact: Mutex<Option<(Instant, Duration)>>,
-    /// Is a connection to the leader's process held?
+    /// Whether the failure detector has an open connection to the leader.
     pub(super) watches_leader: AtomicBool,
 }
 
 impl Consensus {
-    /// Starts a node with what is on its disk. Returns before the node is in a cluster, unless it is one by itself. Its
-    /// [`Consensus::routes`] have to be served where its peers look for them.
+    /// Starts a node from its persisted state. Returns before it has joined a cluster, unless it is the only node. The
+    /// caller must serve [`Consensus::routes`] at the node's advertised URL.
     pub async fn start(config: RaftConfig, seams: Seams) -> Result<Consensus, RaftStartError> {
         if !config.peers.is_empty() && !config.peers.contains_key(&config.node) {
             let peers = config.peers.keys().copied().collect();
@@ -217,7 +217,7 @@ impl Consensus {
         Ok(Consensus { inner })
     }
 
-    /// This node's number.
+    /// This node's id.
     pub fn node(&self) -> CoordinatorId {
         self.inner.config.node
     }
@@ -227,32 +227,34 @@ impl Consensus {
         Some(self.inner.identity.lineage()?.cluster)
     }
 
-    /// The state as this node knows it; it may be behind.
+    /// Returns the local copy of the state, which may be stale.
     pub fn state(&self) -> Arc<ClusterState> {
         self.inner.published.state.borrow().clone()
     }
 
-    /// Shows every new state.
+    /// Subscribes to state changes.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
         self.inner.published.state.subscribe()
     }
 
-    /// Who leads, as this node knows.
+    /// Returns this node's view of the current leader.
     pub fn leadership(&self) -> Leadership {
         self.inner.leadership.borrow().clone()
     }
 
-    /// Does this node hold a connection to the leader's process, whose end says at once that it is gone?
+    /// Returns whether this node has an open connection to the leader, which lets it detect the leader's exit
+    /// immediately.
     pub fn watches_leader(&self) -> bool {
         self.inner.watches_leader.load(Relaxed)
     }
 
-    /// Shows every change of the lead.
+    /// Subscribes to leadership changes.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// Has this node been in touch with a majority lately: as leader by itself, else over its leader?
+    /// Returns whether this node was in contact with a quorum within `limit`, either as the leader or through the
+    /// leader.
     pub fn has_quorum_within(&self, limit: Duration) -> bool {
         if let Some(age) = self.inner.peer_client.quorum_age() {
             return age <= limit;
@@ -260,24 +262,23 @@ impl Consensus {
         self.inner.contact().is_some_and(|(heard, before)| heard.elapsed() + before <= limit)
     }
 
-    /// Why this node takes part no more, if it had to give up: its disk has failed. Only a restart helps.
+    /// Returns the fatal error (a disk failure) that stopped this node, if any. Recovery requires a restart.
     pub fn given_up(&self) -> Option<String> {
         self.inner.given_up.borrow().clone()
     }
 
-    /// Waits until it has given up; gives the reason.
+    /// Waits for a fatal error and returns it.
     pub async fn until_given_up(&self) -> String {
         let mut given_up = self.inner.given_up.subscribe();
         let why = given_up.wait_for(Option::is_some).await.expect("its sender lives as long as this node");
         why.clone().unwrap_or_default()
     }
 
-    /// How Raft is doing.
     pub fn metrics(&self) -> RaftMetrics {
         self.inner.metrics()
     }
 
-    /// Hands the lead over if this node has it, and stops taking part.
+    /// Transfers leadership if this node is the leader, then stops Raft.
     pub async fn shutdown(&self) {
         if let Some(raft) = self.inner.raft() {
             self.hand_over(&raft).await;
@@ -286,7 +287,7 @@ impl Consensus {
         self.inner.halt().await;
     }
 
-    /// Gives the lead to the voter that is the furthest, and waits until it has it.
+    /// Transfers leadership to the most up-to-date voter and waits for the transfer to complete.
     async fn hand_over(&self, raft: &RaftHandle) {
         let metrics = raft.metrics().borrow_watched().clone();
         let voters: Vec<CoordinatorId> = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect();
@@ -304,12 +305,12 @@ impl Consensus {
 }
 
 impl RaftNode {
-    /// Is this node to be a cluster of one when there is none yet?
+    /// Returns whether this node has no other peers and should therefore bootstrap a single-node cluster.
     pub(super) fn is_alone(&self) -> bool {
         self.config.peers.len() <= 1
     }
 
-    /// Where this node is reached.
+    /// This node's advertised URL.
     pub(super) fn own_url(&self) -> String {
         self.config.peers.get(&self.config.node).cloned().unwrap_or_default()
     }
@@ -319,7 +320,7 @@ impl RaftNode {
         self.raft.lock().clone()
     }
 
-    /// Starts Raft with what is on the disk.
+    /// Starts Raft from the persisted state.
     pub(super) async fn launch(&self) -> Result<(), RaftStartError> {
         let config = self.raft_config().map_err(RaftStartError::Timings)?;
         let machine = StateMachine::new(self.seams.disk.clone(), self.config.flush, self.published.clone())?;
@@ -330,7 +331,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Stops Raft; the files are as it left them.
+    /// Stops Raft and leaves its files unchanged.
     pub(super) async fn halt(&self) {
         let raft = self.raft.lock().take();
         if let Some(raft) = raft
@@ -351,19 +352,20 @@ impl RaftNode {
             max_in_snapshot_log_to_keep: timings.keep_entries,
             replication_lag_threshold: timings.snapshot_every,
             enable_pre_vote: Some(true),
-            // A leader that restarts has to be elected again: its state is built anew from the log.
+            // A restarted leader must be re-elected, because its state is rebuilt from the log.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
         config.validate().map_err(|error| error.to_string())
     }
 
-    /// Notes that a leader was heard.
+    /// Records contact with a leader.
     pub(super) fn heard_leader(&self, quorum_age: Duration) {
         *self.contact.lock() = Some((Instant::now(), quorum_age));
     }
 
-    /// When a leader was last heard, and how long before it had heard from a majority.
+    /// Returns the time of the last contact with a leader, and the age of that leader's last quorum acknowledgement at
+    /// the time.
     pub(super) fn contact(&self) -> Option<(Instant, Duration)> {
         *self.contact.lock()
     }

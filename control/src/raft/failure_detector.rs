@@ -1,11 +1,12 @@
-//! Sees at once that the process of the leader is gone: its sockets end long before its silence is long enough.
+//! Detects the exit of the leader's process early: its sockets close long before the election timeout expires.
 //!
 //! ```text
-//!   follower ──connection──> leader      ends, and no new one comes about
-//!      └─> the others stand for election, one after the other in the order of their numbers
+//!   follower ──connection──> leader      closes, and reconnecting fails
+//!      └─> the other nodes start elections, staggered by node id
 //! ```
-//! What hangs or is cut off ends no socket; there silence decides. Invariant: a node stands only for a leader whose process it
-//! saw go, and while nobody else leads. An early election is as safe as any other, since nothing is read by lease.
+//! A hung or partitioned leader closes no socket and is left to the election timeout. Invariant: a node campaigns only
+//! after it has observed the leader's exit, and only while there is no new leader. An early election is safe because
+//! reads do not rely on leases.
 
 use super::consensus::{Leadership, RaftNode};
 use crate::model::ids::CoordinatorId;
@@ -17,22 +18,22 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
-/// Time within which a process that is there takes a connection, ms.
+/// Timeout for connecting to the leader.
 const CONNECT_MS: u64 = 100;
 
-/// Time that one candidate has before the next one stands, ms.
+/// Delay between the campaigns of successive candidates.
 const STAGGER_MS: u64 = 50;
 
-/// Time between two connections at least, ms.
+/// Minimum interval between reconnects.
 const PAUSE_MS: u64 = 10;
 
-/// How often a node stands; after that, silence decides.
+/// Maximum number of campaigns before falling back to the election timeout.
 const ATTEMPTS: u32 = 8;
 
-/// Time after which the leader's process is looked for again when there was no telling, ms.
+/// Delay before probing the leader again after an inconclusive result.
 const AGAIN_MS: u64 = 500;
 
-/// Watches the process of whoever leads.
+/// Monitors the current leader's process.
 pub(super) async fn watch(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     tokio::select! {
@@ -65,29 +66,30 @@ async fn follow(inner: &RaftNode) {
     }
 }
 
-/// The leader, if it is another node, and where it is.
+/// Returns the leader's id and URL, unless this node is the leader.
 fn other(inner: &RaftNode, now: Leadership) -> Option<(CoordinatorId, String)> {
     now.leader.filter(|leader| *leader != inner.config.node).zip(now.url)
 }
 
-/// Holds a connection as long as the process is there. False: it was never reached, and nothing is known of it.
+/// Keeps a connection open until the process exits. Returns `false` if it was never reached, so its state is unknown.
 async fn is_gone(inner: &RaftNode, url: &str) -> bool {
     let connect = || timeout(Duration::from_millis(CONNECT_MS), inner.peer_client.open(url));
     let Ok(Ok(mut connection)) = connect().await else { return false };
     inner.watches_leader.store(true, Relaxed);
     loop {
-        // Nothing is asked, so nothing comes but the end; a server that is tired of waiting takes a new connection.
+        // No request is sent, so the read returns only on close. After an idle timeout, the server accepts a new
+        // connection.
         let mut nothing = [0; 1];
         drop(connection.read(&mut nothing).await);
-        // So does one whose listener goes last; that connection will not last either.
+        // An exiting server may also accept one if its listener closes last, but that connection will close too.
         let Ok(Ok(next)) = connect().await else { return true };
         connection = next;
         sleep(Duration::from_millis(PAUSE_MS)).await;
     }
 }
 
-/// Stands for election when those before it had time to, and again while nobody leads: one that lacks what others have is not
-/// elected, and has to make room for them.
+/// Campaigns after the voters with lower ids have had their turn, and retries while there is no leader. A candidate
+/// with a stale log cannot win and must leave time for the others.
 async fn stand(inner: &RaftNode, gone: CoordinatorId) {
     let Some(raft) = inner.raft() else { return };
     let metrics = raft.metrics().borrow_watched().clone();
@@ -101,7 +103,7 @@ async fn stand(inner: &RaftNode, gone: CoordinatorId) {
         }
         let wait = STAGGER_MS + inner.seams.entropy.next_u64() % (STAGGER_MS << (attempt + 1));
         if attempt == 0 && metrics.current_leader.is_none() {
-            // Another one stands, which may lack what this node has: then it is not elected, and this one has its turn.
+            // Another node is campaigning. If its log is stale, it loses and this node tries next.
             sleep(Duration::from_millis(wait)).await;
             continue;
         }
@@ -111,12 +113,12 @@ async fn stand(inner: &RaftNode, gone: CoordinatorId) {
             attempt,
             "the leader's process has exited: starting an election"
         );
-        // What a leader asks of its successor when it goes in order: others need not wait until its lease has run out.
+        // Use a leadership transfer request, so that voters need not wait for the old leader's lease to expire.
         let request = TransferLeaderRequest::new(metrics.vote, metrics.id, None);
         if let Err(error) = raft.handle_transfer_leader(request).await {
             tracing::debug!(node = metrics.id, %error, "this coordinator cannot start an election");
         }
-        // Longer each time: where elections take long, two that stand at the same time would cut each other short for ever.
+        // Back off exponentially: if elections are slow, two candidates could otherwise keep interrupting each other.
         sleep(Duration::from_millis(wait)).await;
     }
 }

@@ -1,18 +1,18 @@
-//! How a node without a log gets into a cluster: it founds one with its peers, or is taken in by one that exists.
+//! Cluster formation: a node without a log either bootstraps a cluster with its peers or joins an existing one.
 //!
 //! ```text
-//!   ask all peers ──┬── one is in a cluster ──> ask its leader to be taken in: it drops this node from those who vote, adds it
-//!                   │                           as a learner, and gives it a vote when it has caught up
+//!   ask all peers ──┬── one is in a cluster ──> ask its leader to join: it removes this node from the voters, adds it
+//!                   │                           as a learner, and promotes it once it has caught up
 //!                   └── all are empty, or a majority is and the rest was not reached for 5 s
-//!                         └── this node has the lowest number of them
-//!                               1. draw the cluster's identity, ask the others to be bound to it
+//!                         └── this node has the lowest id among them
+//!                               1. generate a cluster id, ask the others to bind to it
 //!                               2. with a majority of all listed bound: write the first members (all listed) into the log
-//!                               3. stand for election; from here on it is Raft
+//!                               3. start an election; Raft takes over
 //! ```
-//! Two clusters cannot come out of one list of peers: a leader needs votes of a majority of all that are listed, a node that
-//! has voted in one cluster is never bound to another, and one that has lost its vote is asked to found anything only if a
-//! majority seems to have lost theirs. Nodes bound to a cluster that came to nothing are bound anew; a founder whose cluster
-//! came to nothing while another one formed gives it up and joins that.
+//! One peer list cannot produce two clusters: a leader needs votes from a majority of all listed peers, a node that has
+//! voted in one cluster is never bound to another, and a node that lost its stored vote takes part in a bootstrap only
+//! if a majority appears to have lost theirs. Nodes bound to a cluster that never formed can be rebound. A founder
+//! whose cluster never formed abandons it and joins the one that did.
 
 use super::consensus::{RaftNode, RaftStartError};
 use super::identity::MemberOrigin;
@@ -27,16 +27,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time between two rounds of questions, ms.
+/// Interval between polls of the peers.
 const ROUND_MS: u64 = 100;
 
-/// Time that a peer has for an answer, ms.
+/// Timeout for a peer's response.
 const ANSWER_MS: u64 = 500;
 
-/// Time after which a node that was taken in and has heard nothing asks again, ms.
+/// How long an admitted node waits for contact from the leader before it repeats its join request.
 const ADMITTED_MS: u64 = 10_000;
 
-/// Makes a cluster of this node alone.
+/// Bootstraps a single-node cluster.
 pub(super) async fn found_alone(inner: &RaftNode) -> Result<(), RaftStartError> {
     let cluster = draw(inner);
     let failed = |reason: &dyn std::fmt::Display| RaftStartError::Raft(reason.to_string());
@@ -45,13 +45,13 @@ pub(super) async fn found_alone(inner: &RaftNode) -> Result<(), RaftStartError> 
     initialize(inner, cluster).await.map_err(|reason| failed(&reason))
 }
 
-/// Sees to it that this node gets into a cluster; ends when it is in one that has formed.
+/// Runs until this node is a member of a formed cluster.
 pub(super) async fn run(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     let mut round = FormationRound { heard: BTreeMap::new(), began: Instant::now(), admitted: None };
     while !round.is_settled(&inner) {
         round.take(&inner).await;
-        // Nodes that were started together do not stay in step.
+        // Jitter desynchronizes nodes that started together.
         let jitter = inner.seams.entropy.next_u64() % (ROUND_MS / 2);
         tokio::select! {
             biased;
@@ -62,12 +62,12 @@ pub(super) async fn run(inner: Arc<RaftNode>) {
     inner.peer_client.set_problem(None);
 }
 
-/// What is known from earlier rounds.
+/// State carried between polling rounds.
 struct FormationRound {
-    /// When each peer answered last.
+    /// The time of each peer's last response.
     heard: BTreeMap<CoordinatorId, Instant>,
     began: Instant,
-    /// When a leader has taken this node in.
+    /// When a leader admitted this node.
     admitted: Option<Instant>,
 }
 
@@ -98,7 +98,8 @@ impl FormationRound {
             Some((_, cluster)) if inner.identity.is_member() && own != Some(cluster) => give_up(inner, cluster).await,
             Some((_, cluster)) if self.may_join() => self.join(inner, cluster, &answers).await,
             Some(_) => {}
-            // Nobody but this node can have been elected in its cluster, so whoever has forgotten that it was bound may be again.
+            // Only this node can have been elected in its cluster, so peers that lost their binding can safely be
+            // rebound.
             None if is_unelected_founder(inner) => {
                 if let Some(own) = own {
                     bind(inner, own.cluster, &answers).await;
@@ -113,7 +114,7 @@ impl FormationRound {
         self.admitted.is_none_or(|admitted| admitted.elapsed() > Duration::from_millis(ADMITTED_MS))
     }
 
-    /// Asks to be taken in.
+    /// Sends a join request.
     async fn join(&mut self, inner: &RaftNode, cluster: Lineage, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
         let change = MemberChange::Join { node: inner.config.node, url: inner.own_url() };
         let wait = Duration::from_millis(CHANGE_MS + ANSWER_MS);
@@ -136,7 +137,7 @@ impl FormationRound {
         }
     }
 
-    /// Founds a cluster if it is time and this node's turn.
+    /// Bootstraps a cluster once every peer has responded or timed out, if this node has the lowest id.
     async fn found(&mut self, inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
         let listed: BTreeSet<CoordinatorId> = inner.config.peers.keys().copied().collect();
         for peer in answers.values() {
@@ -165,7 +166,7 @@ impl FormationRound {
     }
 }
 
-/// Founds a cluster with those that answered.
+/// Bootstraps a cluster with the peers that responded.
 async fn try_found(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> Result<(), String> {
     let cluster = draw(inner);
     let initiator = inner.config.node;
@@ -180,7 +181,7 @@ async fn try_found(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatu
     initialize(inner, cluster).await
 }
 
-/// Asks all peers without a cluster to be bound to one; says how many are.
+/// Asks all non-member peers to bind to `cluster`. Returns how many did.
 async fn bind(inner: &RaftNode, cluster: Uuid, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> usize {
     let blank = answers.values().filter(|peer| !peer.is_member());
     let asking = blank.map(async |peer| {
@@ -192,14 +193,14 @@ async fn bind(inner: &RaftNode, cluster: Uuid, answers: &BTreeMap<CoordinatorId,
     join_all(asking).await.into_iter().filter(|bound| *bound).count()
 }
 
-/// Has this node founded a cluster in which it was never elected?
+/// Returns whether this node bootstrapped a cluster but was never elected in it.
 fn is_unelected_founder(inner: &RaftNode) -> bool {
     inner.identity.is_member()
         && inner.identity.origin() == MemberOrigin::Founder(inner.config.node)
         && !inner.log.has_led()
 }
 
-/// Writes the first members into the log, after which nothing can take this node's part in the cluster from it.
+/// Writes the initial membership to the log. From then on, this node cannot be rebound.
 async fn initialize(inner: &RaftNode, cluster: Uuid) -> Result<(), String> {
     if !inner.identity.seal(cluster) {
         return Err("another node founded the cluster first".into());
@@ -212,7 +213,7 @@ async fn initialize(inner: &RaftNode, cluster: Uuid) -> Result<(), String> {
     raft.initialize(members).await.map_err(|error| error.to_string())
 }
 
-/// Gives up a cluster that never came to anything, because another one of the same nodes has formed.
+/// Abandons a cluster that never formed, because the same peers have formed another.
 async fn give_up(inner: &RaftNode, formed: Lineage) {
     let own = inner.identity.lineage().map(|own| own.cluster.to_string()).unwrap_or_default();
     if inner.log.has_led() || inner.identity.origin() == MemberOrigin::Admitted {
@@ -240,7 +241,7 @@ async fn give_up(inner: &RaftNode, formed: Lineage) {
     }
 }
 
-/// What all peers answer that do.
+/// Returns the status of every peer that responds.
 async fn ask(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
     let inquiry = StatusRequest { from: inner.config.node, peers: inner.config.peers.keys().copied().collect() };
     let others = inner.config.peers.iter().filter(|(node, _)| **node != inner.config.node);

@@ -1,4 +1,4 @@
-//! Whose node this is: its number, its cluster, and whether it takes part yet. Kept in a file beside the log.
+//! A node's identity: its id, its cluster and its membership status. Stored in a file next to the log.
 //!
 //! ```text
 //!            ask to found                first vote or entries of that cluster
@@ -6,8 +6,8 @@
 //!     │                      └── may be bound anew ──┐                              ^
 //!     └── admitted by a leader ───────────────────────┴── entries of the leader ─────┘
 //! ```
-//! Invariant: a node that has voted in a cluster, or has entries of it, is never bound to another one; a node that was admitted
-//! by a leader votes only after it has heard from one, since it may have voted before it lost its disk.
+//! Invariant: a node that has voted in a cluster or stored its entries is never bound to another. An admitted node
+//! votes only after a leader has contacted it, since it may have voted before it lost its disk.
 
 use super::log::RaftLog;
 use super::message::{FoundRequest, Lineage, MemberMessage, MemberReply};
@@ -24,7 +24,7 @@ pub(super) const META: &str = "raft.meta";
 /// Version of the file.
 const FORMAT: u32 = 1;
 
-/// What is in the file.
+/// The contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct IdentityFile {
     format: u32,
@@ -36,7 +36,7 @@ struct IdentityFile {
     origin: MemberOrigin,
 }
 
-/// The file as it is written.
+/// The on-disk format: the contents and their checksum.
 #[derive(Serialize, Deserialize)]
 struct SealedIdentity {
     #[serde(flatten)]
@@ -46,18 +46,18 @@ struct SealedIdentity {
     crc: Option<u32>,
 }
 
-/// How a node came to its cluster.
+/// How a node joined its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MemberOrigin {
-    /// It is one of those that found it, as this node has asked.
+    /// The node took part in the bootstrap that the given node initiated.
     Founder(CoordinatorId),
-    /// It was admitted.
+    /// A leader admitted the node.
     #[default]
     Admitted,
 }
 
-/// Why a folder does not fit this node.
+/// An error opening the identity file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
@@ -66,18 +66,16 @@ pub enum IdentityError {
     Io {
         /// The file.
         place: String,
-        /// What the system says.
         source: io::Error,
     },
-    /// It cannot be read.
+    /// The file cannot be parsed.
     #[error("cannot parse {place}: {reason}. Restore it from a backup, or start without this folder")]
     Damaged {
         /// The file.
         place: String,
-        /// What is wrong with its content.
         reason: String,
     },
-    /// It is another node's.
+    /// The directory belongs to another node.
     #[error(
         "the folder {place} belongs to coordinator {known}, but this is coordinator {given}: give each \
          coordinator its own folder, or use the id {known}"
@@ -86,7 +84,7 @@ pub enum IdentityError {
         /// The folder.
         place: String,
         known: CoordinatorId,
-        /// The number that was given.
+        /// The configured node id.
         given: CoordinatorId,
     },
 }
@@ -94,17 +92,17 @@ pub enum IdentityError {
 /// A kind of call by another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallKind {
-    /// Asks for a vote.
+    /// A vote request.
     Vote,
-    /// Asks whether a vote would be given; promises nothing.
+    /// A pre-vote request, which is not binding.
     PreVote,
-    /// Comes from a leader.
+    /// A request from a leader.
     Lead,
     /// Anything else between members.
     Other,
 }
 
-/// The file, and what follows from it for calls of other nodes.
+/// The persisted identity, against which incoming calls are validated.
 pub(super) struct NodeIdentity {
     disk: Arc<dyn Disk>,
     log: RaftLog,
@@ -113,12 +111,12 @@ pub(super) struct NodeIdentity {
 
 struct IdentityState {
     meta: IdentityFile,
-    /// May it not be bound to another cluster any more? Set before the first call is let through.
+    /// Whether the cluster binding is final. Set before the first call is accepted.
     is_sealed: bool,
 }
 
 impl NodeIdentity {
-    /// Reads the file, which is made if it is missing.
+    /// Reads the identity file, creating it if it is missing.
     pub(super) fn open(disk: Arc<dyn Disk>, log: RaftLog, node: CoordinatorId) -> Result<NodeIdentity, IdentityError> {
         let place = format!("{}/{META}", disk.place());
         let failed = |source| IdentityError::Io { place: place.clone(), source };
@@ -158,18 +156,18 @@ impl NodeIdentity {
         Some(Lineage { cluster, recoveries: inner.meta.recoveries })
     }
 
-    /// How it came to its cluster.
+    /// How this node joined its cluster.
     pub(super) fn origin(&self) -> MemberOrigin {
         self.inner.lock().meta.origin
     }
 
-    /// Does it take part, or will it without doing anything for it?
+    /// Returns whether this node is a member, or will become one without further action.
     pub(super) fn is_member(&self) -> bool {
         let inner = self.inner.lock();
         inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == MemberOrigin::Admitted)
     }
 
-    /// Checks a call of another member, which is let through if there is no answer.
+    /// Validates a call from another member. Returns the rejection, or `None` to accept the call.
     pub(super) fn check<T, R>(&self, envelope: &MemberMessage<T>, call: CallKind) -> Option<MemberReply<R>> {
         let mut inner = self.inner.lock();
         if envelope.to != inner.meta.node {
@@ -189,7 +187,7 @@ impl NodeIdentity {
         None
     }
 
-    /// Binds this node to a cluster that is being founded; says whether it is.
+    /// Binds this node to a cluster that is being bootstrapped. Returns whether it succeeded.
     pub(super) fn bind(&self, found: &FoundRequest) -> io::Result<bool> {
         self.change(|inner| {
             if inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == MemberOrigin::Admitted) {
@@ -201,7 +199,7 @@ impl NodeIdentity {
         })
     }
 
-    /// Lets nobody bind this node any more, if it is bound to this cluster.
+    /// Makes the binding final if this node is bound to `cluster`.
     pub(super) fn seal(&self, cluster: Uuid) -> bool {
         let mut inner = self.inner.lock();
         if inner.is_sealed || inner.meta.cluster != Some(cluster) {
@@ -211,7 +209,7 @@ impl NodeIdentity {
         true
     }
 
-    /// A leader has admitted this node; false if it has become a member otherwise meanwhile.
+    /// Records admission by a leader. Returns `false` if this node has already become a member in the meantime.
     pub(super) fn admit(&self, lineage: Lineage) -> io::Result<bool> {
         self.change(|inner| {
             if inner.is_sealed {
@@ -224,7 +222,7 @@ impl NodeIdentity {
         })
     }
 
-    /// Forgets the cluster. The log is to be empty.
+    /// Clears the cluster binding. The log must be empty.
     pub(super) fn forget(&self) -> io::Result<()> {
         self.change(|inner| {
             *inner = IdentityState {
@@ -236,7 +234,7 @@ impl NodeIdentity {
         Ok(())
     }
 
-    /// Counts one more recovery by force.
+    /// Increments the count of forced recoveries.
     pub(super) fn count_recovery(&self) -> io::Result<()> {
         self.change(|inner| {
             inner.meta.recoveries += 1;
@@ -245,7 +243,7 @@ impl NodeIdentity {
         Ok(())
     }
 
-    /// Changes the file first and memory then; `false` changes nothing.
+    /// Persists a change, then applies it in memory. Does nothing if `change` returns `false`.
     fn change(&self, change: impl FnOnce(&mut IdentityState) -> bool) -> io::Result<bool> {
         let mut inner = self.inner.lock();
         let mut changed = IdentityState { meta: inner.meta.clone(), is_sealed: inner.is_sealed };
@@ -287,7 +285,7 @@ mod tests {
     const OTHER: Uuid = Uuid::from_u128(2);
 
     fn open(disk: &Arc<MemoryDisk>) -> (NodeIdentity, RaftLog) {
-        let log = RaftLog::open(disk.clone(), Flush::Inline).expect("it is whole");
+        let log = RaftLog::open(disk.clone(), Flush::Inline).expect("the log is intact");
         (NodeIdentity::open(disk.clone(), log.clone(), 2).expect("it is node 2's"), log)
     }
 
@@ -316,7 +314,7 @@ mod tests {
         assert!(identity.bind(&found(OURS)).expect("the disk works"), "a pre-vote promises nothing");
         assert!(call(&identity, OURS, CallKind::Vote).is_ok());
         assert!(!identity.bind(&found(OTHER)).expect("the disk works"));
-        // If it comes back without a vote, none was given.
+        // If no vote is on disk after a restart, none was granted.
         let (identity, mut log) = open(&disk);
         assert!(identity.bind(&found(OTHER)).expect("the disk works"));
         assert!(identity.bind(&found(OURS)).expect("the disk works"));

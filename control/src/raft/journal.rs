@@ -1,12 +1,12 @@
-//! A file of records that is only appended to, and the thread that makes it durable.
+//! An append-only record file and its writer thread.
 //!
 //! ```text
 //!   file  = magic, frame*
 //!   frame = "RFRM", length of payload (u32), crc32 of payload (u32), payload
 //! ```
-//! Records that arrive while the disk is busy become durable together, as one frame. Invariant: a frame is written only after
-//! the one before it is durable. So only the last frame of a file can be one that a power cut interrupted; it is cut off. A
-//! broken frame with a whole one behind it is damage, and nothing is guessed about it.
+//! Records that arrive while the disk is busy are group-committed as one frame. Invariant: a frame is written only
+//! after the previous one is durable, so a power failure can tear only the last frame, which is truncated on recovery.
+//! An invalid frame followed by a valid one is reported as corruption and never repaired.
 
 use crate::seams::Disk;
 use parking_lot::Mutex;
@@ -14,31 +14,31 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// What every file begins with; the digit is the version of the format.
+/// The file's magic number. The digit is the format version.
 const MAGIC: &[u8; 8] = b"RAROGLG2";
 
-/// What every frame begins with.
+/// The marker at the start of each frame.
 const FRAME: &[u8; 4] = b"RFRM";
 
-/// Bytes of a frame before its payload.
+/// Size of a frame header.
 const FRAME_HEAD_BYTES: usize = 12;
 
-/// Bytes of records that are put into one frame before it is written.
+/// Payload size at which a frame is flushed.
 const FRAME_LIMIT_BYTES: usize = 32 << 20;
 
-/// Time after which records that nobody waits for are written by themselves, ms.
+/// Flush delay for records without a completion callback.
 const LAZY_MS: u64 = 50;
 
-/// What is called when records are durable, or cannot be made so.
+/// Called when the records are durable or the write has failed.
 pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// How records get to the disk.
+/// How records are flushed to disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flush {
-    /// By a thread of its own, so that waiting for the disk holds nobody up.
+    /// On a dedicated thread, so that disk I/O does not block callers.
     #[default]
     Thread,
-    /// At once, by whoever writes: the same every time, as simulations need it.
+    /// Synchronously on the calling thread, which keeps simulations deterministic.
     Inline,
 }
 
@@ -51,10 +51,9 @@ pub enum JournalError {
     Io {
         /// The file.
         place: String,
-        /// What the system says.
         source: io::Error,
     },
-    /// It is not what was written.
+    /// The file is corrupt.
     #[error(
         "{place} is damaged at byte {offset}: {what}. This is not an interrupted write, so nothing was changed. \
          Restore the file from a backup; or, if other coordinators of the cluster are running, move the whole \
@@ -63,20 +62,20 @@ pub enum JournalError {
     Damaged {
         /// The file.
         place: String,
-        /// Byte of the file at which the damage begins.
+        /// Byte offset of the corruption.
         offset: usize,
-        /// What is wrong there.
+        /// A description of the corruption.
         what: String,
     },
 }
 
-/// A record and where its frame begins, for messages.
+/// A frame's payload, with its offset for error messages.
 pub(super) struct JournalFrame {
     pub(super) offset: usize,
     pub(super) payload: Vec<u8>,
 }
 
-/// Reads a journal, which is made if it is missing. An interrupted write at its end is cut off.
+/// Reads a journal, creating it if it is missing. Truncates a torn write at the end.
 pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, JournalError> {
     let place = || format!("{}/{name}", disk.place());
     let failed = |source| JournalError::Io { place: place(), source };
@@ -109,7 +108,7 @@ pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, Jou
     Ok(frames)
 }
 
-/// The payload of the whole frame that begins here, if there is one.
+/// Returns the payload of the frame at offset `at`, if it is valid.
 fn frame_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
     let head = bytes.get(at..at + FRAME_HEAD_BYTES)?;
     let word = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
@@ -131,25 +130,25 @@ fn frame(payload: &[u8]) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// Something to write.
+/// A pending write.
 enum WriteJob {
     /// Add records.
     Append { records: Vec<u8>, done: Option<WriteCallback> },
-    /// Put these records in place of all that there are.
+    /// Replace the file's contents with these records.
     Rewrite { records: Vec<u8>, done: Option<WriteCallback> },
 }
 
 /// Writes a journal, in the order of the calls.
 pub(super) struct JournalWriter(JournalTarget);
 
-/// Who writes: a thread, or the caller itself ([`Flush`]).
+/// Whether writes run on a writer thread or inline ([`Flush`]).
 enum JournalTarget {
     Thread(mpsc::Sender<WriteJob>),
     Inline(Mutex<JournalFile>),
 }
 
 impl JournalWriter {
-    /// Writes to the end of a journal that [`read`] has seen.
+    /// Opens a journal for appending. [`read`] must have validated it first.
     pub(super) fn new(disk: Arc<dyn Disk>, name: &'static str, flush: Flush) -> io::Result<JournalWriter> {
         let mut sink = JournalFile { disk, name, held: Vec::new(), has_failed: false };
         if flush == Flush::Inline {
@@ -164,12 +163,13 @@ impl JournalWriter {
         Ok(JournalWriter(JournalTarget::Thread(sender)))
     }
 
-    /// Adds records; `done` is called when they are durable. Without it they may wait for others that somebody waits for.
+    /// Appends records and calls `done` once they are durable. Without a callback, they may be buffered until a write
+    /// that has one.
     pub(super) fn append(&self, records: Vec<u8>, done: Option<WriteCallback>) {
         self.enqueue(WriteJob::Append { records, done });
     }
 
-    /// Puts records in place of all that were written before.
+    /// Replaces the journal's contents with `records`.
     pub(super) fn rewrite(&self, records: Vec<u8>, done: Option<WriteCallback>) {
         self.enqueue(WriteJob::Rewrite { records, done });
     }
@@ -189,18 +189,18 @@ impl JournalWriter {
     }
 }
 
-/// The end of the file.
+/// The write side of the journal file.
 struct JournalFile {
     disk: Arc<dyn Disk>,
     name: &'static str,
-    /// Records that nobody waits for.
+    /// Buffered records that have no completion callback.
     held: Vec<u8>,
-    /// After an error nobody knows what the file holds, so nothing is added to it any more.
+    /// After an error the file's contents are unknown, so further writes are rejected.
     has_failed: bool,
 }
 
 impl JournalFile {
-    /// Writes this job and all that wait behind it.
+    /// Writes `first` and all jobs queued after it.
     fn drain(&mut self, first: WriteJob, receiver: &mpsc::Receiver<WriteJob>) {
         let mut next = Some(first);
         while let Some(job) = next.take() {

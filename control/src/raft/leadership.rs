@@ -1,6 +1,6 @@
-//! What is done about the cluster itself: watching who leads, and, where this node leads, keeping the members in order.
+//! Background tasks that track the current leader and, on the leader, reconcile cluster membership.
 //!
-//! Invariant: every step can be repeated; a leader that is lost in the middle leaves the rest to the next one.
+//! Invariant: every step is idempotent, so a new leader can finish the work of a failed one.
 
 use super::consensus::{Leadership, RaftNode};
 use super::members;
@@ -15,22 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Time after which the leader is looked at again even if nothing has changed, ms.
+/// Interval at which leadership is rechecked even if nothing has changed.
 const LOOK_MS: u64 = 50;
 
-/// Longest wait of a node whose metrics do not change, ms.
+/// Maximum sleep while the metrics are unchanged.
 const IDLE_MS: u64 = 5_000;
 
-/// Time between two looks of a leader at its members, ms.
+/// Interval between membership reconciliations on the leader.
 const TEND_MS: u64 = 200;
 
-/// Time that one step of a leader may take, ms.
+/// Timeout for one reconciliation step.
 const STEP_MS: u64 = 5_000;
 
-/// Entries that a node may lack when it is given a vote.
+/// Maximum lag, in entries, at which a learner is promoted to voter.
 const PROMOTE_LAG: u64 = 100;
 
-/// Bytes of entries after which the log is replaced by a snapshot, however few they are.
+/// Log size that triggers a snapshot regardless of the entry count.
 const LOG_LIMIT_BYTES: usize = 64 << 20;
 
 /// Keeps [`RaftNode::leadership`] up to date, and runs Raft's timers.
@@ -113,7 +113,7 @@ impl TimerDuty {
     }
 }
 
-/// Derives who leads.
+/// Derives the current leader from the metrics and publishes it.
 fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
     if let Err(fatal) = &metrics.running_state {
         inner.peer_client.set_quorum_heard(None);
@@ -129,7 +129,7 @@ fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
     let is_only_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
     let heard = match metrics.last_quorum_acked {
         _ if !leads => None,
-        // It is its own majority, so the quorum's age stays zero until the next look.
+        // A single voter is its own majority, so the quorum age stays zero until the next poll.
         _ if is_only_voter => Some(Instant::now() + Duration::from_millis(IDLE_MS)),
         Some(acked) => Some(Instant::now() - acked.elapsed()),
         // It was elected a moment ago, by a majority.
@@ -157,7 +157,7 @@ fn announce(inner: &RaftNode, now: Leadership) {
     });
 }
 
-/// Keeps the members in order while this node leads.
+/// Reconciles the membership while this node is the leader.
 pub(super) async fn lead(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     let mut leadership = inner.leadership.subscribe();
@@ -182,7 +182,7 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
     }
 }
 
-/// One look at everything; one step where something is to be done.
+/// Runs one reconciliation step: records membership changes, promotes learners and triggers snapshots.
 async fn tend(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>) {
     for change in overdue(inner, metrics) {
         let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change };
@@ -205,7 +205,7 @@ async fn tend(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeCon
     }
 }
 
-/// What the state does not say yet about the cluster itself.
+/// Returns the changes that bring the cluster id and the coordinator list in the state up to date.
 fn overdue(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<Change> {
     let state = inner.published.state.borrow().clone();
     let mut changes = Vec::new();
@@ -228,7 +228,7 @@ fn overdue(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<Change> {
     changes
 }
 
-/// Learners that are to vote and know nearly everything.
+/// Returns the learners that are configured as peers and have nearly caught up.
 fn ready_learners(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<CoordinatorId> {
     let matched = metrics.replication.as_ref();
     let has_caught_up = |node: &CoordinatorId| {

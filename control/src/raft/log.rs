@@ -1,7 +1,7 @@
-//! The durable log of a Raft node: entries, vote, what is committed and what was purged.
+//! The durable log of a Raft node: entries, vote, commit position and purge position.
 //!
-//! Everything is in memory as well, so reading never waits for the disk. Invariants: entries are without gaps; what was
-//! reported to openraft as stored is there after a power cut; a purge comes after the snapshot that makes it harmless.
+//! The whole log is also kept in memory, so reads never wait for the disk. Invariants: entries are contiguous; writes
+//! acknowledged to openraft survive a power failure; entries are purged only after a snapshot covers them.
 
 use super::journal::{self, Flush, JournalError, JournalWriter, WriteCallback};
 use super::types::{LogId, RaftLogEntry, TypeConfig, Vote};
@@ -20,16 +20,16 @@ use tokio::sync::oneshot;
 /// Name of the file.
 pub(super) const LOG: &str = "raft.log";
 
-/// Bytes of entries that are sent to another node at once.
+/// Maximum size of one replication batch.
 const BATCH_LIMIT_BYTES: usize = 8 << 20;
 
-/// What is in the file.
+/// A record in the log file.
 #[derive(Serialize, Deserialize)]
 enum LogRecord {
     Entry(RaftLogEntry),
     Vote(Vote),
     Committed(Option<LogId>),
-    /// Entries behind this one are not valid any more.
+    /// Entries after this one are discarded.
     TruncateAfter(Option<LogId>),
     /// Entries up to this one are in a snapshot.
     Purged(LogId),
@@ -60,7 +60,7 @@ struct StoredEntry {
 }
 
 impl RaftLog {
-    /// Opens the log of a disk; a new one is empty.
+    /// Opens the log on `disk`, creating an empty one if needed.
     pub(super) fn open(disk: Arc<dyn Disk>, flush: Flush) -> Result<RaftLog, JournalError> {
         let mut memory = LogContents::default();
         for frame in journal::read(&*disk, LOG)? {
@@ -75,30 +75,30 @@ impl RaftLog {
         Ok(RaftLog { shared: Arc::new(SharedLog { memory: Mutex::new(memory), writer }) })
     }
 
-    /// Has this node neither entries nor a vote, so that nobody can rely on what it has said?
+    /// Returns whether the log has neither entries nor a vote, so that no peer depends on it.
     pub(super) fn is_blank(&self) -> bool {
         let memory = self.memory();
         memory.vote.is_none() && memory.last().is_none()
     }
 
-    /// Has any leader added something to it? The first entry names the first members, and is there before.
+    /// Returns whether any leader has appended an entry. Entry 0, the initial membership, precedes the first leader.
     pub(super) fn has_led(&self) -> bool {
         self.memory().last().is_some_and(|last| last.index > 0)
     }
 
-    /// Bytes of all entries behind a position.
+    /// Returns the total size of the entries after `position`.
     pub(super) fn bytes_after(&self, position: Option<&LogId>) -> usize {
         let first = position.map_or(0, |position| position.index + 1);
         self.memory().entries.range(first..).map(|(_, stored)| stored.bytes).sum()
     }
 
-    /// All entries behind a position.
+    /// Returns the entries after `position`.
     pub(super) fn entries_after(&self, position: Option<&LogId>) -> Vec<RaftLogEntry> {
         let first = position.map_or(0, |position| position.index + 1);
         self.memory().entries.range(first..).map(|(_, stored)| stored.entry.clone()).collect()
     }
 
-    /// Forgets all entries, as if they were in a snapshot up to this position, and keeps the vote.
+    /// Discards all entries as if a snapshot covered the log up to `purged`. Keeps the vote.
     pub(super) async fn reset(&self, purged: LogId) -> io::Result<()> {
         self.change(|memory, writer, done| {
             let vote = memory.vote;
@@ -108,7 +108,7 @@ impl RaftLog {
         .await
     }
 
-    /// Forgets everything.
+    /// Discards all entries and the vote.
     pub(super) async fn clear(&self) -> io::Result<()> {
         self.change(|memory, writer, done| {
             *memory = LogContents::default();
@@ -127,7 +127,7 @@ impl RaftLog {
         change: impl FnOnce(&mut LogContents, &JournalWriter, WriteCallback) -> io::Result<()>,
     ) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        // Whoever does not wait any more does not want to know.
+        // The caller may have stopped waiting for the result.
         let done: WriteCallback = Box::new(move |result| drop(sender.send(result)));
         change(&mut self.memory(), &self.shared.writer, done)?;
         receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log writer thread has exited")))
@@ -176,7 +176,7 @@ impl LogContents {
         self.purged = self.purged.max(Some(purged));
     }
 
-    /// Writes the file anew with what is in memory.
+    /// Rewrites the file from the in-memory contents.
     fn rewrite(&self, writer: &JournalWriter, done: WriteCallback) -> io::Result<()> {
         let mut records = Vec::new();
         if let Some(purged) = self.purged {
@@ -194,7 +194,7 @@ impl LogContents {
     }
 }
 
-/// Adds a record; gives its length.
+/// Appends an encoded record and returns its length.
 fn encode(record: &LogRecord, records: &mut Vec<u8>) -> io::Result<usize> {
     let before = records.len();
     *records = postcard::to_extend(record, std::mem::take(records)).map_err(io::Error::other)?;
@@ -260,13 +260,13 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let mut record = Vec::new();
         encode(&LogRecord::Committed(committed), &mut record)?;
         memory.committed = committed;
-        // Nobody waits for it: the commit itself is safe in the logs of a majority.
+        // No need to wait for the flush: the committed entries are already durable on a majority.
         self.shared.writer.append(record, None);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        // It may have been recorded before entries that a power cut then took.
+        // The commit position may refer to entries that were lost in a power failure.
         let memory = self.memory();
         Ok(memory.committed.min(memory.last()))
     }

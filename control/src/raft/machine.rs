@@ -1,6 +1,7 @@
-//! The state machine of a Raft node: applies committed commands to the [`ClusterState`] and shows it to everybody else.
+//! The Raft state machine: applies committed commands to the [`ClusterState`] and publishes the result.
 //!
-//! Invariant: what [`PublishedState`] shows was committed; the caller of a command is answered after its effect is shown.
+//! Invariant: [`PublishedState`] contains only committed state, and a command's response is sent after its effect is
+//! published.
 
 use super::journal::{Flush, JournalError};
 use super::snapshot;
@@ -20,10 +21,10 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
-/// What others see of the state machine.
+/// The externally visible part of the state machine.
 pub(super) struct PublishedState {
     pub(super) state: watch::Sender<Arc<ClusterState>>,
-    /// Up to where it was applied; never ahead of the state.
+    /// The last applied entry. Never ahead of `state`.
     pub(super) applied: watch::Sender<Option<LogId>>,
 }
 
@@ -33,7 +34,7 @@ impl Default for PublishedState {
     }
 }
 
-/// The state, up to which log entry it was applied, and where its snapshots go.
+/// The cluster state, the last applied entry and the snapshot storage.
 pub(super) struct StateMachine {
     disk: Arc<dyn Disk>,
     flush: Flush,
@@ -44,7 +45,7 @@ pub(super) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The machine of a disk; openraft restores its snapshot and applies the log behind it.
+    /// Creates an empty state machine. openraft then restores the snapshot and replays the log after it.
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         flush: Flush,
@@ -96,7 +97,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         let state = snapshot::decode(&data)?;
-        // At a restart this is the stored one.
+        // On restart, the snapshot being installed is already on disk.
         let stored = snapshot::load(&*self.disk).map_err(io::Error::other)?;
         if stored.is_none_or(|(stored, _)| stored != *meta) {
             let disk = self.disk.clone();
@@ -128,7 +129,7 @@ pub(super) fn apply_entry(
     }
 }
 
-/// A state that becomes a snapshot.
+/// Builds a snapshot from a copy of the state.
 pub(super) struct StateSnapshotWriter {
     disk: Arc<dyn Disk>,
     flush: Flush,
@@ -144,7 +145,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotWriter {
         let meta = self.meta.clone();
         let state = self.state.clone();
         aside(self.flush, move || {
-            // A newer one may have come from the leader meanwhile.
+            // The leader may have installed a newer snapshot in the meantime.
             if let Some((stored, snapshot)) = snapshot::load(&*disk).map_err(io::Error::other)?
                 && stored.last_log_id > meta.last_log_id
             {
@@ -158,7 +159,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotWriter {
     }
 }
 
-/// Does something that takes long on a thread of its own, or at once where everything is to be the same every time.
+/// Runs blocking work on a new thread, or inline if execution must be deterministic.
 async fn aside<T: Send + 'static>(
     flush: Flush,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -167,7 +168,7 @@ async fn aside<T: Send + 'static>(
         return work();
     }
     let (sender, receiver) = oneshot::channel();
-    // Whoever does not wait any more does not want the result.
+    // The caller may have stopped waiting for the result.
     std::thread::Builder::new().name("raft-snapshot".into()).spawn(move || drop(sender.send(work())))?;
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the snapshot writer thread has exited")))
 }

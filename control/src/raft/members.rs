@@ -1,7 +1,7 @@
-//! Who belongs to the cluster, and changes of that.
+//! Cluster membership and membership changes.
 //!
-//! Invariant: a node that comes without a log under a number that has a vote loses the vote before it gets anything, and gets it
-//! back when it knows what the others know.
+//! Invariant: a voter that returns without its log is demoted before it receives any entries, and is promoted again
+//! once it has caught up.
 
 use super::consensus::{Consensus, RaftNode};
 use super::message::{Lineage, MemberAnswer, MemberChange};
@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Time that a change of the members may take, ms.
+/// Timeout for a membership change.
 pub(super) const CHANGE_MS: u64 = 10_000;
 
-/// Time between two looks at whether a new node has caught up, ms.
+/// Interval between checks of whether a new node has caught up.
 const LOOK_MS: u64 = 50;
 
 /// A member of the Raft group.
@@ -31,23 +31,22 @@ pub struct ClusterMember {
     pub votes: bool,
 }
 
-/// Why the members were not changed.
+/// An error from a membership change.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberError {
-    /// Nobody leads.
     #[error(
         "there is no leader, so no majority of the coordinators can be reached: try again, or see `members recover`"
     )]
     NoLeader,
-    /// It cannot be.
+    /// The change was rejected for the given reason.
     #[error("{0}")]
     Refused(String),
 }
 
-/// All members, by number.
+/// Returns all members, ordered by id.
 pub(super) fn list(inner: &RaftNode, membership: &StoredMembership) -> Vec<ClusterMember> {
-    // While the voters change, the old and the new ones have to agree.
+    // During joint consensus, a node counts as a voter only if it is in both configurations.
     let configs = membership.get_joint_config();
     let member = |(node, known): (&CoordinatorId, &BasicNode)| ClusterMember {
         node: *node,
@@ -58,12 +57,12 @@ pub(super) fn list(inner: &RaftNode, membership: &StoredMembership) -> Vec<Clust
 }
 
 impl Consensus {
-    /// All members, as this node knows.
+    /// Returns this node's view of the membership.
     pub fn members(&self) -> Vec<ClusterMember> {
         self.inner.metrics().membership
     }
 
-    /// Adds a coordinator, which catches up before it votes. It has to be started with this number.
+    /// Adds a coordinator, which becomes a voter after catching up. It must be started with this id.
     pub async fn add_member(&self, node: CoordinatorId, url: &str) -> Result<(), MemberError> {
         change(&self.inner, MemberChange::Add { node, url: url.into() }).await
     }
@@ -74,7 +73,7 @@ impl Consensus {
     }
 }
 
-/// Has the leader change the members, wherever it is.
+/// Applies a membership change, forwarding it to the leader if necessary.
 pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(), MemberError> {
     let deadline = Instant::now() + Duration::from_millis(super::DEFAULT_PATIENCE_MS);
     loop {
@@ -104,7 +103,7 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
     }
 }
 
-/// Changes the members, if this node leads.
+/// Applies a membership change if this node is the leader.
 pub(super) async fn carry_out(inner: &RaftNode, change: MemberChange) -> MemberAnswer {
     let (Some(raft), Some(lineage)) = (inner.raft(), inner.identity.lineage()) else {
         return MemberAnswer::NotLeader;
@@ -137,7 +136,7 @@ async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: Me
     }
 }
 
-/// Takes in a node that has no log.
+/// Admits a node that has no log.
 async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
     let is_known = raft.metrics().borrow_watched().membership_config.get_node(&node).is_some();
     if !is_known && !inner.config.peers.contains_key(&node) {
@@ -161,7 +160,7 @@ async fn add(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), 
     if votes() {
         return Ok(());
     }
-    // It may have been added by whoever leads with this node among its peers.
+    // A leader that lists the node among its peers may already have added it.
     if metrics.borrow_watched().membership_config.get_node(&node).is_none() {
         add_learner(raft, node, url).await?;
     }

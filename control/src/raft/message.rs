@@ -1,7 +1,7 @@
-//! What coordinators say to each other: postcard bodies of POST requests below `/raft`.
+//! Messages between coordinators: postcard-encoded bodies of POST requests under `/raft`.
 //!
-//! Invariant: every message between members names the cluster that it is meant for and how often that was recovered by force;
-//! a node of another one does not act on it.
+//! Invariant: every message between members carries the cluster id and its count of forced recoveries. A node rejects
+//! the message if either differs.
 
 use super::types::{LogId, TypeConfig, Vote};
 use crate::model::command::{CommandOutcome, ModelCommand};
@@ -10,10 +10,10 @@ use openraft::alias::SnapshotMetaOf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a message at the most, but for snapshots.
+/// Maximum message size, except for snapshots.
 pub(super) const MESSAGE_LIMIT_BYTES: usize = 64 << 20;
 
-/// The cluster, and how often it was recovered by force.
+/// The cluster id and its count of forced recoveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lineage {
     pub(super) cluster: Uuid,
@@ -29,16 +29,16 @@ pub(super) struct MemberMessage<T> {
     pub(super) message: T,
 }
 
-/// The answer to it.
+/// The response to a [`MemberMessage`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum MemberReply<T> {
-    /// What was asked for.
+    /// The request succeeded.
     Done(T),
-    /// This node is of another cluster.
+    /// This node belongs to another cluster.
     Foreign(Lineage),
-    /// This node has another number than was thought.
+    /// The message was addressed to a different node id.
     OtherNode(CoordinatorId),
-    /// This node does not take part yet, or not any more.
+    /// This node has not joined yet or has stopped.
     NotReady,
 }
 
@@ -46,7 +46,7 @@ pub(super) enum MemberReply<T> {
 #[derive(Serialize, Deserialize)]
 pub(super) struct AppendRequest {
     pub(super) rpc: openraft::raft::AppendEntriesRequest<TypeConfig>,
-    /// Since the leader last heard from a majority, ms.
+    /// Time since the leader's last quorum acknowledgement.
     pub(super) quorum_age_ms: u64,
 }
 
@@ -58,72 +58,71 @@ pub(super) struct InstallRequest {
     pub(super) state: bytes::Bytes,
 }
 
-/// What became of a command at the node that was thought to lead.
+/// The result of submitting a command to the presumed leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum SubmitAnswer {
-    /// It was decided, at this index.
+    /// The command was committed at this index.
     Decided { outcome: CommandOutcome, index: u64 },
-    /// It was not taken: it may be given to somebody else.
+    /// The command was not accepted and can be retried on another node.
     NotTaken,
-    /// Nobody knows whether it will be decided.
+    /// The command may or may not be committed.
     Unknown,
 }
 
-/// A command and how long it may take.
+/// A command and its timeout.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SubmitRequest {
     pub(super) command: ModelCommand,
     pub(super) wait_ms: u64,
 }
 
-/// The answer to a question for how far a linearizable read has to wait.
+/// The response to a read-index request for a linearizable read.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ReadIndex {
-    /// Up to here.
+    /// The read must wait until this entry is applied.
     At(Option<LogId>),
-    /// This node does not lead, or cannot tell.
+    /// This node is not the leader or cannot confirm its leadership.
     NotLeader,
 }
 
-/// A change of the members, for the leader.
+/// A membership change request for the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum MemberChange {
-    /// A node without a log asks to take part.
+    /// A node without a log requests to join.
     Join { node: CoordinatorId, url: String },
-    /// Somebody adds a node.
+    /// Adds a voter.
     Add { node: CoordinatorId, url: String },
-    /// Somebody adds a node that does not vote.
+    /// Adds a non-voting node.
     AddLearner { node: CoordinatorId, url: String },
-    /// Somebody removes a node.
+    /// Removes a node.
     Remove { node: CoordinatorId },
-    /// Somebody names all that vote.
+    /// Replaces the set of voters.
     Voters { nodes: Vec<CoordinatorId> },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum MemberAnswer {
-    /// It is so.
+    /// The change was applied.
     Done(Lineage),
-    /// This node does not lead.
     NotLeader,
-    /// It cannot be: why, for people.
+    /// The change was rejected, with a human-readable reason.
     Refused(String),
 }
 
-/// What a node without a cluster asks all that it knows.
+/// Sent to all peers by a node that has no cluster yet.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StatusRequest {
     pub(super) from: CoordinatorId,
     pub(super) peers: Vec<CoordinatorId>,
 }
 
-/// What a node is.
+/// The response to a [`StatusRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct NodeStatus {
     pub(super) node: CoordinatorId,
-    /// Drawn when the process began.
+    /// A random id generated at process start.
     pub(super) boot: u64,
-    /// The peers that it was given.
+    /// The node's configured peers.
     pub(super) peers: Vec<CoordinatorId>,
     pub(super) kind: NodeStatusKind,
 }
@@ -131,22 +130,22 @@ pub(super) struct NodeStatus {
 /// Whether a node belongs to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum NodeStatusKind {
-    /// It has neither log nor vote; it may have been asked to found a cluster.
+    /// The node has neither log nor vote, but may be bound to a cluster being bootstrapped.
     Empty,
-    /// It takes part in a cluster, or is about to.
+    /// The node is a member of a cluster, or is about to become one.
     Member {
         lineage: Lineage,
-        /// Does the cluster exist, as far as this node knows?
+        /// Whether this node knows that the cluster has formed.
         is_formed: bool,
     },
 }
 
-/// Asks an empty node to found a cluster.
+/// Asks an empty node to take part in bootstrapping a cluster.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FoundRequest {
     pub(super) cluster: Uuid,
     pub(super) initiator: CoordinatorId,
-    /// [`NodeStatus::boot`] of the node that is asked, so that a late message does not reach one that was wiped since.
+    /// The recipient's [`NodeStatus::boot`], so that a node that has since been wiped ignores a delayed request.
     pub(super) boot: u64,
 }
 

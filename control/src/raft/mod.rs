@@ -1,23 +1,22 @@
-//! Consensus: what all coordinators agree on, kept by Raft.
+//! Replicates the cluster state among coordinators with Raft.
 //!
 //! ```text
 //!   submit ──> submit ──(leader here or there)──> openraft ──> log ──> journal ──> Disk
 //!   read   ──> submit ──(ReadIndex)──────────────────┘  │
 //!   state, watch <── PublishedState <─ machine <─ apply ┘
 //!   peers  <──> routes, net        formation: how a node without a log gets into a cluster
-//!                                  leadership: who leads, and what the leader does about the cluster itself
-//!                                  failure_detector: how the end of a leader's process is seen at once
+//!                                  leadership: leader tracking and membership reconciliation
+//!                                  failure_detector: fast detection of a leader's exit
 //! ```
-//! Nothing of openraft is seen outside of this folder; its exact version is pinned.
+//! openraft is private to this module, and its exact version is pinned.
 //!
-//! **Simulation.** All that is not the same every time comes from [`Seams`](crate::seams::Seams): sockets, disk, time of day and
-//! randomness. [`Flush::Inline`] writes to the disk without a thread. Election timeouts are drawn from a generator that
-//! [`Consensus::start`] seeds with one number of `seams.entropy`, so the same entropy gives the same elections; openraft's
-//! tasks inherit the seed. Monotonic time is tokio's.
+//! **Simulation.** All nondeterminism comes from [`Seams`](crate::seams::Seams): sockets, disk, wall clock and
+//! randomness. [`Flush::Inline`] writes to disk without a thread. Election timeouts come from an RNG that
+//! [`Consensus::start`] seeds from `seams.entropy` and that openraft's tasks inherit, so the same entropy produces the
+//! same elections. Monotonic time comes from tokio.
 //!
-//! Invariants: a command is answered after a majority has it on its disks and this state shows its effect; a read is
-//! answered after a majority has confirmed the leader (never by lease); a node that may have forgotten what it promised
-//! promises nothing (`formation.rs`).
+//! Invariants: a command returns after it is durable on a majority and applied locally; a read returns after a majority
+//! has confirmed the leader (no lease reads); a node that may have lost its stored vote does not vote (`formation.rs`).
 
 mod consensus;
 mod failure_detector;

@@ -1,7 +1,7 @@
-//! Calls to other members, for openraft and for ourselves.
+//! The RPC client for other members, used by openraft and by this crate.
 //!
-//! Invariant: every call goes out with this node's cluster on it; an answer of a node of another cluster is an error that
-//! names both, once.
+//! Invariant: every call carries this node's cluster id. A response from another cluster is logged once, as an error
+//! that names both clusters.
 
 use super::identity::NodeIdentity;
 use super::message::{self, AppendRequest, InstallRequest, Lineage, MemberMessage, MemberReply};
@@ -29,31 +29,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time that entries may take to be stored by another node, ms.
+/// Timeout for replicating entries to a peer.
 const APPEND_MS: u64 = 2_000;
 
-/// Time that a snapshot may take to be stored by another node, ms.
+/// Timeout for installing a snapshot on a peer.
 pub(super) const SNAPSHOT_MS: u64 = 60_000;
 
-/// Time after which a node that was not reached is tried again, ms.
+/// Delay before retrying an unreachable peer.
 const BACKOFF_MS: u64 = 100;
 
-/// Why a call came to nothing.
+/// An error from a call to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CallError {
-    /// No answer that helps.
+    /// A transport error.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// The node has seen the call and did not act on it.
+    /// The peer received the call and rejected it.
     #[error("{0}")]
     Refused(String),
-    /// The node may have acted on it; its answer says nothing.
+    /// The response was unusable, and the peer may have processed the call.
     #[error("{0}")]
     Garbled(String),
 }
 
 impl CallError {
-    /// Can the other node have acted on it?
+    /// Returns whether the peer may have processed the call.
     pub(super) fn may_have_been_taken(&self) -> bool {
         match self {
             CallError::Http(error) => error.may_have_been_sent(),
@@ -63,7 +63,7 @@ impl CallError {
     }
 }
 
-/// Calls other members. Clones are the same.
+/// A client for calling other members. Clones share their state.
 #[derive(Clone)]
 pub(super) struct PeerClient {
     shared: Arc<PeerClientState>,
@@ -73,14 +73,14 @@ struct PeerClientState {
     node: CoordinatorId,
     client: HttpClient,
     key: Option<Secret>,
-    /// Where the peers are that this node was given.
+    /// The URLs of the configured peers.
     peers: BTreeMap<CoordinatorId, String>,
     identity: Arc<NodeIdentity>,
-    /// When this node, as leader, last heard from a majority.
+    /// The time of the last quorum acknowledgement, if this node is the leader.
     quorum_heard: Mutex<Option<Instant>>,
-    /// What stands in the way of taking part, for people, by the node with which it is so.
+    /// Human-readable problems that prevent participation, keyed by the node concerned.
     problems: Mutex<BTreeMap<CoordinatorId, String>>,
-    /// The members that do not answer: since when, and whether that is logged.
+    /// Unreachable members, with the time of the first failure and whether it has been logged.
     silent: Mutex<BTreeMap<CoordinatorId, (Instant, bool)>>,
 }
 
@@ -98,34 +98,34 @@ impl PeerClient {
         }
     }
 
-    /// Where a node is: as this node was told, or as the members know.
+    /// Returns a node's configured URL, falling back to the one in the membership.
     pub(super) fn url(&self, node: CoordinatorId, known: Option<&BasicNode>) -> Option<String> {
         self.shared.peers.get(&node).cloned().or_else(|| known.map(|known| known.addr.clone()))
     }
 
-    /// Notes when a majority was heard; `None`: this node does not lead.
+    /// Records the time of the last quorum acknowledgement, or `None` if this node is not the leader.
     pub(super) fn set_quorum_heard(&self, heard: Option<Instant>) {
         *self.shared.quorum_heard.lock() = heard;
     }
 
-    /// Since this node, as leader, last heard from a majority.
+    /// Returns the time since the last quorum acknowledgement, if this node is the leader.
     pub(super) fn quorum_age(&self) -> Option<Duration> {
         let heard = self.shared.quorum_heard.lock();
         heard.map(|heard| heard.elapsed())
     }
 
-    /// What stands in the way of taking part.
+    /// Returns a problem that prevents this node from participating, if any.
     pub(super) fn problem(&self) -> Option<String> {
         let problems = self.shared.problems.lock();
         problems.values().next().cloned()
     }
 
-    /// Notes what stands in the way of this node itself, and logs it if it is new.
+    /// Records a problem with this node, and logs it if it is new.
     pub(super) fn set_problem(&self, problem: Option<String>) {
         self.set_problem_with(self.shared.node, problem);
     }
 
-    /// Notes what stands in the way with a node, and logs it if it is new.
+    /// Records a problem with the node `with`, and logs it if it is new.
     pub(super) fn set_problem_with(&self, with: CoordinatorId, problem: Option<String>) {
         let mut problems = self.shared.problems.lock();
         if problems.get(&with) == problem.as_ref() {
@@ -159,12 +159,12 @@ impl PeerClient {
         }
     }
 
-    /// A bare connection to a node.
+    /// Opens a raw connection to a node.
     pub(super) async fn open(&self, url: &str) -> Result<BoxStream, String> {
         self.shared.client.open(url).await
     }
 
-    /// A call without a cluster on it.
+    /// Sends a request that carries no cluster id.
     pub(super) async fn post<T: Serialize, R: DeserializeOwned>(
         &self,
         url: &str,
@@ -194,7 +194,7 @@ impl PeerClient {
         message::decode(&answer.body).map_err(|reason| CallError::Garbled(format!("{url}{path}: {reason}")))
     }
 
-    /// A call of a member.
+    /// Calls a member of this node's cluster.
     pub(super) async fn call<T: Serialize, R: DeserializeOwned>(
         &self,
         to: CoordinatorId,
@@ -254,7 +254,7 @@ impl PeerClient {
     }
 }
 
-/// Makes clients for openraft.
+/// The connection factory for openraft.
 #[derive(Clone)]
 pub(super) struct Network(pub(super) PeerClient);
 
@@ -299,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft's own limit is that of a heartbeat, which it enforces itself; entries may take longer.
+        // Ignore openraft's timeout: it is meant for heartbeats, where openraft enforces it. Entries may take longer.
         let quorum_age = self.peer_client.quorum_age().unwrap_or(Duration::ZERO);
         let append = AppendRequest { rpc, quorum_age_ms: u64::try_from(quorum_age.as_millis()).unwrap_or(u64::MAX) };
         self.call("/raft/append", append, Duration::from_millis(APPEND_MS)).await

@@ -1,11 +1,11 @@
-//! Making a cluster of one out of a node whose cluster has lost its majority for good.
+//! Forced recovery: turns a node whose cluster has permanently lost quorum into a single-node cluster.
 //!
-//! Everything that the node's log has is kept, also what was not known to be committed: somebody may have been told that it
-//! was. Invariant: the count of recoveries is raised first, so nodes that were left behind cannot take part any more if they
-//! come back with their old disks.
+//! All log entries are kept, even those not known to be committed, because they may have been acknowledged to a client.
+//! Invariant: the recovery count is incremented first, which fences the other nodes if they return with their old
+//! disks.
 //!
-//! What the node lacks of the log may have placed pipelines, and workers know of that. So each pipeline gets a placement that is newer than
-//! any of those.
+//! Entries missing from this node's log may contain placements that workers have seen, so every pipeline gets a
+//! placement newer than any of those.
 
 use super::consensus::{Consensus, RaftConfig, RaftNode, RaftStartError};
 use super::identity::NodeIdentity;
@@ -22,20 +22,20 @@ use openraft::BasicNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What was recovered.
+/// The result of a forced recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// The cluster; it stays the same.
+    /// The cluster id, which is unchanged.
     pub cluster: Uuid,
     /// Index of the last entry that is kept.
     pub index: u64,
-    /// How often the cluster was recovered by force so far.
+    /// The number of forced recoveries so far.
     pub recoveries: u32,
 }
 
 impl Consensus {
-    /// Makes this node a cluster of one that keeps the state. For when a majority of the coordinators is lost for good: those
-    /// that are still there have to be started without their old folders.
+    /// Turns this node into a single-node cluster and keeps its state. Use it when a majority of the coordinators is
+    /// permanently lost. Other surviving coordinators must be restarted with empty data directories.
     pub async fn recover_force(&self) -> Result<Recovery, RaftStartError> {
         let RaftNode { config, seams, log, identity, .. } = &*self.inner;
         if log.is_blank() {
@@ -43,12 +43,12 @@ impl Consensus {
         }
         self.inner.halt().await;
         let result = rewrite(seams, log, identity, config.node, &self.inner.own_url()).await;
-        // Without a result nothing has changed, or what has changed can be read again.
+        // Relaunch even on error: the files are either unchanged or still readable.
         self.inner.launch().await?;
         result
     }
 
-    /// The same for a node that does not run.
+    /// Like [`Consensus::recover_force`], for a node that is not running.
     pub async fn recover_offline(config: &RaftConfig, seams: &Seams) -> Result<Recovery, RaftStartError> {
         let log = RaftLog::open(seams.disk.clone(), config.flush)?;
         if log.is_blank() {

@@ -1,7 +1,7 @@
-//! What other coordinators call, and what people ask of Raft.
+//! The Raft HTTP routes: peer RPCs and admin endpoints.
 //!
-//! Invariant: a call between members is acted on only if it has the cluster's key, is meant for this node and its cluster,
-//! and the node may take part in what it asks for.
+//! Invariant: a peer RPC is processed only if it carries the cluster key, is addressed to this node and cluster, and
+//! this node is eligible to handle it.
 
 use super::RaftMetrics;
 use super::consensus::{Consensus, RaftNode};
@@ -37,10 +37,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
 
-/// Bytes of a snapshot's message beside the state.
+/// Allowance for the metadata in a snapshot message.
 const SNAPSHOT_MARGIN_BYTES: usize = 1 << 20;
 
-/// Time that a command from another node may take, ms.
+/// Maximum timeout for a forwarded command.
 const SUBMIT_LIMIT_MS: u64 = 10_000;
 
 type NodeState = State<Arc<RaftNode>>;
@@ -48,7 +48,7 @@ type MessageBody = RawBody<MESSAGE_LIMIT_BYTES>;
 type SnapshotBody = RawBody<{ SNAPSHOT_LIMIT_BYTES + SNAPSHOT_MARGIN_BYTES }, { SNAPSHOT_MS / 1000 }>;
 
 impl Consensus {
-    /// What is to be served at this node's address.
+    /// Returns the routes to serve at this node's address.
     pub fn routes(&self) -> RouteTable {
         let keyed = from_fn_with_state(self.inner.clone(), check_key);
         let of_members = RouteTable::new(of_members(), self.inner.clone()).behind(|router| router.layer(keyed));
@@ -56,7 +56,6 @@ impl Consensus {
     }
 }
 
-/// What members say to each other.
 fn of_members() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
         post("/raft/append", Servers, append),
@@ -72,7 +71,6 @@ fn of_members() -> Vec<ApiRoute<Arc<RaftNode>>> {
     ]
 }
 
-/// What people ask of it.
 fn of_people() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
         get("/raft/metrics", Open, metrics).says("Get the Raft state of this coordinator").gives::<RaftMetrics>(200),
@@ -96,7 +94,7 @@ fn of_people() -> Vec<ApiRoute<Arc<RaftNode>>> {
     ]
 }
 
-/// The calls of people, for the document.
+/// Returns the admin operations, for the OpenAPI document.
 pub fn calls_of_people() -> impl Iterator<Item = api::Operation> {
     of_people().into_iter().map(|route| route.call)
 }
@@ -112,7 +110,7 @@ async fn check_key(State(inner): NodeState, headers: HeaderMap, request: Request
     next.run(request).await
 }
 
-/// Answers a message that needs no cluster.
+/// Handles a request that carries no cluster id.
 async fn answer<T, R, F>(body: Bytes, act: impl FnOnce(T) -> F) -> Response
 where
     T: DeserializeOwned,
@@ -125,7 +123,7 @@ where
     }
 }
 
-/// Answers a call of a member.
+/// Validates and handles an RPC from a member.
 async fn member_call<T, R, F>(
     inner: &RaftNode,
     body: Bytes,
@@ -147,7 +145,7 @@ where
     .await
 }
 
-/// The answer of openraft, if it still runs.
+/// Wraps openraft's response, or returns `NotReady` if it has stopped.
 fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> MemberReply<T> {
     match result {
         Ok(answer) => MemberReply::Done(answer),

@@ -1,10 +1,10 @@
-//! The file that holds a state and what it covers.
+//! The snapshot file: the cluster state and its Raft metadata.
 //!
 //! ```text
 //!   file = magic, crc32 of the rest (u32), length of meta (u32), meta, state
 //! ```
-//! Meta and state are encoded by postcard; the digit at the end of the magic is the version of both. Invariant: a snapshot is
-//! durable as a whole before anything that it covers is forgotten.
+//! Metadata and state are postcard-encoded. The last digit of the magic number is their format version. Invariant: a
+//! snapshot is fully durable before the entries it covers are purged.
 
 use super::journal::JournalError;
 use super::types::SnapshotMeta;
@@ -18,10 +18,10 @@ pub(super) const SNAPSHOT: &str = "raft.snapshot";
 
 const MAGIC: &[u8; 8] = b"RAROGSN2";
 
-/// How postcard writes the maps that older states end before, if they have no entries.
+/// The postcard encoding of empty maps, used to pad older states that lack the trailing maps.
 const NO_ENTRIES: [u8; 7] = [0; 7];
 
-/// Bytes of an encoded state at the most.
+/// Maximum size of an encoded state.
 pub(super) const SNAPSHOT_LIMIT_BYTES: usize = 256 << 20;
 
 /// Encodes a state for other nodes.
@@ -33,7 +33,7 @@ pub(super) fn encode(state: &ClusterState) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// The state of [`encode`]. Older ones end before maps that came later, of which they have no entries.
+/// Decodes the output of [`encode`]. Trailing maps that are missing from older states decode as empty.
 pub(super) fn decode(bytes: &[u8]) -> io::Result<ClusterState> {
     let mut state = postcard::from_bytes(bytes);
     for missing in 1..=NO_ENTRIES.len() {
@@ -45,7 +45,7 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<ClusterState> {
     state.map_err(|error| io::Error::other(format!("a snapshot cannot be decoded: {error}")))
 }
 
-/// Puts a snapshot in place of the one before.
+/// Replaces the stored snapshot.
 pub(super) fn store(disk: &dyn Disk, meta: &SnapshotMeta, state: &[u8]) -> io::Result<()> {
     let meta = postcard::to_stdvec(meta).map_err(io::Error::other)?;
     let mut checked = u32::try_from(meta.len()).map_err(io::Error::other)?.to_le_bytes().to_vec();
@@ -57,7 +57,7 @@ pub(super) fn store(disk: &dyn Disk, meta: &SnapshotMeta, state: &[u8]) -> io::R
     disk.replace(SNAPSHOT, &file)
 }
 
-/// The snapshot of a disk, if there is one.
+/// Loads the stored snapshot, if there is one.
 pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, JournalError> {
     let place = || format!("{}/{SNAPSHOT}", disk.place());
     let read = disk.read(SNAPSHOT).map_err(|source| JournalError::Io { place: place(), source })?;

@@ -1,7 +1,7 @@
 //! Commands and linearizable reads, from any node.
 //!
-//! Invariant: a command is given to a second node only when the first one has not seen it, or has said that it did not take
-//! it; so it is applied once, or somebody is told that nobody knows.
+//! Invariant: a command is retried on another node only if the first never received it or rejected it. It is therefore
+//! applied at most once, and an unknown outcome is reported to the caller.
 
 use super::consensus::{Consensus, Leadership, RaftNode};
 use super::message::{ReadIndex, SubmitAnswer, SubmitRequest};
@@ -14,43 +14,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Time that a leader is waited for unless the caller says otherwise, ms.
+/// Default timeout for waiting for a leader.
 pub const DEFAULT_PATIENCE_MS: u64 = 2_000;
 
-/// Bytes of a command at the most.
+/// Maximum size of a command.
 pub const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 
-/// Time that a command may take once it was given to a leader, ms.
+/// Timeout for committing a command after it is sent to the leader.
 const COMMIT_MS: u64 = 2_000;
 
-/// Time that a call may take longer than what it is to do, ms.
+/// Margin added to an operation's timeout for the RPC round trip.
 const CALL_MARGIN_MS: u64 = 250;
 
-/// Time after which a node that did not take a command is asked again, ms.
+/// Delay before retrying a rejected command.
 const RETRY_MS: u64 = 10;
 
-/// Time that one attempt at a read may take, ms.
+/// Timeout for one read attempt.
 const READ_ATTEMPT_MS: u64 = 500;
 
-/// Why nothing is known to be decided.
+/// An error submitting a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
-    /// Nobody took it: nothing has changed.
+    /// No leader accepted the command. Nothing has changed.
     #[error("there is no leader: no majority of the coordinators can be reached; nothing was changed, try again")]
     NoLeader,
-    /// Somebody took it, and did not say what became of it.
+    /// A leader may have accepted the command but did not report the outcome.
     #[error("the outcome of the change is unknown: check whether it was applied before you try again")]
     OutcomeUnknown,
-    /// It is larger than a command may be: nothing has changed.
+    /// The command exceeds the size limit. Nothing has changed.
     #[error("the change is {bytes} bytes, but the limit is {COMMAND_LIMIT_BYTES}: split it")]
-    TooLarge {
-        /// Its size.
-        bytes: usize,
-    },
+    TooLarge { bytes: usize },
 }
 
-/// Why there is no state that is known to be the newest.
+/// An error from a linearizable read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -63,8 +60,8 @@ pub enum ReadError {
 }
 
 impl Consensus {
-    /// Has a change decided, wherever the leader is. A leader is waited for as long as `patience` says; a leader that took it
-    /// gets two seconds more. When this returns, [`Consensus::state`] shows the effect (unless this node is badly behind).
+    /// Commits a change through the leader. Waits up to `max_wait` for a leader, plus two seconds for the commit. On
+    /// return, [`Consensus::state`] reflects the change, unless this node lags far behind.
     pub async fn submit(&self, change: Change, patience: Duration) -> Result<CommandOutcome, SubmitError> {
         let command = ModelCommand { at_ms: self.inner.seams.clock.now_ms(), change };
         let bytes = super::message::encode(&command).len();
@@ -93,7 +90,7 @@ impl Consensus {
         }
     }
 
-    /// A state that has everything that was decided before this call, wherever the leader is.
+    /// Performs a linearizable read: the state includes every change committed before this call.
     pub async fn read(&self, patience: Duration) -> Result<Arc<ClusterState>, ReadError> {
         let deadline = Instant::now() + patience;
         loop {
@@ -138,7 +135,7 @@ impl Consensus {
         }
     }
 
-    /// Up to where a read has to wait; `None`: the leader did not confirm that it leads.
+    /// Returns the index that a read must wait for, or `None` if the leader did not confirm its leadership.
     async fn read_index(&self, leadership: &Leadership) -> Option<Option<u64>> {
         let leader = leadership.leader?;
         let answer = if leader == self.node() {
@@ -155,7 +152,7 @@ impl Consensus {
 }
 
 impl RaftNode {
-    /// Has a command decided if this node leads.
+    /// Commits a command if this node is the leader.
     pub(super) async fn decide(&self, command: ModelCommand, wait: Duration) -> SubmitAnswer {
         let Some(raft) = self.raft() else { return SubmitAnswer::NotTaken };
         match timeout(wait, raft.client_write(Proposal(Arc::new(command)))).await {
@@ -169,7 +166,7 @@ impl RaftNode {
         }
     }
 
-    /// Has a majority confirm that this node leads, and says up to where everything is decided.
+    /// Confirms this node's leadership with a quorum and returns the read index.
     pub(super) async fn confirm_lead(&self) -> ReadIndex {
         let Some(raft) = self.raft() else { return ReadIndex::NotLeader };
         match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
@@ -181,7 +178,7 @@ impl RaftNode {
         }
     }
 
-    /// Waits until the state has everything up to an index.
+    /// Waits until the log is applied up to `index`.
     async fn wait_applied(&self, index: Option<u64>, deadline: Instant) -> bool {
         let mut applied = self.published.applied.subscribe();
         let has = applied.wait_for(|applied| applied.map(|applied| applied.index) >= index);

@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with. Nothing outside of this module's folder sees them.
+//! The type configuration for openraft, private to the `raft` module.
 
 use crate::model::command::{CommandOutcome, ModelCommand};
 use crate::model::ids::CoordinatorId;
@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 openraft::declare_raft_types!(
-    /// What openraft stores, sends and answers here.
+    /// The application types for openraft.
     pub(super) TypeConfig:
         D = Proposal,
         R = AppliedOutcome,
@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// Tokio, with timers drawn from the seed of the task that started the node.
+/// The tokio runtime, with timeouts randomized from the seed of the task that started the node.
 pub(super) type Runtime = DeterministicRng<openraft::TokioRuntime>;
 
 /// A node.
@@ -33,14 +33,14 @@ pub(super) type RaftLogEntry = openraft::alias::EntryOf<TypeConfig>;
 pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// The members as of some position.
 pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-/// What a snapshot covers.
+/// A snapshot's last log id and membership.
 pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// A whole snapshot; its data is [`super::snapshot`]'s encoding of the state.
 pub(super) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, bytes::Bytes>;
 /// The members.
 pub(super) type RaftMembership = openraft::Membership<CoordinatorId, openraft::BasicNode>;
 
-/// A command on its way through the log.
+/// A command as stored in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Proposal(pub(super) Arc<ModelCommand>);
 
@@ -50,6 +50,6 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What became of an entry.
+/// The outcome of applying an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct AppliedOutcome(pub(super) CommandOutcome);

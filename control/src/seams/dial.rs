@@ -1,7 +1,7 @@
-//! Connects to `host:port`, whichever address of the host answers.
+//! Connects to the first address of `host:port` that responds.
 //!
-//! They are tried in their order, and the next one does not wait for the one before to fail (RFC 8305): a machine that is off says
-//! nothing for minutes.
+//! Attempts start in order and overlap (Happy Eyeballs, RFC 8305), because connecting to a host that is down can hang
+//! for minutes.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::sleep;
 
-/// How long an address is tried alone, ms. Who connects may have no more than a second.
+/// Delay before the next address is tried. Callers may time out after only a second.
 const HEAD_START_MS: u64 = 250;
 
 pub(super) async fn dial(address: &str) -> io::Result<TcpStream> {

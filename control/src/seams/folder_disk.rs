@@ -1,6 +1,6 @@
-//! A folder as the disk of a process.
+//! A `Disk` backed by a directory.
 //!
-//! Invariant: it belongs to one process at a time; what a call has reported as durable is so after a power cut.
+//! Invariant: one process owns the directory at a time, and writes reported as durable survive a power failure.
 
 use super::{Disk, private};
 use parking_lot::Mutex;
@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Name of the file whose lock says that a folder is in use.
+/// Name of the directory's lock file.
 const LOCK: &str = "lock";
 
-/// Files that are flushed at the same time at the most.
+/// Maximum number of concurrent file flushes.
 const FLUSHES: usize = 4;
 
-/// End of the names of files that are being written.
+/// File name suffix of temporary files.
 const UNFINISHED: &str = ".unfinished";
 
 /// The size of the file that tests whether the folder is writable.
@@ -32,18 +32,18 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FolderError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error(
         "the folder {folder} is in use by another process: stop that one, or give this one a folder of its own",
         folder = .0.display()
     )]
     InUse(PathBuf),
-    /// It cannot be made or written.
+    /// The directory cannot be created or written to.
     #[error("the folder {folder} cannot be used: {source}", folder = .folder.display())]
     Io { folder: PathBuf, source: io::Error },
 }
 
-/// Makes a folder, and those above it that are missing, durably.
+/// Durably creates a directory and its missing parents.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
@@ -55,27 +55,27 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     missing.into_iter().try_for_each(above)
 }
 
-/// Brings the names in a folder to the disk.
+/// Syncs a directory's entries to disk.
 fn sync_folder(folder: &Path) -> io::Result<()> {
-    // Folders cannot be opened as files everywhere; where they can, names are durable only after this.
+    // Only some platforms can open a directory as a file. On those, its entries are durable only after this sync.
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
 }
 
-/// A folder.
+/// An exclusively locked directory.
 pub struct FolderDisk {
     folder: PathBuf,
     /// Files that are being appended to, by name.
     open: Mutex<BTreeMap<String, Arc<File>>>,
-    /// Number of the next file that is written beside the one whose place it takes: several may be for the same place.
+    /// Sequence number of the next temporary file, since several may target the same name.
     next: AtomicU64,
     /// The last write that failed.
     failure: Mutex<Option<(Instant, String)>>,
-    /// Held for the lock alone.
+    /// Kept open to hold the lock.
     _lock: File,
 }
 
 impl FolderDisk {
-    /// Takes a folder, which is made if it is missing.
+    /// Opens and locks a directory, creating it if it is missing.
     pub fn open(folder: &Path) -> Result<FolderDisk, FolderError> {
         let failed = |source| FolderError::Io { folder: folder.to_owned(), source };
         create_folder(folder).map_err(failed)?;
@@ -97,7 +97,7 @@ impl FolderDisk {
         Ok(disk)
     }
 
-    /// Removes what a process that was killed had not finished.
+    /// Removes temporary files left by a killed process.
     fn sweep(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
@@ -128,7 +128,7 @@ impl FolderDisk {
         Ok(file)
     }
 
-    /// Writes what is to take the place of a file beside it, durably.
+    /// Writes and syncs the temporary file that will replace `name`.
     fn write_unfinished(&self, name: &str, number: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.unfinished(name, number);
         let file = private::options().create(true).truncate(true).write(true).open(path);
@@ -143,14 +143,14 @@ impl FolderDisk {
         written
     }
 
-    /// Puts it there; durable when the folder is.
+    /// Renames the temporary file to `name`. Durable once the directory is synced.
     fn put_in_place(&self, name: &str, number: u64) -> io::Result<()> {
         // The old file must not be appended to any more.
         self.open.lock().remove(name);
         fs::rename(self.unfinished(name, number), self.path(name))
     }
 
-    /// Removes a file, if it is there; durable when the folder is.
+    /// Removes a file if it exists. Durable once the directory is synced.
     fn unlink(&self, name: &str) -> io::Result<bool> {
         self.open.lock().remove(name);
         match fs::remove_file(self.path(name)) {
@@ -164,9 +164,9 @@ impl FolderDisk {
         self.folder.join(format!("{name}.{number}{UNFINISHED}"))
     }
 
-    /// What was written for a place takes no room if it does not get there.
+    /// Removes a temporary file to free its space.
     fn discard(&self, name: &str, number: u64) {
-        // It may be in its place already, or never have been there.
+        // It may already have been renamed, or never been created.
         _ = fs::remove_file(self.unfinished(name, number));
     }
 
@@ -174,7 +174,7 @@ impl FolderDisk {
         sync_folder(&self.folder)
     }
 
-    /// Replaces and removes files, with numbers from `first` on for what is written.
+    /// Replaces and removes files, numbering the temporary files from `first`.
     fn replace_numbered(&self, first: u64, files: &[(String, Option<Vec<u8>>)]) -> io::Result<()> {
         let mut written: Vec<((&str, u64), &[u8])> = Vec::new();
         for (number, (name, content)) in (first..).zip(files) {
@@ -183,7 +183,7 @@ impl FolderDisk {
         let write = |files: &[((&str, u64), &[u8])]| {
             files.iter().try_for_each(|((name, number), bytes)| self.write_unfinished(name, *number, bytes))
         };
-        // Files that are flushed at the same time share the disk's work.
+        // Concurrent flushes let the disk batch their work.
         let mut shares = written.chunks(written.len().div_ceil(FLUSHES).max(1));
         let own = shares.next().unwrap_or_default();
         thread::scope(|scope| {
@@ -284,7 +284,7 @@ mod tests {
     use super::super::real::SystemEntropy;
     use super::*;
 
-    /// A folder of this test alone, gone when it ends.
+    /// A temporary directory, removed on drop.
     struct Folder(PathBuf);
 
     impl Folder {
@@ -339,7 +339,7 @@ mod tests {
         disk.replace_all(files(|at| Some(vec![at as u8]))).expect_err("it cannot be replaced");
         let left = fs::read_dir(&folder.0).expect("readable").filter_map(Result::ok);
         let left = left.filter(|entry| entry.file_name().to_string_lossy().ends_with(UNFINISHED));
-        assert_eq!(left.count(), 0, "what was written for nothing takes no room");
+        assert_eq!(left.count(), 0, "temporary files are removed on failure");
     }
 
     #[test]

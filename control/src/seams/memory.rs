@@ -1,7 +1,7 @@
-//! A disk in memory that can crash, for tests and simulations.
+//! An in-memory disk with crash injection, for tests and simulations.
 //!
-//! Invariant: after a crash everything that was reported as durable is there, and of what was appended since the last sync
-//! any beginning, perhaps with a wrong byte in it. What a crash leaves is decided by its seed alone.
+//! Invariant: a crash preserves all durable data plus an arbitrary prefix of the unsynced data, possibly with one
+//! corrupt byte. The result depends only on the seed.
 
 use super::Disk;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,16 +17,16 @@ pub struct MemoryDisk {
 #[derive(Default)]
 struct MemoryFiles {
     files: BTreeMap<String, MemoryFile>,
-    /// Operations that changed something so far.
+    /// Number of write operations so far.
     writes: u64,
-    /// The write that fails, as all that come after it.
+    /// Index of the first failing write. All later writes fail too.
     fails_at: Option<u64>,
 }
 
 #[derive(Clone, Default)]
 struct MemoryFile {
     bytes: Vec<u8>,
-    /// How many of them are durable.
+    /// Length of the durable prefix.
     durable: usize,
 }
 
@@ -36,23 +36,23 @@ impl MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// How many operations have changed something so far.
+    /// Returns the number of write operations so far.
     pub fn writes(&self) -> u64 {
         self.inner.lock().writes
     }
 
-    /// Lets the write with this number (from 0, see [`MemoryDisk::writes`]) and all later ones fail, until [`MemoryDisk::crash`].
+    /// Fails all writes from this zero-based index on (see [`MemoryDisk::writes`]), until [`MemoryDisk::crash`].
     pub fn fail_at(&self, write: u64) {
         self.inner.lock().fails_at = Some(write);
     }
 
-    /// Has a write failed?
+    /// Returns whether a write has failed.
     pub fn has_failed(&self) -> bool {
         let inner = self.inner.lock();
         inner.fails_at.is_some_and(|at| inner.writes > at)
     }
 
-    /// Loses what need not be there after a power cut. Works again afterwards.
+    /// Simulates a power failure, which may lose unsynced data, and clears the injected failure.
     pub fn crash(&self, seed: u64) {
         let mut draw = SplitMix(seed);
         let mut inner = self.inner.lock();
@@ -69,7 +69,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Counts a write; an error if it is to fail.
+    /// Counts a write and returns the injected error if it is due.
     fn write(&self) -> io::Result<MutexGuard<'_, MemoryFiles>> {
         let mut inner = self.inner.lock();
         let number = inner.writes;
@@ -94,7 +94,7 @@ impl Disk for MemoryDisk {
         match self.write() {
             Ok(mut inner) => inner.files.entry(name.to_owned()).or_default().bytes.extend_from_slice(bytes),
             Err(error) => {
-                // The power went while it was written: some of it may be there.
+                // Simulate a torn write: part of the data may have reached the disk.
                 let mut inner = self.inner.lock();
                 if inner.fails_at == Some(inner.writes - 1) {
                     inner.files.entry(name.to_owned()).or_default().bytes.extend_from_slice(bytes);
@@ -142,7 +142,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// A small generator of numbers that are as good as random.
+/// The SplitMix64 pseudorandom number generator.
 struct SplitMix(u64);
 
 impl SplitMix {

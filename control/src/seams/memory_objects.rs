@@ -1,6 +1,6 @@
-//! An object store in memory, for tests and simulations. It can be away, be slow, and lose its answers.
+//! An in-memory object store for tests and simulations. It can simulate outages, latency and lost responses.
 //!
-//! Invariant: what [`ObjectStore`] says, also while it is in trouble.
+//! Invariant: the [`ObjectStore`] contract holds even while faults are injected.
 
 use super::{ObjectStore, Pending};
 use bytes::Bytes;
@@ -10,15 +10,15 @@ use std::io;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How it treats those who call it.
+/// The injected fault mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreCondition {
-    /// It does what it is told.
+    /// Requests succeed.
     #[default]
     Well,
-    /// It does nothing, and says that it cannot be reached.
+    /// Requests fail as unreachable and have no effect.
     Away,
-    /// It does what it is told, and its answers are lost.
+    /// Requests take effect, but their responses are lost.
     Mute,
 }
 
@@ -29,7 +29,7 @@ pub struct MemoryObjects {
 }
 
 impl MemoryObjects {
-    /// What it is like from now on, and how long each half of a call takes.
+    /// Sets the fault mode and the one-way latency.
     pub fn set_condition(&self, condition: StoreCondition, delay: Duration) {
         *self.trouble.lock() = (condition, delay);
     }
@@ -39,7 +39,7 @@ impl MemoryObjects {
         self.objects.lock().keys().cloned().collect()
     }
 
-    /// Changes or removes an object behind everybody's back.
+    /// Modifies or removes an object directly, bypassing the store's interface.
     pub fn tamper(&self, name: &str, bytes: Option<Bytes>) {
         let mut objects = self.objects.lock();
         match bytes {

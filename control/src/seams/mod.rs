@@ -1,8 +1,8 @@
-//! The outside world: sockets, disks, object stores, clocks, randomness. All that the control plane uses of them goes through here.
+//! Traits through which the control plane accesses sockets, disks, object stores, clocks and randomness.
 //!
-//! A process has the real ones; a simulation puts in its own, and the very same code runs in it. Monotonic time is
-//! `tokio::time`, which a simulation controls as well. Invariant: beside the implementations of these traits nothing in the crate opens a
-//! socket or a file, asks for the time of day, or draws a random number.
+//! Production uses the real implementations, and simulations run the same code with their own. Monotonic time comes
+//! from `tokio::time`, which simulations also control. Invariant: only implementations of these traits open sockets or
+//! files, read the wall clock or generate random numbers.
 
 mod dial;
 mod folder_disk;
@@ -19,41 +19,41 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A future without a name.
+/// A boxed future.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
 
 /// A connection.
 pub type BoxStream = Box<dyn ByteStream>;
 
-/// Takes connections.
+/// Accepts connections.
 pub trait Listener: Send {
-    /// The next connection, and where it comes from.
+    /// Returns the next connection and its peer address.
     fn accept(&mut self) -> Pending<'_, io::Result<(BoxStream, String)>>;
-    /// Where it listens: `host:port`.
+    /// Returns the local address as `host:port`.
     fn address(&self) -> io::Result<String>;
 }
 
 /// Sockets.
 pub trait Net: Send + Sync {
-    /// Connects to `host:port`; no delay, keep-alive on.
+    /// Connects to `host:port`, with `TCP_NODELAY` and keep-alive enabled.
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>>;
-    /// The same over TLS, with whoever can prove to be that host.
+    /// Connects over TLS and verifies the host's certificate.
     fn connect_secure<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>> {
         Box::pin(async move { Err(io::Error::other(format!("{address} requires TLS, which is not available here"))) })
     }
-    /// Listens on `host:port`; port 0: any.
+    /// Listens on `host:port`. Port 0 selects a free port.
     fn listen<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>>;
-    /// What URLs of our own listeners begin with: `http` or `https`.
+    /// The URL scheme of this process's listeners: `http` or `https`.
     fn scheme(&self) -> &'static str {
         "http"
     }
 }
 
-/// The time of day.
+/// The wall clock.
 pub trait Clock: Send + Sync {
     /// Unix time, ms.
     fn now_ms(&self) -> u64;
@@ -65,23 +65,24 @@ pub trait Entropy: Send + Sync {
     fn next_u64(&self) -> u64;
 }
 
-/// Files of one folder. All calls block and are durable when they return, except where it says otherwise.
+/// The files of one directory. All calls block, and are durable on return unless documented otherwise.
 pub trait Disk: Send + Sync {
-    /// Where it is, for messages.
+    /// The directory's location, for error messages.
     fn place(&self) -> String;
-    /// The whole content; `None`: there is no such file.
+    /// Reads a whole file, or returns `None` if it does not exist.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
-    /// Adds bytes at the end of a file, which is made if it is missing. Durable after [`Disk::sync`].
+    /// Appends to a file, creating it if it is missing. Durable after [`Disk::sync`].
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Makes what was appended durable.
+    /// Makes appended data durable.
     fn sync(&self, name: &str) -> io::Result<()>;
-    /// Cuts a file to this length.
+    /// Truncates a file to `length` bytes.
     fn truncate(&self, name: &str, length: u64) -> io::Result<()>;
-    /// Puts a file in place of another one, at once and as a whole.
+    /// Atomically replaces a file.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Removes a file; one that is missing is no error.
+    /// Removes a file. A missing file is not an error.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Does that with several files, and removes those without content. After a power cut each of them is as it was or as it was to be.
+    /// Replaces several files and removes those whose content is `None`. After a power failure, each file has either
+    /// its old or its new state.
     fn replace_all(&self, files: Vec<(String, Option<Vec<u8>>)>) -> io::Result<()> {
         files.iter().try_for_each(|(name, content)| match content {
             Some(bytes) => self.replace(name, bytes),
@@ -92,34 +93,33 @@ pub trait Disk: Send + Sync {
     fn problem(&self) -> Option<String> {
         None
     }
-    /// Do calls wait for a device? Then they are for threads that nobody else needs meanwhile.
+    /// Returns whether calls block on a device and should therefore run on a blocking thread.
     fn blocks(&self) -> bool;
     /// The names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
 }
 
-/// Objects that several processes share: a folder, or a bucket in a cloud. Names are paths such as `a/b/c`, of letters, digits, `-`, `_`
-/// and `.`. An object is there as a whole or not at all, and durable when a call has put it. Whoever lists objects sees all that were put
-/// before. Every call ends by itself after a while; one that fails may have done its work all the same.
+/// Storage shared between processes: a directory or a cloud bucket. Names are paths such as `a/b/c`, made of letters,
+/// digits, `-`, `_` and `.`. Puts are atomic and durable on return, and listings include all completed puts. Every call
+/// eventually completes or times out. A failed call may still have taken effect.
 pub trait ObjectStore: Send + Sync {
-    /// Puts an object in place of any other of that name.
+    /// Creates or overwrites an object.
     fn put(&self, name: String, bytes: Bytes) -> Pending<'_, io::Result<()>>;
-    /// An object; `None`: there is none of that name.
+    /// Reads an object, or returns `None` if it does not exist.
     fn get(&self, name: String) -> Pending<'_, io::Result<Option<Bytes>>>;
-    /// The names of all objects in a folder and the folders in it.
+    /// Lists the objects under `folder` recursively.
     fn list(&self, folder: String) -> Pending<'_, io::Result<Vec<String>>>;
-    /// Removes objects; those that are missing are no error.
+    /// Removes objects, ignoring missing ones.
     fn remove(&self, names: Vec<String>) -> Pending<'_, io::Result<()>>;
 }
 
-/// What a process has to itself or needs to reach others.
+/// The I/O dependencies of a process.
 #[derive(Clone)]
 pub struct Seams {
     /// Sockets.
     pub net: Arc<dyn Net>,
-    /// The folder of this process's state.
+    /// This process's state directory.
     pub disk: Arc<dyn Disk>,
-    /// The time of day.
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,

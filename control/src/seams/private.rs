@@ -1,10 +1,10 @@
-//! Files and folders that only their owner may read: there are keys, passwords and events in them.
+//! Owner-only files and directories, for data such as keys, passwords and events.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Options for such files, as far as they are new.
+/// Returns options that create new files with owner-only permissions.
 pub fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
@@ -17,8 +17,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     options().create(true).truncate(true).write(true).open(path)?.write_all(content)
 }
 
-/// Makes a folder, and those that it is to be in, as far as they are missing. One that is there keeps its mode: it may have been
-/// chosen.
+/// Creates a directory and its missing parents. An existing directory keeps its mode, which may be intentional.
 pub fn folder(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
@@ -26,7 +25,7 @@ pub fn folder(path: &Path) -> io::Result<()> {
     builder.recursive(true).create(path)
 }
 
-/// Takes the rights of others away from a folder that is rarog's alone.
+/// Restricts a directory that only rarog uses to its owner.
 pub fn close_folder(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;

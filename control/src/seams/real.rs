@@ -1,4 +1,4 @@
-//! The seams of a process: TCP, a folder, the system's clock and randomness.
+//! The production seams: TCP, a directory, the system clock and OS randomness.
 
 use super::dial::dial;
 pub use super::folder_disk::{FolderDisk, FolderError};
@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Silence after which a connection is probed, s.
+/// Idle time before TCP keep-alive probes start.
 const KEEPALIVE_S: u64 = 5;
 
-/// Time after which a connection that we have made is given up when what was sent is not acknowledged, ms. The system counts a peer
-/// that does not read as one that does not acknowledge. Those who call us may read slowly: servers have a limit of their own for that.
+/// `TCP_USER_TIMEOUT` for outbound connections. The kernel treats a peer that does not read like one that does not
+/// acknowledge, so it is not set on inbound connections: clients may read slowly, and servers enforce their own limit.
 const USER_TIMEOUT_MS: u64 = 5_000;
 
 /// The seams of a process that keeps its state in this folder.
@@ -59,7 +59,7 @@ impl Listener for TcpAcceptor {
     }
 }
 
-/// A connection to somebody, who is given up soon if nothing arrives there.
+/// Opens a connection that fails quickly if the peer stops acknowledging data.
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = dial(address).await?;
     prepare(&stream)?;
@@ -68,7 +68,7 @@ pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// The next connection of somebody else, and where it comes from.
+/// Accepts a connection and returns it with its peer address.
 pub(super) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, peer) = listener.accept().await?;
     prepare(&stream)?;

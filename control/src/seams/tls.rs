@@ -1,11 +1,11 @@
-//! TCP with TLS on top, for processes that have certificates or call others that do.
+//! TLS over TCP, for servers with certificates and their clients.
 //!
 //! ```text
-//!   call:    connect ── handshake ──> bytes both ways
-//!   answer:  accept ──> a stream that makes its handshake when it is read first
+//!   client:  connect ── handshake ──> stream
+//!   server:  accept ──> a stream that performs its handshake on first use
 //! ```
-//! Who calls waits for the handshake, who answers does not: one that never ends must not keep others from being accepted.
-//! Invariant: with a certificate of its own a process answers nothing that was not encrypted, but for the advice to encrypt.
+//! Clients wait for the handshake. Servers defer it, so that a stalled handshake cannot block the accept loop.
+//! Invariant: a server with a certificate responds to plaintext requests only with a hint to use TLS.
 
 use super::real::{TcpNet, accept, connect};
 use super::{BoxStream, Listener, Net, Pending};
@@ -23,19 +23,19 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
 
-/// What somebody hears who speaks plain HTTP to a port where TLS is spoken.
+/// The response to a plain HTTP request on a TLS port.
 const ADVICE: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: 87\r\nconnection: close\r\n\r\n\
     {\"error\":\"this port speaks TLS: call it with https:// instead of http://\",\"code\":\"400\"}";
 
-/// Who we are and whom we trust; asked for every connection, so that it may change.
+/// Provides the TLS identity and trust roots. Queried for every connection, so that they can be rotated.
 pub trait Certificates: Send + Sync {
-    /// For calls.
+    /// The configuration for outbound connections.
     fn client(&self) -> io::Result<Arc<ClientConfig>>;
-    /// For answers; only asked if [`Certificates::are_shown`].
+    /// The configuration for inbound connections. Called only if [`Certificates::are_shown`].
     fn server(&self) -> io::Result<Arc<ServerConfig>>;
-    /// Whether TLS is spoken where we listen.
+    /// Returns whether listeners use TLS.
     fn are_shown(&self) -> bool;
-    /// An error of a connection with somebody; with its way out, if it is one of TLS.
+    /// Adds a suggested fix to an error on the connection to `with`, if it is a TLS error.
     fn explain(&self, with: &str, error: io::Error) -> io::Error;
 }
 
@@ -82,7 +82,7 @@ impl Net for TlsNet {
     }
 }
 
-/// A listening socket where TLS is spoken.
+/// A TLS listener.
 struct Acceptor {
     listener: TcpListener,
     certificates: Arc<dyn Certificates>,
@@ -115,7 +115,7 @@ async fn answer(mut stream: TcpStream, acceptor: TlsAcceptor) -> io::Result<TlsS
     Ok(acceptor.accept(stream).await?.into())
 }
 
-/// A handshake under way.
+/// A handshake in progress.
 type Opening = Pin<Box<dyn Future<Output = io::Result<TlsStream<TcpStream>>> + Send>>;
 
 enum HandshakeState {
@@ -124,16 +124,16 @@ enum HandshakeState {
     Failed,
 }
 
-/// A stream that is encrypted, or will be once it is used.
+/// A TLS stream whose handshake may be deferred until first use.
 struct Secured {
     state: HandshakeState,
-    /// The other side's address.
+    /// The peer's address.
     with: String,
     certificates: Arc<dyn Certificates>,
 }
 
 impl Secured {
-    /// The stream, after its handshake.
+    /// Drives the handshake to completion and returns the stream.
     fn opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<TcpStream>>>> {
         if let HandshakeState::Opening(handshake) = &mut self.state {
             match ready!(handshake.as_mut().poll(context)) {
@@ -152,7 +152,7 @@ impl Secured {
 }
 
 impl Secured {
-    /// What a server thinks of our certificate is heard after the handshake, by whatever is done first.
+    /// A server's rejection of the client certificate surfaces on the first I/O after the handshake.
     fn explained<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| self.certificates.explain(&self.with, error))
     }
@@ -162,7 +162,7 @@ impl AsyncRead for Secured {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         match ready!(ready!(this.opened(context))?.poll_read(context, buffer)) {
-            // A process that is killed takes no leave. HTTP and WebSockets know by themselves whether something is missing.
+            // A killed process sends no `close_notify`. HTTP and WebSocket framing detect truncation anyway.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(this.explained(read)),
         }
@@ -185,7 +185,7 @@ impl AsyncWrite for Secured {
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().state {
             HandshakeState::Open(stream) => Pin::new(&mut **stream).poll_shutdown(context),
-            // Nobody was told anything so far.
+            // No application data has been sent yet.
             HandshakeState::Opening(_) | HandshakeState::Failed => Poll::Ready(Ok(())),
         }
     }

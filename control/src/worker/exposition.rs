@@ -1,13 +1,13 @@
 //! Metrics as text, in the exposition format of Prometheus.
 //!
-//! Invariant: no two samples of a family have the same labels, which scrapers refuse. Replicas of one pipeline on one worker have
-//! the same, and so have pipelines of one name that were deployed there directly: what they count is added up, and of their
-//! gauges one stands for all.
+//! Invariant: no two samples of a family have the same labels, because scrapers reject duplicates. Replicas of a
+//! pipeline on one worker share labels, as do standalone pipelines with the same name, so their counters are summed and
+//! their gauges are reduced to one value.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// How often something was done, and how long that took in all.
+/// A call count and the calls' total duration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CallDurations {
     pub times: u64,
@@ -24,7 +24,7 @@ pub fn counter(name: &str, help: &str, samples: impl IntoIterator<Item = (String
     if name.ends_with("_total") { family(name) } else { family(name) + &family(&format!("{name}_total")) }
 }
 
-/// What is so at the moment, by labels; `stands` chooses between two values.
+/// Formats a gauge. `merge` combines values that have the same labels.
 pub fn gauge<V: Display>(
     name: &str,
     help: &str,
@@ -35,7 +35,7 @@ pub fn gauge<V: Display>(
     head(name, "gauge", help) + &samples.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
 }
 
-/// What takes time, by labels: a summary without quantiles.
+/// Formats durations as a summary without quantiles.
 pub fn summary(name: &str, help: &str, samples: impl IntoIterator<Item = (String, CallDurations)>) -> String {
     let sum = |one: CallDurations, other: CallDurations| CallDurations {
         times: one.times + other.times,
@@ -48,7 +48,7 @@ pub fn summary(name: &str, help: &str, samples: impl IntoIterator<Item = (String
     head(name, "summary", help) + &joined(samples, sum).iter().map(lines).collect::<String>()
 }
 
-/// The same with quantiles, whose labels name them; of replicas the longest stands for all.
+/// Formats a summary with quantiles, whose labels must include the quantile. Across replicas, the maximum is reported.
 pub fn summary_with_quantiles(
     name: &str,
     help: &str,
@@ -60,13 +60,13 @@ pub fn summary_with_quantiles(
         + &quantiles.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
 }
 
-/// Labels, as they stand behind a name.
+/// Formats a label set.
 pub fn labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs: Vec<String> = pairs.into_iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
     format!("{{{}}}", pairs.join(","))
 }
 
-/// One sample for all that have the same labels.
+/// Merges samples that have the same labels.
 fn joined<V>(samples: impl IntoIterator<Item = (String, V)>, join: fn(V, V) -> V) -> BTreeMap<String, V> {
     let mut joined = BTreeMap::new();
     for (labels, value) in samples {

@@ -1,6 +1,7 @@
-//! What the operators of a running pipeline do, for those who look at it.
+//! Operator statistics and inspection of running pipelines.
 //!
-//! All counts grow from the start of a placement: whoever wants rates reads twice and divides by what `at_ns` has grown.
+//! Counters are cumulative from the start of a placement. To compute a rate, sample twice and divide by the difference
+//! in `at_ns`.
 
 use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
@@ -18,31 +19,27 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-/// For how long a pipeline has stood still while it wrote down what a checkpoint has of its state.
+/// The time that a pipeline has paused to serialize its state for checkpoints.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckpointPauses {
     pub spent: CallDurations,
-    /// The median of the last ones.
+    /// The median of recent pauses.
     pub median_ns: u64,
-    /// Of the last ones 99 in 100 were no longer.
+    /// The 99th percentile of recent pauses.
     pub p99_ns: u64,
 }
 
-/// What a pipeline does.
+/// A snapshot of a pipeline's statistics.
 #[derive(Clone, Debug, Default)]
 pub struct PipelineFlow {
     pub plan: Arc<Plan>,
-    /// When this was read, by a clock of the worker that never goes back.
+    /// The sample time, on the worker's monotonic clock.
     pub at_ns: u64,
-    /// Records taken in.
     pub events_in: u64,
-    /// Records put out.
     pub events_out: u64,
-    /// Records that could not be used.
     pub dead_letters: u64,
-    /// For how long it has stood still for its checkpoints.
     pub checkpoint_pauses: CheckpointPauses,
-    /// By node of the plan.
+    /// Indexed by plan node.
     pub operators: Vec<OperatorFlow>,
     /// The streams that wait for event time.
     pub event_times: Vec<StreamClock>,
@@ -50,9 +47,9 @@ pub struct PipelineFlow {
     pub table_rows: Vec<(Arc<str>, usize)>,
     /// By table, the removals that were ignored because they were older than the row.
     pub ignored_removals: Vec<(Arc<str>, u64)>,
-    /// Records that lookups have left out.
+    /// Records dropped because a lookup found no row.
     pub lookup_misses: u64,
-    /// Records for which `.enrich` has got no answer.
+    /// Records whose `.enrich` request failed.
     pub enrich_failures: u64,
     /// CSV cells such as `n/a` that were read as null.
     pub missing_cells: u64,
@@ -64,21 +61,23 @@ pub struct PipelineFlow {
     pub spread: Option<PipelineSpread>,
 }
 
-/// Looks into pipelines that run.
+/// Inspects running pipelines.
 pub trait FlowObserver: Send + Sync {
-    /// What one does; `None`: it does not run here.
+    /// Returns a pipeline's statistics, or `None` if it is not running here.
     fn flow(&self, pipeline: &PipelineKey) -> Option<PipelineFlow>;
-    /// The same without weighing what it keeps, for those who ask all the time.
+    /// Like `flow`, but does not measure the state size. Cheap enough for frequent polling.
     fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow>;
-    /// Begins to show records of one as they pass; `None`: it does not run here. Fails on a request that is wrong.
+    /// Starts tapping a pipeline's records. Returns `None` if it is not running here, and an error if the filter is
+    /// invalid.
     fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>>;
 
-    /// Rows of one of its tables, which may take a while; `None`: that does not run here. Fails on a key that is wrong.
+    /// Queries a table, which may be slow. Returns `None` if the pipeline is not running here, and an error if the key
+    /// is invalid.
     fn rows(&self, _pipeline: &PipelineKey, _request: &RowRequest) -> Option<Result<FoundRows, String>> {
         None
     }
 
-    /// Prepares the replay that answers a question; `None`: it does not run here.
+    /// Prepares the replay for a `why` query. Returns `None` if the pipeline is not running here.
     fn why(&self, _pipeline: &PipelineKey, _query: WhyQuery) -> Option<ExplanationTask> {
         None
     }
@@ -88,23 +87,23 @@ pub trait FlowObserver: Send + Sync {
 pub type ExplanationTask = Box<dyn FnOnce() -> Result<Explanation, ApiError> + Send>;
 
 impl PipelineFlow {
-    /// Time that it has worked.
+    /// Total processing time of all operators.
     fn processing_time_ns(&self) -> u64 {
         self.operators.iter().map(|it| it.processing_time_ns).sum()
     }
 
-    /// What it keeps; `None`: nothing that was measured.
+    /// Total state size, or `None` if none was measured.
     fn state_bytes(&self) -> Option<u64> {
         self.operators.iter().filter_map(|it| it.state_bytes).reduce(|sum, more| sum + more)
     }
 
-    /// How far the stream that is most behind is behind.
+    /// The maximum event-time lag over all streams.
     fn lag_ms(&self) -> Option<i64> {
         self.event_times.iter().filter_map(|it| it.lag_ms).max()
     }
 }
 
-/// Records as they pass, as server-sent events.
+/// Streams tapped records as server-sent events.
 pub(super) async fn tap(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
@@ -145,7 +144,7 @@ pub(super) async fn why(
         .map(Json)
 }
 
-/// All pipelines that run here, a line each.
+/// Lists the counters of every pipeline running on this worker.
 pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| (id, super::standalone::key(id, &deployed)));
     let placed = worker.current().into_iter().map(|placed| (placed.id, placed.pipeline));

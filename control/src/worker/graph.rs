@@ -1,5 +1,4 @@
-//! The graph of a running pipeline, in the shape that tools for inspection read: streams, what each does, and what flows
-//! between them.
+//! A pipeline's topology for inspection tools: its streams, their operators and the edges between them.
 
 use super::flow::PipelineFlow;
 use crate::api::types::{
@@ -12,7 +11,7 @@ use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A source, a stream, or where a stream is sent.
+/// A graph vertex: a source, a stream or a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum GraphPlace {
     Source(u32),
@@ -119,7 +118,7 @@ fn described(
     }
 }
 
-/// What came into a place from others, what left it, and what its conditions kept back.
+/// Returns a vertex's counts of received, emitted and filtered records.
 fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&PipelineFlow>) -> StreamMetrics {
     let of = |node: NodeId| flow.and_then(|flow| flow.operators.get(node as usize)).copied().unwrap_or_default();
     let sum = |value: &dyn Fn(NodeId) -> u64| flow.map(|_| nodes.iter().map(|node| value(*node)).sum::<u64>());
@@ -148,7 +147,7 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
     }
 }
 
-/// What an operator does, in one line, without secrets.
+/// Returns a one-line description of an operator, with secrets redacted.
 fn operation(plan: &Plan, node: &Node) -> String {
     without_secrets(&describe::operator(plan, node))
 }
@@ -169,7 +168,7 @@ fn without_secrets(operation: &str) -> String {
     redaction::program(&redaction::without_url_secrets(operation))
 }
 
-/// Takes the secrets out of a graph that a worker of an earlier version has answered; it is known by operators without a kind.
+/// Redacts secrets in a graph from an older worker, which is recognized by operators without a `kind`.
 pub(crate) fn redact_earlier(graph: &mut Value) {
     if graph["operators"][0]["kind"].is_string() {
         return;

@@ -1,4 +1,4 @@
-//! The calls, one function each.
+//! Handlers of the worker's REST API.
 
 use super::operators::{self, RunningPipeline};
 use super::standalone::{DeployError, StandalonePipeline, key};
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 type WorkerState = State<Arc<WorkerApi>>;
 
-/// One pipeline, whoever put it here.
+/// A standalone or cluster-managed pipeline.
 pub(super) enum FoundPipeline {
     Own(Uuid, StandalonePipeline),
     OfCluster(PlacedPipeline),
@@ -63,7 +63,7 @@ impl WorkerApi {
         placed
     }
 
-    /// One that may be changed here.
+    /// Resolves a standalone pipeline. Cluster-managed pipelines cannot be changed here.
     fn own(&self, id: &str) -> Result<Uuid, ApiError> {
         match self.find(id)? {
             FoundPipeline::Own(id, _) => Ok(id),
@@ -71,7 +71,8 @@ impl WorkerApi {
         }
     }
 
-    /// One that may be changed here, or whose placement a coordinator names that wants it changed.
+    /// Resolves a pipeline that may be changed: a standalone one, or a cluster-managed one if a coordinator supplies
+    /// its current epoch.
     pub(super) fn own_or_meant(&self, id: &str, epoch: Option<EpochNumber>) -> Result<PipelineKey, ApiError> {
         let found = self.find(id)?;
         match (&found, epoch) {
@@ -134,7 +135,7 @@ impl FoundPipeline {
         }
     }
 
-    /// With the secrets in its program only for those who may deploy one.
+    /// Describes the pipeline. Secrets in its source are redacted unless the caller may deploy.
     fn described(&self, worker: &WorkerApi, headers: &HeaderMap) -> LocalPipeline {
         let (id, name, source, since_ms, scope) = match self {
             FoundPipeline::Own(id, deployed) => {

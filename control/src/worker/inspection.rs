@@ -1,5 +1,5 @@
-//! The calls that look into a pipeline of this process: its graph, records, results, tables and dead letters. Workers offer them, and
-//! so does `rarog run --ui`.
+//! Routes that inspect a local pipeline's graph, records, results, tables and dead letters. Served by workers and by
+//! `rarog run --ui`.
 
 use super::{FlowObserver, Letters, OutputLogs, flow, graph, letters, logs, tables};
 use crate::api::auth::Role::{Operator, Viewer};
@@ -18,19 +18,17 @@ use std::sync::Arc;
 
 /// The pipelines of this process.
 pub trait LocalPipelines: Send + Sync {
-    /// The one that a call names by its id.
+    /// Resolves a pipeline id from a request.
     fn key(&self, id: &str) -> Result<PipelineKey, ApiError>;
-    /// Its plan, also while it does not run.
+    /// Returns a pipeline's plan, even if it is not running.
     fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError>;
-    /// What they put out.
     fn outputs(&self) -> &dyn OutputLogs;
-    /// What their operators do.
+    /// Access to operator statistics.
     fn insight(&self) -> &dyn FlowObserver;
-    /// What they could not use.
     fn letters(&self) -> &dyn Letters;
 }
 
-/// The state of their handlers.
+/// The state shared by the inspection handlers.
 pub(super) type LocalState = State<Arc<dyn LocalPipelines>>;
 
 pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {

@@ -1,7 +1,7 @@
-//! Dead letters: records that could not be used, kept by the worker at which that happened.
+//! Dead letters: records that could not be processed, stored on the worker where they failed.
 //!
-//! They are asked for by the id of their pipeline, and stay when that moves on. What is sent again is cleared when everything that
-//! it causes at once is put out, so a worker that dies meanwhile repeats it.
+//! They are queried by pipeline id and stay on the worker when the pipeline moves. A replayed dead letter is deleted
+//! only after all its immediate outputs are emitted, so a worker crash can cause a duplicate.
 
 pub use crate::api::types::{Letter, ReasonCount, Selection};
 
@@ -26,10 +26,11 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
-/// Letters that one call sends again at the most.
+/// Maximum number of dead letters replayed per request.
 pub const AGAIN_AT_ONCE: usize = 500;
 
-/// Reasons for which a record never came in: another program may take it. The others were taken in, and have caused what they could.
+/// Reasons for rejection at intake, where an edited program may accept the record. Other dead letters have already been
+/// processed.
 const NEVER_CAME_IN: [&str; 10] = [
     "bad_json",
     "not_object",
@@ -43,16 +44,16 @@ const NEVER_CAME_IN: [&str; 10] = [
     "unknown_alias",
 ];
 
-/// The reason of outputs that a server does not take.
+/// The reason for outputs that a server rejects.
 const UNDELIVERABLE: &str = "undeliverable";
 
-/// Can records that died for this reason be sent again?
+/// Returns whether dead letters with this reason can be replayed.
 pub fn can_come_again(reason: &str) -> bool {
     NEVER_CAME_IN.contains(&reason)
 }
 
 impl Letter {
-    /// As people may see it: what it says of a server holds the path of a webhook.
+    /// Redacts the detail for display, since it can contain a webhook's secret path.
     fn shown(mut self) -> Letter {
         if self.reason == UNDELIVERABLE {
             self.detail = without_url_secrets(&self.detail);
@@ -60,7 +61,7 @@ impl Letter {
         self
     }
 
-    /// The record as it came.
+    /// Returns the original payload.
     pub fn bytes(&self) -> Vec<u8> {
         let Some(hex) = &self.raw_hex else { return self.raw.clone().into_bytes() };
         let byte = |pair: &[u8]| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
@@ -69,7 +70,7 @@ impl Letter {
 }
 
 impl Selection {
-    /// Is this one meant?
+    /// Returns whether a dead letter matches this selection.
     pub fn takes(&self, id: u64, reason: &str) -> bool {
         self.reason.as_ref().is_none_or(|wanted| wanted == reason)
             && self.after.is_none_or(|after| id > after)
@@ -77,7 +78,7 @@ impl Selection {
             && (!self.replayable || can_come_again(reason))
     }
 
-    /// Fails if more are meant than a page may have.
+    /// Fails if the limit exceeds the maximum page size.
     pub fn check(&self) -> Result<(), ApiError> {
         match self.limit {
             Some(limit) if limit > PAGE_ENTRIES => {
@@ -87,13 +88,13 @@ impl Selection {
         }
     }
 
-    /// The same as the query of a path.
+    /// Encodes the selection as a URL query string.
     pub fn query(&self) -> String {
         let mut query = format!("replayable={}", self.replayable);
         let mut add = |name: &str, value: Option<String>| {
             query.extend(value.map(|value| format!("&{name}={value}")));
         };
-        // Reasons are words: whatever else is asked for is no reason that any letter has.
+        // Valid reasons are identifiers, so other characters can be dropped.
         let word = |reason: &String| reason.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
         add("reason", self.reason.as_ref().map(word));
         add("after", self.after.map(|id| id.to_string()));
@@ -118,7 +119,7 @@ impl ReplayRequest {
 }
 
 impl LetterList {
-    /// Merges the answers of several stores to one selection.
+    /// Merges the results of several stores for one selection.
     pub fn merged(lists: impl IntoIterator<Item = LetterList>, selection: &Selection) -> LetterList {
         let mut all = LetterList::default();
         for list in lists {
@@ -135,12 +136,12 @@ impl LetterList {
                 all.silent_workers.get_or_insert_default().extend(silent);
             }
         }
-        // Ids are times.
+        // Ids are timestamps.
         all.entries.sort_by_key(|letter| letter.id);
         let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
         let over = all.entries.len().saturating_sub(limit);
         all.has_more |= over > 0;
-        // With a place to begin at the first ones are wanted, else the newest.
+        // With an `after` cursor, keep the oldest entries. Otherwise keep the newest.
         if selection.after.is_some() {
             all.entries.truncate(limit)
         } else {
@@ -153,28 +154,28 @@ impl LetterList {
 /// The result of a query to a dead-letter store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LetterPage {
-    /// Letters that are kept.
+    /// The number of stored dead letters.
     pub total: u64,
-    /// The id of the newest.
+    /// The id of the newest dead letter.
     pub last_id: u64,
-    /// They by reason.
+    /// Counts of stored dead letters by reason.
     pub reasons: Vec<ReasonCount>,
-    /// Letters that had to make room for newer ones, by reason.
+    /// Counts of evicted dead letters by reason.
     pub dropped: Vec<ReasonCount>,
-    /// Those that were asked for, in the order in which they were written.
+    /// The selected dead letters, oldest first.
     pub entries: Vec<Letter>,
-    /// More of those that were asked for follow the last, or come before the first.
+    /// Whether there are more matches before or after this page.
     pub has_more: bool,
 }
 
-/// Adds up letters by reason.
+/// Adds `more` to the per-reason counts.
 pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
     let Some(sum) = sums.iter_mut().find(|sum| sum.reason == more.reason) else {
         sums.push(more.clone());
         return;
     };
     sum.count += more.count;
-    // RFC 3339 in UTC: the order of texts is that of times.
+    // RFC 3339 timestamps in UTC sort lexicographically.
     if more.first < sum.first {
         sum.first.clone_from(&more.first);
     }
@@ -183,18 +184,18 @@ pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
     }
 }
 
-/// Keeps dead letters. What reads or clears them waits for the disk.
+/// Access to stored dead letters. Reading and clearing block on disk I/O.
 pub trait Letters: Send + Sync {
-    /// What there is of a pipeline, wherever that runs now.
+    /// Queries a pipeline's local dead letters, even if it now runs elsewhere.
     fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage>;
-    /// Returns the pipelines that may have letters here.
+    /// Returns the pipelines that may have dead letters here.
     fn stored(&self) -> Vec<Uuid> {
         Vec::new()
     }
-    /// Removes letters; how many.
+    /// Deletes the selected dead letters and returns their count.
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64>;
-    /// Sends letters the way that they came; when all is through, how many dead letters they have become.
-    /// `is_routed`: see [`ReplayRequest::to_all_replicas`].
+    /// Replays dead letters through their original input path, and resolves to the number that failed again. For
+    /// `is_routed`, see [`ReplayRequest::to_all_replicas`].
     fn send_again(
         &self,
         pipeline: &PipelineKey,
@@ -203,7 +204,7 @@ pub trait Letters: Send + Sync {
     ) -> Pending<'static, Result<u64, Refused>>;
 }
 
-/// Waits until nobody else in this process sends letters of a pipeline again: both would find the same ones.
+/// Takes the pipeline's process-wide replay lock. Concurrent replays would select the same dead letters.
 pub(crate) async fn turn_to_send(pipeline: Uuid) -> OwnedMutexGuard<()> {
     static TURNS: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
     let turn = {
@@ -214,7 +215,7 @@ pub(crate) async fn turn_to_send(pipeline: Uuid) -> OwnedMutexGuard<()> {
     turn.lock_owned().await
 }
 
-/// Does something that waits for the disk.
+/// Runs a store operation on a blocking thread.
 async fn on_disk<T: Send + 'static>(
     local: &Arc<dyn LocalPipelines>,
     act: impl FnOnce(&dyn Letters) -> io::Result<T> + Send + 'static,
@@ -227,7 +228,7 @@ async fn on_disk<T: Send + 'static>(
     })
 }
 
-/// The pipeline may have moved on: its letters are still here.
+/// Only parses the id, because dead letters remain here after their pipeline has moved.
 fn id_of(text: &str) -> Result<Uuid, ApiError> {
     Uuid::parse_str(text).map_err(|_| ApiError::no_pipeline(text))
 }

@@ -1,6 +1,6 @@
-//! What a pipeline puts out, as server-sent events: for people who want to see what it does.
+//! Streams a pipeline's outputs as server-sent events.
 //!
-//! Nobody is waited for: a reader that does not keep up is told how much it has missed.
+//! Readers exert no backpressure: a slow reader is notified of how many records it missed.
 
 use super::inspection::LocalState;
 use crate::api::UNBUFFERED;
@@ -20,31 +20,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// For how long events are gathered for a reader who wants few, and how many at the most.
+/// The batching interval and maximum batch size for rate-limited readers.
 const GATHER: Duration = Duration::from_millis(500);
 const GATHERED: usize = 32;
 
-/// What a reader gets.
+/// An item delivered to a reader.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogItem {
-    /// A record: one that was put out as a line of JSON Lines, one that came in as a line of `.evt`.
+    /// An output as a JSON line, or an input as an `.evt` line.
     Line(Arc<str>),
-    /// So many records went by before it looked.
+    /// The number of records skipped because the reader lagged.
     Missed(u64),
 }
 
-/// Gives what a pipeline puts out from now on.
+/// A subscription to a pipeline's outputs.
 pub trait OutputWatch: Send {
-    /// The next thing; `None`: the pipeline is gone.
+    /// Returns the next item, or `None` once the pipeline has stopped.
     fn next(&mut self) -> Pending<'_, Option<LogItem>>;
 }
 
-/// Knows what pipelines put out.
+/// Access to pipeline outputs.
 pub trait OutputLogs: Send + Sync {
-    /// Begins to watch one; `None`: it is not here.
+    /// Subscribes to a pipeline's outputs. Returns `None` if it is not on this worker.
     fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>>;
 
-    /// What one has put out last; nothing if it does not run.
+    /// Returns a pipeline's latest results, which are empty if it is not running.
     fn latest(&self, _pipeline: &PipelineKey) -> LatestResults {
         LatestResults::default()
     }
@@ -64,13 +64,13 @@ pub(super) async fn logs(
     local.outputs().watch(&local.key(&id)?).map(stream).ok_or_else(|| ApiError::no_pipeline(&id))
 }
 
-/// An answer that goes on for as long as there is something to see.
+/// Returns a response that streams events until the subscription ends.
 pub(super) fn stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
     ([UNBUFFERED], Sse::new(events(watch)).keep_alive(KeepAlive::default()))
 }
 
-/// The same for a reader who wants few: behind the first, what comes within half a second is sent together,
-/// so that those on the way wake less often.
+/// Like `stream`, for rate-limited readers. After the first event, events are sent in half-second batches to reduce
+/// wakeups downstream.
 pub(super) fn gathered_stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
     let gathered = unfold((Box::pin(events(watch).fuse()), Duration::ZERO), |(mut events, time)| async move {
         let mut gathered = vec![events.next().await?];

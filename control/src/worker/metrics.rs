@@ -1,15 +1,15 @@
-//! What a worker counts, as metrics.
+//! A worker's Prometheus metrics.
 
 use super::PlacedPipeline;
 use super::exposition::{counter, gauge, labels};
 use crate::model::ids::PipelineKey;
 use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, WorkerMetrics};
 
-/// What a worker's `/metrics` says of pipelines and of the worker itself.
+/// Renders the pipeline and worker metrics for `/metrics`.
 pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool, pressure: f64) -> String {
     let mut text = of_pipelines(metrics, &|pipeline| group(placed, pipeline));
     let loses = |placed: &&PlacedPipeline| placed.plan.remembers_records();
-    // Others have the checkpoints of those that make some.
+    // Checkpointed state is replicated to other workers, so only in-memory state is at risk.
     let at_risk = placed.iter().filter(loses).map(|it| (&*it.group_name, &*it.pipeline.name, it.is_in_memory));
     text += &lost_at_kill(at_risk);
     let help = "1 if the worker is connected to a coordinator.";
@@ -18,13 +18,13 @@ pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool,
     text + &gauge("varpulis_queue_pressure_ratio", help, f64::max, alone(pressure))
 }
 
-/// The group of a pipeline, for people; empty: it was deployed here directly.
+/// Returns a pipeline's group name, which is empty for standalone pipelines.
 pub fn group<'p>(placed: &'p [PlacedPipeline], pipeline: &PipelineKey) -> &'p str {
     let found = placed.iter().find(|placed| placed.pipeline == *pipeline);
     found.map_or("", |placed| &*placed.group_name)
 }
 
-/// What pipelines and their connectors count; `group` is what each belongs to.
+/// Renders the pipeline and connector metrics. `group` maps a pipeline to its group name.
 pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) -> &'g str) -> String {
     let labels = |own: &[(&str, &str)], of: &PipelineMetrics| {
         labels(own.iter().copied().chain([("group", group(&of.pipeline)), ("pipeline", &*of.pipeline.name)]))
@@ -62,7 +62,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("varpulis_events_processed", "Records received by a pipeline.", by_pipeline(|of| of.events_in)),
         counter("varpulis_output_events_total", "Records output by a pipeline.", by_pipeline(|of| of.events_out)),
         counter("varpulis_dlq_events_total", letters, by_pipeline(|of| of.dead_letters)),
-        // One replica that is cut off is to be seen.
+        // Use the minimum, so that a single disconnected replica is visible.
         gauge("varpulis_connector_health", "1: connected.", u64::min, connected),
         counter("rarog_connector_sessions_lost_total", of_lost, by_connector(|of| of.sessions_lost)),
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
@@ -73,7 +73,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     .concat()
 }
 
-/// Pipelines that keep state, with their groups, and whether a kill of the process loses it.
+/// Renders, for each stateful pipeline, whether killing the process would lose its state.
 pub fn lost_at_kill<'n>(pipelines: impl Iterator<Item = (&'n str, &'n str, bool)>) -> String {
     let sample = |(group, pipeline, is_lost)| (labels([("group", group), ("pipeline", pipeline)]), u64::from(is_lost));
     let help = "1 if the pipeline keeps state in memory, which is lost if this process is killed.";

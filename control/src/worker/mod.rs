@@ -1,8 +1,8 @@
-//! The REST interface of a worker: the pipelines that run on it, whoever put them there.
+//! The worker's REST API, for both standalone and cluster-managed pipelines.
 //!
 //! ```text
 //!   /api/v1/pipelines ──┬──> Standalone ──> Engine     deployed here directly
-//!                       └──> Placed                     what the cluster has placed here: to be read, not to be changed
+//!                       └──> Placed                     placed by the cluster; read-only
 //! ```
 
 mod connector_test;
@@ -52,36 +52,34 @@ use serde_json::Value;
 use standalone::Standalone;
 use std::sync::Arc;
 
-/// What the document is called.
+/// The title of the OpenAPI document.
 const TITLE: &str = "rarog worker";
 
 /// A pipeline that the cluster has placed here.
 #[derive(Clone, Debug)]
 pub struct PlacedPipeline {
     pub pipeline: PipelineKey,
-    /// What it is known by outside.
+    /// The pipeline's external id.
     pub id: Uuid,
-    /// The placement.
     pub epoch: EpochNumber,
-    /// Among how many replicas records are divided, this one included.
+    /// The total number of replicas.
     pub replicas: u16,
-    /// Its group, for people.
     pub group_name: String,
     /// VPL.
     pub source: Arc<str>,
     pub plan: Arc<Plan>,
     pub phase: Phase,
-    /// Since when it is here, Unix time.
+    /// Unix time at which it was placed here.
     pub since_ms: u64,
-    /// Is its state in memory alone?
+    /// Whether its state is kept only in memory.
     pub is_in_memory: bool,
 }
 
-/// The half of the worker that the cluster talks to.
+/// The worker's connection to its cluster.
 pub trait Membership: Send + Sync {
-    /// What the cluster has placed here.
+    /// Returns the pipelines that the cluster has placed here.
     fn placed(&self) -> Vec<PlacedPipeline>;
-    /// Is there a socket to a coordinator?
+    /// Returns whether a coordinator is connected.
     fn is_connected(&self) -> bool;
 }
 
@@ -98,60 +96,55 @@ impl Membership for NoCluster {
     }
 }
 
-/// What the interface shows.
+/// The state shared by the API's handlers.
 pub struct WorkerApi {
     pub name: String,
-    /// What runs pipelines.
     pub engine: Arc<dyn Engine>,
-    /// What they put out.
     pub outputs: Arc<dyn OutputLogs>,
-    /// What their operators do.
+    /// Access to operator statistics.
     pub insight: Arc<dyn FlowObserver>,
-    /// What they could not use.
     pub letters: Arc<dyn Letters>,
-    /// What their operators hold.
+    /// Access to operator state.
     pub states: Arc<dyn PipelineStates>,
     /// Backups that are being downloaded or uploaded.
     pub transfers: Transfers,
     /// Pipelines that were deployed here directly.
     pub standalone: Standalone,
-    /// Those of the cluster.
+    /// Access to the cluster-managed pipelines.
     pub membership: Arc<dyn Membership>,
-    /// Who may call.
     pub keys: ApiKeys,
-    /// How often one address may change something.
+    /// The per-address rate limit for mutating requests.
     pub rate: Arc<RateLimit>,
-    /// Whose pages may call.
+    /// The allowed browser origins.
     pub origins: PageOrigins,
     /// How many injected events may wait for a pipeline.
     pub queues: Queues,
-    /// The time of day.
     pub clock: Arc<dyn Clock>,
     /// When it started, Unix time.
     pub started_ms: u64,
 }
 
 impl WorkerApi {
-    /// Its routes, with its overview and those by which other workers reach this one.
+    /// Builds the router. `others` holds the overview and worker-to-worker routes.
     pub fn routes(self: Arc<Self>, others: RouteTable) -> axum::Router {
         let own =
             RouteTable::new(routes::routes(), self.clone()).and(RouteTable::new(inspection::routes(), self.clone()));
         routes::guarded(own.and(others).described(TITLE), self.keys.clone(), self.origins.clone(), self.rate.clone())
     }
 
-    /// `/metrics` alone, for a port of its own.
+    /// Builds a router with only `/metrics`, for a separate port.
     pub fn metrics_routes(self: Arc<Self>) -> axum::Router {
         routes::metrics_routes(self)
     }
 }
 
-/// The part of the interface that only looks into pipelines, with `others`: for a process that is no worker.
+/// Builds a router with only the inspection routes and `others`, for a process that is not a worker.
 pub fn inspection_routes(pipelines: Arc<dyn LocalPipelines>, others: RouteTable, keys: ApiKeys) -> axum::Router {
     let served = RouteTable::new(inspection::routes(), pipelines).and(others).described("rarog run");
     routes::guarded(served, keys, PageOrigins::default(), Arc::new(RateLimit::new(0)))
 }
 
-/// What workers offer, as an OpenAPI document.
+/// Returns the OpenAPI document of the worker API.
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     let inspection = inspection::routes().into_iter().map(|route| route.call);

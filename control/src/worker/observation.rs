@@ -1,4 +1,4 @@
-//! What runs on this worker, for the overview.
+//! Collects this worker's pipelines for the overview.
 
 use super::standalone::key;
 use super::{LocalPipelines, WorkerApi};
@@ -8,7 +8,7 @@ use crate::overview::{Moment, Observation, ObservedPipeline, OverviewSource, Pro
 use rarog_lang::plan::Plan;
 use std::sync::Arc;
 
-/// What a pipeline is doing, and why if it does not run. One without a phase is gone.
+/// Maps a phase to a status and, if unhealthy, a reason. A pipeline without a phase has stopped.
 pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) {
     match phase {
         Some(Phase::Deploying | Phase::Standby) => (PipelineStatus::Deploying, None),
@@ -40,7 +40,7 @@ impl OverviewSource for WorkerApi {
             });
         }
         let mut placed = self.membership.placed();
-        // While the number of replicas changes two incarnations have one id.
+        // During a rescale, two incarnations share an id.
         placed.sort_by_key(|of| (of.id, std::cmp::Reverse(of.pipeline.incarnation)));
         placed.dedup_by_key(|of| of.id);
         for placed in placed {

@@ -1,20 +1,19 @@
-//! What the operators of pipelines do, by the streams of their programs, as metrics.
+//! Per-stream operator metrics.
 //!
-//! Operators are named by their kind: their texts belong to the program, which only those with a key may read.
+//! Operators are labeled by kind only, because their text is part of the program, and reading that requires an API key.
 
 use super::exposition::{CallDurations, counter, gauge, labels, summary, summary_with_quantiles};
 use super::{CheckpointPauses, OperatorFlow, PipelineFlow};
 use crate::api::types::PartitionLag;
 use rarog_lang::plan::{Node, Op, Plan, Stream};
 
-/// A pipeline that runs.
 pub struct RunningPipeline<'a> {
     pub group: &'a str,
     pub name: &'a str,
     pub flow: PipelineFlow,
 }
 
-/// What operators do, as metrics.
+/// Renders the operator metrics.
 pub fn text(pipelines: &[RunningPipeline]) -> String {
     [
         summary(
@@ -147,12 +146,12 @@ impl RunningPipeline<'_> {
     }
 }
 
-/// Late records only pass: nobody looks at the clock for them.
+/// Late-record operators only forward records and are not timed.
 fn is_timed(node: &Node) -> bool {
     !matches!(node.op, Op::Late { .. })
 }
 
-/// The stream that an operator belongs to; records that come in belong to their event type.
+/// Returns the name of an operator's stream, or the event type for an input.
 fn stream<'p>(plan: &'p Plan, node: &Node) -> Option<&'p str> {
     match node.op {
         Op::Input(input) => plan.inputs.get(input as usize).map(|input| &*input.event),

@@ -1,6 +1,6 @@
-//! Injected events that are not through yet, by pipeline, so that callers who are faster than a pipeline are told so.
+//! Limits the in-flight injected events per pipeline, to apply backpressure to callers.
 //!
-//! Invariant: what was let in is counted until its [`QueuePermit`] is dropped.
+//! Invariant: admitted events are counted until their [`QueuePermit`] is dropped.
 
 use crate::model::ids::PipelineKey;
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ pub struct Queues {
     waiting: Arc<Mutex<BTreeMap<PipelineKey, usize>>>,
 }
 
-/// The right of some events to wait.
+/// Reserved queue capacity, released on drop.
 #[derive(Debug)]
 pub struct QueuePermit {
     queues: Queues,
@@ -22,12 +22,12 @@ pub struct QueuePermit {
 }
 
 impl Queues {
-    /// Queues of at most so many events each.
+    /// Creates queues that hold at most `limit` events each.
     pub fn new(limit: usize) -> Queues {
         Queues { limit, waiting: Arc::default() }
     }
 
-    /// Lets events wait, or says how many may.
+    /// Reserves capacity for `events`, or returns the limit if they do not fit.
     pub fn enter(&self, pipeline: &PipelineKey, events: usize) -> Result<QueuePermit, usize> {
         let mut waiting = self.waiting.lock();
         let count = waiting.get(pipeline).copied().unwrap_or(0) + events;

@@ -1,4 +1,4 @@
-//! What a worker offers beside [`super::inspection`], which role each call needs, and what every request passes first.
+//! The worker's routes other than [`super::inspection`], their required roles, and the access middleware.
 
 use super::http::usage;
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
@@ -114,20 +114,20 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
     routes
 }
 
-/// `/metrics` alone.
+/// Builds a router with only `/metrics`.
 pub fn metrics_routes(worker: Arc<WorkerApi>) -> Router {
     let metrics = get("/metrics", Open, prometheus);
     RouteTable::new(vec![metrics], worker).into_router().fallback(no_such_path)
 }
 
-/// What every request passes first, and what is said where nothing is.
+/// Adds the access middleware and the 404 and 405 fallbacks.
 pub fn guarded(served: RouteTable, keys: ApiKeys, origins: PageOrigins, rate: Arc<RateLimit>) -> Router {
     let gate = RouteAccess { keys, origins, rate, rules: served.rules() };
     let router = served.into_router().fallback(no_such_path).method_not_allowed_fallback(no_such_method);
     router.layer(from_fn_with_state(Arc::new(gate), pass))
 }
 
-/// What the gate goes by.
+/// Configuration of the access middleware.
 struct RouteAccess {
     keys: ApiKeys,
     origins: PageOrigins,
@@ -139,7 +139,7 @@ async fn pass(State(gate): State<Arc<RouteAccess>>, request: Request, next: Next
     cors::around(&gate.origins, request, async |request| {
         let access = gate.rules.access(&request);
         let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
-        // Other workers are not limited: their load does not depend on strangers.
+        // Worker-to-worker requests are not rate-limited, since external clients do not control their volume.
         if changes && access != Access::Servers {
             let peer = request.extensions().get::<ClientAddress>().map_or("", |peer| peer.ip());
             if let Err(wait) = gate.rate.take(peer, Instant::now()) {

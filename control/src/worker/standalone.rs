@@ -1,9 +1,9 @@
 //! Pipelines that were deployed on this worker directly, outside of any cluster.
 //!
-//! They are kept in the worker's folder, each in a file of its own, and run again after a restart. Nobody else can own them, so
-//! their ownership check always holds.
+//! Each is stored in its own file in the worker's directory and restarts with the worker. No other worker can own them,
+//! so their ownership check always succeeds.
 //!
-//! Invariant: what runs is on disk, and what was refused neither runs nor is on disk.
+//! Invariant: every running pipeline is persisted, and a rejected one is neither running nor persisted.
 
 use super::standalone_checkpoints::LocalCheckpoints;
 use super::standalone_files;
@@ -34,23 +34,23 @@ pub struct Standalone {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandalonePipeline {
-    /// Its name; several may have the same.
+    /// Not necessarily unique.
     pub name: Arc<str>,
     /// VPL.
     pub source: Arc<str>,
     /// When it was deployed, Unix time.
     pub since_ms: u64,
-    /// One more with every new source.
+    /// Incremented on every reload.
     pub epoch: EpochNumber,
 }
 
-/// Why one was not deployed.
+/// An error deploying a standalone pipeline.
 #[derive(Debug, thiserror::Error)]
 pub enum DeployError {
     /// The program does not compile.
     #[error("the program does not compile")]
     Problems(Vec<DiagnosticView>),
-    /// There are as many as may be.
+    /// The worker's pipeline limit is reached.
     #[error(
         "this worker has reached its limit of {0} pipelines; delete one, or start it with a higher --max-pipelines"
     )]
@@ -58,15 +58,15 @@ pub enum DeployError {
     /// There is no such pipeline.
     #[error("there is no pipeline {0} that was deployed here directly")]
     Unknown(Uuid),
-    /// It cannot be started.
+    /// The engine refused to start the pipeline.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// It cannot be kept.
+    /// The pipeline cannot be persisted.
     #[error("cannot persist the pipeline: {0}")]
     Disk(#[from] io::Error),
 }
 
-/// Nobody else has a claim.
+/// An ownership check that always succeeds.
 struct AlwaysOwner;
 
 impl OwnershipCheck for AlwaysOwner {
@@ -76,8 +76,8 @@ impl OwnershipCheck for AlwaysOwner {
 }
 
 impl Standalone {
-    /// Starts again what the folder names, with the checkpoints that are among the `copies`. What cannot be started is said and stays
-    /// in the folder.
+    /// Restarts the persisted pipelines from their checkpoints in `copies`. A pipeline that fails to start is logged
+    /// and stays on disk.
     pub fn open(
         engine: Arc<dyn Engine>,
         disk: Arc<dyn Disk>,
@@ -124,7 +124,7 @@ impl Standalone {
         Ok(id)
     }
 
-    /// Runs another program in place of one.
+    /// Replaces a pipeline's program.
     pub fn reload(&self, id: Uuid, source: &str) -> Result<(), DeployError> {
         let source: Arc<str> = source.into();
         let program = self.compiled(&source)?;
@@ -134,8 +134,8 @@ impl Standalone {
         self.replace(&mut pipelines, id, deployed, &program)
     }
 
-    /// Stores a pipeline and runs it, in place of the one of this id, if there is one. What cannot be stored does not run, and what
-    /// cannot run is not stored. Under the lock, so that of two changes of one pipeline the later one is the later one everywhere.
+    /// Persists and starts a pipeline, replacing any with the same id. If either step fails, neither takes effect. Runs
+    /// under the lock, so that concurrent changes apply in the same order on disk and in the engine.
     fn replace(
         &self,
         pipelines: &mut BTreeMap<Uuid, StandalonePipeline>,
@@ -157,7 +157,7 @@ impl Standalone {
         Ok(())
     }
 
-    /// Ends one for good.
+    /// Stops and deletes a pipeline.
     pub fn delete(&self, id: Uuid) -> Result<(), DeployError> {
         let known = self.get(id).ok_or(DeployError::Unknown(id))?;
         let mut pipelines = self.pipelines.lock();
@@ -166,10 +166,10 @@ impl Standalone {
         drop(pipelines);
         let key = key(id, &known);
         let ended = self.engine.stop(&key, known.epoch, StopMode::Graceful);
-        // What it still stores is too old.
+        // Any checkpoint that it stores after this is stale.
         self.copies.forget_now(&[key])?;
         match ended {
-            // It has ended by itself.
+            // `Unknown` means that it had already stopped.
             Ok(()) | Err(Refused::Unknown(_)) => Ok(()),
             Err(refused) => Err(refused.into()),
         }
@@ -183,12 +183,11 @@ impl Standalone {
         self.pipelines.lock().clone()
     }
 
-    /// The plan of one.
     pub fn plan(&self, deployed: &StandalonePipeline) -> Result<Arc<Plan>, DeployError> {
         self.compiled(&deployed.source).map(|program| program.plan.clone())
     }
 
-    /// How many there may be.
+    /// The maximum number of standalone pipelines.
     pub fn limit(&self) -> u32 {
         self.limit
     }
@@ -197,13 +196,13 @@ impl Standalone {
         self.compiler.compile(source, &BTreeMap::new()).map_err(DeployError::Problems)
     }
 
-    /// Starts one that is stored.
+    /// Starts a persisted pipeline.
     fn start(&self, id: Uuid, deployed: &StandalonePipeline) -> Result<(), DeployError> {
         let program = self.compiled(&deployed.source)?;
         self.run(self.ready(id, deployed, &program)?)
     }
 
-    /// Nothing is started that could not be: the sessions that it makes are asked for first.
+    /// Builds the install order and validates it by asking the engine for its broker sessions.
     fn ready(
         &self,
         id: Uuid,
@@ -216,7 +215,7 @@ impl Standalone {
     }
 
     fn run(&self, order: Arc<InstallOrder>) -> Result<(), DeployError> {
-        // From here on the one before it acknowledges nothing any more.
+        // This fences the previous epoch, which can no longer acknowledge input.
         let state = self.copies.newest_now(&order.pipeline, order.epoch)?;
         let state = state.map(|state| CheckpointContent { segments: Vec::new(), rest: state.into() });
         let checkpoints = Arc::new(LocalCheckpoints(self.copies.clone()));
@@ -227,7 +226,7 @@ impl Standalone {
     }
 }
 
-/// The key under which the engine knows one: its own id stands for the group.
+/// Returns a standalone pipeline's engine key, which uses its id as the group id.
 pub fn key(id: Uuid, deployed: &StandalonePipeline) -> PipelineKey {
     PipelineKey::new(id, &deployed.name, 0)
 }

@@ -1,4 +1,4 @@
-//! Checkpoints of pipelines that belong to this worker alone: they are on its disk and nowhere else.
+//! Checkpoint storage for standalone pipelines, on the local disk only.
 
 use crate::agent::copies::{CheckpointCopy, CopyStore, CopyVerdict, Segment};
 use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};

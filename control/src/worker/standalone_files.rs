@@ -1,8 +1,8 @@
-//! The files of pipelines that were deployed on a worker directly, one for each.
+//! Persists standalone pipelines, one file each.
 //!
 //! Invariants:
 //! - A damaged file is renamed and logged, and the others are still used.
-//! - A `standalone.json` of version 1 contains all pipelines. While it exists no other file counts, so its conversion can be
+//! - A `standalone.json` of version 1 contains all pipelines. While it exists other files are ignored, so its conversion can be
 //!   interrupted anywhere.
 
 use super::standalone::StandalonePipeline;
@@ -13,16 +13,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 
-/// What the names of the files begin with; behind it is the id.
+/// The file name prefix, which the pipeline id follows.
 const PREFIX: &str = "standalone-";
 /// Version of the files.
 const VERSION: u32 = 2;
-/// The file of version 1, which had all of them.
+/// The version 1 file, which held all pipelines.
 const ALL_IN_ONE: &str = "standalone.json";
-/// What follows when a file cannot be used.
+/// The advice logged for an unusable file.
 const DEPLOY_AGAIN: &str = "redeploy the pipelines that it contained";
 
-/// What is in a file.
 #[derive(Serialize, Deserialize)]
 struct PipelineFile {
     version: u32,
@@ -53,7 +52,7 @@ pub fn put(disk: &dyn Disk, id: Uuid, pipeline: Option<&StandalonePipeline>) -> 
     }
 }
 
-/// What a folder has, whichever version wrote it.
+/// Loads all pipelines, migrating from version 1 if necessary.
 pub fn load(disk: &dyn Disk) -> io::Result<BTreeMap<Uuid, StandalonePipeline>> {
     let files = disk.list()?.into_iter().filter_map(|name| {
         let id = name.strip_prefix(PREFIX)?.strip_suffix(ENDING)?.parse::<Uuid>().ok()?;
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
     use crate::seams::memory::MemoryDisk;
 
-    /// As version 1 wrote it.
+    /// A version 1 file.
     const OLD: &str = r#"{"00000000-0000-0001-0000-000000000001":{"name":"a","source":"x","since_ms":5,"epoch":2},
         "00000000-0000-0002-0000-000000000002":{"name":"b","source":"y","since_ms":6,"epoch":1}}"#;
 

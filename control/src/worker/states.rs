@@ -1,6 +1,6 @@
-//! What the operators of a pipeline hold, taken out of it and put back, as a copy for bad days.
+//! Backup and restore of a pipeline's operator state.
 //!
-//! A planned move needs none of this: there the state goes along by itself.
+//! Migrations do not use this: they transfer state automatically.
 
 use super::WorkerApi;
 use crate::agent::engine::Refused;
@@ -22,9 +22,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Gets at the states of pipelines.
+/// Exports and restores pipeline state.
 pub trait PipelineStates: Send + Sync {
-    /// That of a pipeline, which goes on: it stands behind one of the next records, whose outputs are confirmed then.
+    /// Exports a pipeline's state without stopping it. The state is taken after an upcoming record and returned once
+    /// that record's outputs are confirmed.
     fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>>;
     /// Restarts a pipeline, or starts one that waits for its state, with its share of a backup. Nothing changes if the
     /// backup is refused.
@@ -45,12 +46,12 @@ pub struct RestoreOutcome {
 }
 
 impl StateDocument {
-    /// Of a state.
+    /// Encodes a state.
     pub fn of(state: &[u8]) -> StateDocument {
         StateDocument { state: BASE64.encode(state) }
     }
 
-    /// The state, or why it is none.
+    /// Decodes the state.
     pub fn state(&self) -> Result<Vec<u8>, String> {
         BASE64.decode(self.state.as_bytes()).map_err(|error| format!("checkpoint.state is not valid base64: {error}"))
     }
@@ -63,7 +64,7 @@ fn refused(refused: Refused) -> ApiError {
     }
 }
 
-/// Waits for something that hangs on the pipeline's brokers, and a second longer for each MiB that is `transferred`.
+/// Applies a timeout to an operation that depends on the pipeline's brokers, adding a second per MiB `transferred`.
 async fn in_time<T>(what: Pending<'static, Result<T, Refused>>, transferred: u64) -> Result<T, ApiError> {
     let limit = STATE_TIMEOUT + Duration::from_secs(transferred >> 20);
     let late = |_| {
@@ -97,7 +98,7 @@ pub(super) async fn checkpoint(
     Ok(Json(CheckpointTaken { pipeline_id: id, events_processed, checkpoint, transfer }))
 }
 
-/// The placement that is meant. Coordinators name it, who hand on what they were asked for.
+/// The expected placement epoch, set by a coordinator when it forwards a request.
 #[derive(Deserialize)]
 pub(super) struct PlacementEpoch {
     epoch: Option<EpochNumber>,

@@ -17,32 +17,31 @@ use std::sync::Arc;
 /// Rows per response if the query gives no limit.
 const DEFAULT_ROWS: usize = 100;
 
-/// Which rows are wanted.
+/// A query for a table's rows.
 #[derive(Clone, Debug)]
 pub struct RowRequest {
     /// The table or view.
     pub table: Arc<str>,
-    /// The first parts of their keys, as people write them.
+    /// A key prefix, with each part as text.
     pub key: Vec<String>,
-    /// How many are left out, in the order of their keys.
+    /// The number of rows to skip, in key order.
     pub offset: usize,
-    /// How many at the most.
     pub limit: usize,
 }
 
-/// What a table had at one moment.
+/// The result of a query on a table snapshot.
 #[derive(Clone, Debug)]
 pub struct FoundRows {
-    /// As maps.
+    /// Each row is a map.
     pub rows: Vec<rarog_lang::value::Value>,
-    /// How many there are without limit and offset.
+    /// The number of matches before limit and offset.
     pub total: usize,
-    /// Does the pipeline wait for the first rows of a table?
+    /// Whether the pipeline is still waiting for a table's initial load.
     pub is_loading: bool,
 }
 
 impl TableView {
-    /// Those of a plan.
+    /// Lists a plan's tables and views.
     pub fn all(plan: &Plan, pipeline: Option<&Arc<str>>) -> Vec<TableView> {
         let names = |fields: &[TableField]| fields.iter().map(|field| field.name.clone()).collect();
         let views = plan.tables().map(|(_, name, table)| TableView {
@@ -56,7 +55,7 @@ impl TableView {
     }
 }
 
-/// 404, with what there is.
+/// Returns a 404 error that suggests existing tables.
 pub fn no_table(name: &str, known: &[TableView]) -> ApiError {
     let mut names: Vec<&str> = known.iter().map(|known| &*known.table).collect();
     names.sort_unstable();
@@ -106,7 +105,7 @@ pub(super) async fn rows(
     tokio::task::spawn_blocking(look).await.map_err(|_| not_running())?
 }
 
-/// What is given of a key that has so many parts.
+/// Parses the `key` parameter, which may be a JSON array if the table's key has several `parts`.
 fn key_parts(key: String, parts: usize) -> Vec<String> {
     let text = |part: Value| part.as_str().map_or_else(|| part.to_string(), String::from);
     match serde_json::from_str::<Vec<Value>>(&key) {
@@ -115,7 +114,7 @@ fn key_parts(key: String, parts: usize) -> Vec<String> {
     }
 }
 
-/// A row as outputs have it.
+/// Converts a row to JSON in the same way as outputs.
 fn as_json(row: &rarog_lang::value::Value) -> Map<String, Value> {
     let mut text = String::new();
     write_json(&mut text, row);

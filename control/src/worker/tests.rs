@@ -1,4 +1,4 @@
-//! The interface of a worker on an engine that only keeps books: shapes, keys, limits, and everything that is wrong with a call.
+//! Tests the worker API against a fake engine: response shapes, API keys, limits and invalid requests.
 
 use super::letters::{LetterPage, Selection};
 use super::*;
@@ -34,7 +34,7 @@ impl Membership for OfCluster {
     }
 }
 
-/// Two records that were put out, and a gap.
+/// A fixed output log: two records and a gap.
 struct Recorded(Vec<LogItem>);
 
 impl OutputLogs for Recorded {
@@ -49,7 +49,7 @@ impl OutputWatch for Recorded {
     }
 }
 
-/// Nothing runs.
+/// An engine without running pipelines.
 struct IdleEngine;
 
 impl FlowObserver for IdleEngine {
@@ -85,7 +85,7 @@ impl PipelineStates for IdleEngine {
     }
 }
 
-/// Dead letters; those with the text `bad` die again.
+/// An in-memory dead-letter store. Entries with the payload `bad` fail again on replay.
 #[derive(Default)]
 struct Kept(Mutex<Vec<Letter>>);
 
@@ -189,7 +189,7 @@ fn open() -> Router {
     worker(Arc::default(), ApiKeys::none(), 0)
 }
 
-/// The answer, which is one that the document allows.
+/// Sends a request and validates the response against the OpenAPI document.
 async fn call(router: &Router, method: &str, path: &str, body: impl Into<Body>, key: &str) -> (u16, Value) {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
     let request = request.header("x-api-key", key).body(body.into()).expect("it is a request");

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 const TRANSFERS_LIMIT_COUNT: usize = 16;
-/// Of one upload.
+/// Maximum number of parts per upload.
 const PARTS_LIMIT_COUNT: usize = 1024;
 /// How long an unused transfer is kept.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);

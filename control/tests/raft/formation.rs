@@ -1,4 +1,4 @@
-//! How clusters come about, and how nodes without a log get into them.
+//! Tests of cluster formation and of joining without a log.
 
 use crate::raft::nodes::{Nodes, await_some};
 use rarog_control::model::secret::Secret;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 fn a_cluster_forms_without_an_absent_peer_after_a_while_and_takes_it_in_later() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.timings.absent_ms = 1_000;
-    // The lowest number is the absent one.
+    // The absent node has the lowest id.
     let since = Instant::now();
     nodes.start(2);
     nodes.start(3);
@@ -86,14 +86,14 @@ fn two_nodes_that_lost_their_disks_do_not_make_a_majority() {
     nodes.start(1);
     nodes.start(2);
     await_some("3 has lost its leader", || nodes.node(3).leadership().leader.is_none().then_some(()));
-    // Long enough for what must not happen.
+    // Allow enough time for an unwanted election.
     std::thread::sleep(Duration::from_millis(1_000));
     for node in [1, 2, 3] {
         assert_eq!(nodes.node(node).leadership().leader, None, "node {node}");
     }
     let recovered = nodes.on(3, nodes.node(3).recover_force()).expect("it has the state");
     assert_eq!(Some(recovered.cluster), nodes.node(3).cluster());
-    // The others start anew under its lead.
+    // The wiped nodes rejoin under the recovered leader.
     nodes.put(3, "b");
     nodes.await_connector("a");
     nodes.await_connector("b");

@@ -1,4 +1,4 @@
-//! Members that come and go.
+//! Tests of membership changes.
 
 use crate::raft::nodes::{Nodes, await_some};
 use rarog_control::raft::{MemberError, RaftConfig};

@@ -1,4 +1,4 @@
-//! Clusters of Raft nodes over real sockets and folders, with kills, lost disks and late comers.
+//! Raft clusters over real sockets and directories, with killed, wiped and late-joining nodes.
 
 mod formation;
 mod members;

@@ -1,4 +1,4 @@
-//! Coordinators' Raft nodes in this process: each with a runtime of its own that can be killed, real sockets and real folders.
+//! In-process Raft nodes with real sockets and directories. Each has its own runtime, so that it can be killed.
 
 use rarog_control::model::command::{Change, CommandOutcome};
 use rarog_control::model::ids::CoordinatorId;
@@ -15,13 +15,13 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// Time that anything may take.
+/// Timeout for any wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Time that a leader is waited for.
+/// Timeout for waiting for a leader.
 pub const LEADER_PATIENCE: Duration = PATIENCE;
 
-/// Clusters that run at the same time; more would keep each other from meeting their deadlines.
+/// Maximum number of concurrent test clusters. More would cause missed deadlines.
 const CLUSTERS: usize = 2;
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -29,7 +29,7 @@ static NUMBER: AtomicU32 = AtomicU32::new(0);
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
 
-/// Nodes of one test, and their folders, which are gone when it ends.
+/// The nodes of one test. Their directories are removed on drop.
 pub struct Nodes {
     folder: PathBuf,
     pub timings: Timings,
@@ -44,7 +44,7 @@ struct Node {
 }
 
 impl Nodes {
-    /// Nodes with these numbers, none of which runs.
+    /// Creates nodes with these ids, without starting them.
     pub fn new(numbers: impl IntoIterator<Item = CoordinatorId>) -> Nodes {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let free = ENDED.wait_while(running, |running| *running >= CLUSTERS);
@@ -52,7 +52,7 @@ impl Nodes {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let folder = std::env::temp_dir().join(format!("rarog-raft-{}-{number}", std::process::id()));
         let addresses = numbers.into_iter().map(|node| (node, free_address(number, node))).collect();
-        // Machines that run tests do other things as well.
+        // Use generous timeouts, because test hosts may be busy.
         let timings = Timings { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800, ..Timings::default() };
         Nodes { folder, timings, key: None, addresses, running: BTreeMap::new() }
     }
@@ -85,7 +85,7 @@ impl Nodes {
         }
     }
 
-    /// Starts a node, once the one that was killed has left its folder.
+    /// Starts a node once its killed predecessor has released the directory.
     pub fn start_as(&mut self, config: RaftConfig) -> Result<(), RaftStartError> {
         let node = config.node;
         let address = self.addresses[&config.node];
@@ -103,12 +103,12 @@ impl Nodes {
         Ok(())
     }
 
-    /// Ends a node without a word.
+    /// Stops a node without a graceful shutdown.
     pub fn kill(&mut self, node: CoordinatorId) {
         self.running.remove(&node).expect("it runs").runtime.shutdown_background();
     }
 
-    /// Loses a node's folder.
+    /// Deletes a node's directory.
     pub fn wipe(&self, node: CoordinatorId) {
         await_some("the folder is free", || match real::seams(&self.folder(node)) {
             Err(FolderError::InUse(_)) => None,
@@ -133,7 +133,7 @@ impl Nodes {
         self.on(node, self.node(node).submit(change, LEADER_PATIENCE))
     }
 
-    /// Puts a connector; once more if a leader that was killed has taken it with it, which does no harm.
+    /// Stores a connector. The change is idempotent, so it is retried if a killed leader leaves the outcome unknown.
     pub fn put(&self, node: CoordinatorId, name: &str) {
         let decided = await_some("it is decided", || match self.submit(node, put(name)) {
             Err(SubmitError::OutcomeUnknown) => None,
@@ -149,7 +149,7 @@ impl Nodes {
         self.node(node).metrics()
     }
 
-    /// The node that all running ones know as their leader, and that leads.
+    /// Waits until all running nodes agree on a leader, and returns it.
     pub fn leader(&self) -> CoordinatorId {
         await_some("all know one leader", || {
             let mut known: Vec<_> = self.running.values().map(|node| node.consensus.leadership().leader).collect();
@@ -160,13 +160,13 @@ impl Nodes {
         })
     }
 
-    /// Some running node that does not lead.
+    /// Returns any running follower.
     pub fn follower(&self) -> CoordinatorId {
         let leader = self.leader();
         self.running().into_iter().find(|node| *node != leader).expect("there are several")
     }
 
-    /// Waits until all running nodes show a connector.
+    /// Waits until the connector is in every running node's state.
     pub fn await_connector(&self, name: &str) {
         for (number, node) in &self.running {
             await_some(&format!("node {number} shows {name}"), || {
@@ -175,7 +175,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until a node knows exactly these as voters.
+    /// Waits until a node's voter set equals `voters`.
     pub fn await_voters(&self, node: CoordinatorId, voters: &[CoordinatorId]) {
         await_some(&format!("node {node} knows {voters:?} as voters"), || {
             let members = self.node(node).members();
@@ -198,27 +198,27 @@ impl Drop for Nodes {
     }
 }
 
-/// Puts a connector.
+/// Returns a change that stores a connector.
 pub fn put(name: &str) -> Change {
     let params = BTreeMap::from([("host".into(), "broker".into())]);
     let spec = ConnectorSpec { name: name.into(), connector_type: "mqtt".into(), params, description: None };
     Change::PutConnector { spec, replace: false }
 }
 
-/// Polls until there is something.
+/// Polls until `poll` returns `Some`.
 pub fn await_some<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// An address that stays this test's own while its nodes are down: on Linux every test has an IP address of its own, and ports below those
-/// that the system gives to whoever asks for any.
+/// Returns an address that stays free while the node is down. On Linux, each test gets its own loopback IP address and
+/// ports below the ephemeral range.
 fn free_address(number: u32, node: CoordinatorId) -> SocketAddr {
     if cfg!(target_os = "linux") {
         let id = std::process::id().wrapping_mul(64).wrapping_add(number);

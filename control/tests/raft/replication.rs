@@ -67,7 +67,7 @@ fn a_killed_leader_is_replaced_and_catches_up_when_it_is_back() {
     nodes.kill(killed);
     let since = Instant::now();
     await_some("another one leads", || nodes.running().into_iter().find(|node| nodes.node(*node).leadership().is_self));
-    // How long it may take is held in simulated time; here it depends on what else the machine does.
+    // The simulation asserts the time limit. Here the time depends on host load.
     println!("a new leader after {:?}", since.elapsed());
     for node in nodes.running() {
         nodes.put(node, &format!("from-{node}"));
@@ -86,7 +86,7 @@ fn a_killed_leader_is_replaced_and_catches_up_when_it_is_back() {
 #[test]
 fn nobody_waits_for_silence_where_the_leaders_process_is_gone() {
     let mut nodes = Nodes::new([1, 2, 3]);
-    // By silence alone nobody would lead before everything here has given up.
+    // The election timeout exceeds the test timeout, so only the failure detector can trigger an election.
     let forever = u64::try_from(PATIENCE.as_millis()).expect("it is short");
     nodes.timings = Timings { election_min_ms: forever, election_max_ms: 2 * forever, ..nodes.timings };
     nodes.start_all();
@@ -132,7 +132,7 @@ fn a_node_that_is_far_behind_gets_a_snapshot() {
     nodes.start(behind);
     nodes.await_connector("c59");
     assert_eq!(nodes.node(behind).state(), nodes.node(leader).state());
-    // What was purged is not needed for a restart either.
+    // A restart does not need the purged entries either.
     let before = nodes.node(leader).state().connectors.clone();
     for node in [1, 2, 3] {
         nodes.kill(node);
@@ -211,7 +211,7 @@ fn a_node_whose_disk_fails_takes_part_no_more_and_says_so() {
     assert!(state.connectors.contains_key("a"));
 }
 
-/// Prints what is measured; the numbers depend on the machine and the build.
+/// Prints commit and failover latencies, which depend on the host and the build.
 #[test]
 #[ignore = "a measurement"]
 fn measure_commands_and_failover() {

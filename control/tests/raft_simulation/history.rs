@@ -1,10 +1,10 @@
-//! What clients have seen, and whether that can be.
+//! Records client observations and checks them for consistency.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Clones are the same.
+/// Clones share one history.
 #[derive(Clone, Default)]
 pub struct History {
     inner: Arc<Mutex<Inner>>,
@@ -14,16 +14,16 @@ pub struct History {
 struct Inner {
     record: Vec<String>,
     next: u64,
-    /// Reported as decided.
+    /// Writes reported as committed.
     decided: BTreeSet<String>,
-    /// Reported as not decided.
+    /// Writes reported as rejected.
     refused: BTreeSet<String>,
     clusters: BTreeSet<String>,
-    /// What a client has seen that cannot be.
+    /// Consistency violations observed by clients.
     wrongs: Vec<String>,
-    /// By node that runs, what its state has and how far it is.
+    /// The names in each running node's state.
     shown: BTreeMap<u64, BTreeSet<String>>,
-    /// By node, who leads and who votes, as it sees it.
+    /// Each node's view of the leader and the number of voters.
     seen: BTreeMap<u64, (Option<u64>, usize)>,
 }
 
@@ -52,12 +52,12 @@ impl History {
         self.inner().refused.insert(name);
     }
 
-    /// What was reported as decided so far.
+    /// Returns the writes reported as committed so far.
     pub fn all_decided(&self) -> BTreeSet<String> {
         self.inner().decided.clone()
     }
 
-    /// A client has seen what cannot be.
+    /// Records a consistency violation.
     pub fn wrong(&self, what: impl Display) {
         self.inner().wrongs.push(what.to_string());
     }
@@ -80,7 +80,7 @@ impl History {
         inner.seen.remove(&node);
     }
 
-    /// Do all of so many nodes run, see the same leader, and that all vote?
+    /// Returns whether all `nodes` nodes are running, are voters and agree on the leader.
     pub fn is_whole(&self, nodes: usize) -> bool {
         let inner = self.inner();
         let mut seen = inner.seen.values();
@@ -88,17 +88,17 @@ impl History {
         inner.seen.len() == nodes && first.0.is_some() && first.1 == nodes && seen.all(|other| other == first)
     }
 
-    /// Who leads, as any of these nodes sees it, if it is another one than this.
+    /// Returns a leader other than `lost`, if any node sees one.
     pub fn leader_after(&self, lost: u64) -> Option<u64> {
         self.inner().seen.values().find_map(|(leader, _)| leader.filter(|leader| *leader != lost))
     }
 
-    /// Who leads, as some node sees it.
+    /// Returns the leader according to any node.
     pub fn leader(&self) -> Option<u64> {
         self.leader_after(0)
     }
 
-    /// Do all of so many nodes show the same, which has everything that was decided?
+    /// Returns whether all `nodes` nodes have the same state, which includes every committed write.
     pub fn agrees(&self, nodes: usize) -> bool {
         let inner = self.inner();
         let mut shown = inner.shown.values();
@@ -106,7 +106,7 @@ impl History {
         inner.shown.len() == nodes && shown.all(|other| other == first) && inner.decided.is_subset(first)
     }
 
-    /// No client has seen what cannot be, nothing that was refused was shown, and there was one cluster.
+    /// Asserts that there are no violations, no rejected write is visible, and only one cluster formed.
     pub fn check(&self) {
         let inner = self.inner();
         assert!(inner.wrongs.is_empty(), "{:?}", inner.wrongs);
@@ -117,7 +117,7 @@ impl History {
         }
     }
 
-    /// How many were decided, refused, and nobody knows.
+    /// Formats the counts of committed, rejected and indeterminate writes.
     pub fn summary(&self) -> String {
         let inner = self.inner();
         let decided = inner.decided.len();

@@ -1,8 +1,8 @@
 //! Raft nodes in a simulated network with simulated disks: random crashes, partitions and lost disks, from a seed.
 //!
-//! Held: one cluster comes out of one list of peers; what was reported as decided is there in the end, at every node, and what
-//! was reported as not decided is not; a read shows everything that was reported as decided before it began. `RAFT_SEEDS=from..to`
-//! runs these seeds instead of the few that always run.
+//! Checked invariants: one peer list forms one cluster; every write reported as committed eventually reaches all nodes,
+//! and no rejected write does; a read sees all writes acknowledged before it started. `RAFT_SEEDS=from..to` overrides
+//! the default seeds.
 
 mod history;
 mod run;
@@ -27,6 +27,7 @@ fn nothing_that_was_decided_is_lost() {
 fn a_crashed_leader_is_replaced_in_time() {
     let gone = Run::new(7).failovers(6);
     println!("nobody led for {gone:?} ms");
-    // The lease of the old one and the longest election timeout are 600 ms; a vote is two round trips of up to 16 ms and more.
+    // The old leader's lease plus the maximum election timeout is 600 ms. The election adds at least two round trips of
+    // up to 16 ms.
     assert!(gone.iter().all(|ms| *ms < 800), "{gone:?}");
 }

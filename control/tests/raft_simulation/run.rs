@@ -1,4 +1,4 @@
-//! One run: nodes that start at random times, clients, and what is done to them.
+//! One simulation run: nodes that start at random times, their clients, and fault injection.
 
 use crate::raft_simulation::history::History;
 use crate::simulation::net::{Host, Seeded};
@@ -15,10 +15,10 @@ use turmoil::Sim;
 const PORT: u16 = 9100;
 const TICK_MS: u64 = 2;
 
-/// Time in which things are done to the nodes, ms.
+/// Duration of the fault injection phase.
 const TROUBLE_MS: u64 = 15_000;
 
-/// Time for getting over it, ms.
+/// Timeout for recovering from the faults.
 const PATIENCE_MS: u64 = 30_000;
 
 pub struct Run {
@@ -27,9 +27,9 @@ pub struct Run {
     hosts: BTreeMap<u64, Host>,
     history: History,
     draw: Seeded,
-    /// Nodes that do not run.
+    /// Crashed nodes.
     down: BTreeSet<u64>,
-    /// Pairs that do not reach each other.
+    /// Partitioned pairs of nodes.
     cut: BTreeSet<(u64, u64)>,
 }
 
@@ -58,7 +58,7 @@ impl Run {
         Run { seed, sim, hosts, history, draw, down: BTreeSet::new(), cut: BTreeSet::new() }
     }
 
-    /// Plays it; gives the record of what happened.
+    /// Runs the simulation and returns its trace.
     pub fn play(mut self) -> Vec<String> {
         let history = self.history.clone();
         let result = catch_unwind(AssertUnwindSafe(|| self.act()));
@@ -91,7 +91,7 @@ impl Run {
         assert!(self.history.all_decided().len() > 5, "hardly anything was decided");
     }
 
-    /// Crashes leader after leader; gives how long each time nobody led, ms.
+    /// Repeatedly crashes the leader and returns each failover time in milliseconds.
     pub fn failovers(mut self, times: usize) -> Vec<u64> {
         let count = self.hosts.len();
         let mut gone = Vec::new();
@@ -110,7 +110,7 @@ impl Run {
     fn until(&mut self, what: &str, patience_ms: u64, is_so: impl Fn(&History) -> bool) {
         let deadline = self.sim.elapsed() + Duration::from_millis(patience_ms);
         while !is_so(&self.history) {
-            assert!(self.sim.elapsed() < deadline, "in vain: {what}");
+            assert!(self.sim.elapsed() < deadline, "timed out waiting until {what}");
             self.pass(10);
         }
     }
@@ -122,7 +122,7 @@ impl Run {
         self.history.check();
     }
 
-    /// Does something to the nodes, or undoes it.
+    /// Injects or heals a random fault.
     fn trouble(&mut self) {
         let nodes: Vec<u64> = self.hosts.keys().copied().collect();
         let node = nodes[self.draw.below(nodes.len() as u64) as usize];
@@ -139,7 +139,7 @@ impl Run {
                 self.sim.partition(name(node), name(other));
                 self.cut.insert((node, other));
             }
-            // While another node is on its way back to a vote, those that have one may be too few to lose any.
+            // Wipe a disk only when all nodes are voters. Otherwise losing one could cost the quorum.
             7 if self.down.is_empty() && self.history.is_whole(nodes.len()) => {
                 self.crash(node);
                 self.note(format_args!("{node} loses its disk"));
@@ -207,7 +207,7 @@ async fn serve(node: u64, nodes: Vec<u64>, host: Host, history: History, delay_m
     Ok(())
 }
 
-/// Records what a node shows.
+/// Records a node's state and leadership changes.
 async fn watch(consensus: Consensus, history: History) {
     let node = consensus.node();
     let mut states = consensus.watch();
@@ -240,7 +240,7 @@ async fn watch(consensus: Consensus, history: History) {
     }
 }
 
-/// Has things decided, one after the other.
+/// Submits writes sequentially.
 async fn write(consensus: Consensus, history: History, draw: Seeded) {
     loop {
         sleep(Duration::from_millis(draw.below(150))).await;
@@ -260,7 +260,7 @@ async fn write(consensus: Consensus, history: History, draw: Seeded) {
     }
 }
 
-/// Reads, and looks whether everything is there.
+/// Performs linearizable reads and checks that they include all committed writes.
 async fn read(consensus: Consensus, history: History, draw: Seeded) {
     loop {
         sleep(Duration::from_millis(draw.below(150))).await;

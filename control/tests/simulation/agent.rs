@@ -1,4 +1,4 @@
-//! A simulated worker: the agent of a real one with its copies of checkpoints, and an engine whose pipelines are models.
+//! A simulated worker: the real agent and checkpoint store, with a model engine.
 
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator;
@@ -26,18 +26,18 @@ use tower::ServiceExt;
 /// Where workers listen.
 const PORT: u16 = 9000;
 
-/// How long a worker that is told to end may take.
+/// Timeout for a worker's graceful shutdown.
 const LEAVE_LIMIT: Duration = Duration::from_secs(8);
 
-/// A worker's host, as far as it outlives its crashes.
+/// The parts of a worker's host that survive crashes.
 #[derive(Clone)]
 pub struct WorkerHost {
     pub host: Host,
     /// Where it stores checkpoints.
     pub copies: Arc<CopiesDisk>,
-    /// What takes checkpoints instead, if all workers share something.
+    /// The shared object store, if checkpoints go there instead.
     pub objects: Option<Arc<MemoryObjects>>,
-    /// Tells its process to end.
+    /// Triggers a graceful shutdown.
     pub leave: Arc<Notify>,
 }
 
@@ -50,7 +50,7 @@ impl WorkerHost {
     }
 }
 
-/// Runs until the host crashes, or the worker was told to end and has. The first of the coordinators is its home.
+/// Runs until the host crashes or the worker shuts down. It connects to the first of `coordinators` first.
 pub async fn run(
     name: String,
     coordinators: Vec<CoordinatorId>,
@@ -73,7 +73,7 @@ pub async fn run(
     let listener = seams.net.listen(&format!("0.0.0.0:{PORT}")).await?;
     let agent = Agent::start(config, engine, seams, copies, objects)?;
     let (_running, stop) = watch::channel(false);
-    // States of pipelines and checkpoints arrive here.
+    // These routes receive pipeline states and checkpoints.
     let router = over(disk, agent.routes().into_router());
     tokio::select! {
         ended = agent.ended() => Err(ended.into()),
@@ -85,7 +85,7 @@ pub async fn run(
     }
 }
 
-/// The same as if no checkpoint of a former placement came too late.
+/// Rewrites a response so that checkpoints of superseded placements appear to be accepted.
 async fn without_overruling(answer: Response) -> Response {
     let (head, body) = answer.into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("it is in memory");
@@ -98,19 +98,19 @@ async fn without_overruling(answer: Response) -> Response {
     postcard::to_stdvec(&verdicts).expect("lengths are known").into_response()
 }
 
-/// The routes of a worker with this disk: while that is slow, so are all answers.
+/// Wraps a worker's routes so that a slow disk delays all responses.
 fn over(disk: Arc<CopiesDisk>, routes: Router) -> Router {
     let answer = move |mut request: Request| {
         let delay = disk.delay();
         let routes = routes.clone();
         async move {
             if Defect::IgnoresEpoch.is_planted() && request.method() == Method::POST {
-                // The newest checkpoint is looked for on behalf of nobody.
+                // Query the latest checkpoint with epoch 0, which fences no earlier placement.
                 let path = request.uri().path().rsplit_once('/').map_or("/", |(path, _)| path);
                 *request.uri_mut() = format!("{path}/0").parse().expect("it was a path before");
             }
             let is_copy = *request.method() == Method::PUT && request.uri().path() == "/internal/checkpoints";
-            // Half of it before anything is written.
+            // Half of the delay comes before the write.
             sleep(delay / 2).await;
             let answer = routes.oneshot(request).await;
             sleep(delay / 2).await;

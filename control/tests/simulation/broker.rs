@@ -1,15 +1,16 @@
-//! The broker of a simulation: a persistent session for each pipeline, with numbered messages that come again until they are
-//! acknowledged, and the outputs that have arrived.
+//! The simulated broker. Each pipeline has a persistent session, which redelivers numbered messages until they are
+//! acknowledged and collects the outputs.
 //!
 //! ```text
 //!   messages ──> session ──> connection ──> BrokerLink of the placement that connected last
-//!   outputs  <── judged  <── on their way <───┘ acknowledgements, too
+//!   outputs  <── checked <── in transit <─────┘ acknowledgements, too
 //! ```
-//! It is not reached over the simulated network: a worker that no coordinator reaches may well reach it. Whoever connects for a
-//! pipeline cuts off who had its connection before, and what that one has on its way is lost.
+//! The broker bypasses the simulated network, so a worker partitioned from the coordinators can still reach it. A new
+//! connection for a pipeline evicts the previous one and drops its in-transit packets.
 //!
-//! It judges all that arrives: an acknowledged message is in the state with which a placement begins, and in the outputs;
-//! outputs are those of an undisturbed run, and come only from the newest placement that took messages.
+//! The broker checks these invariants: every acknowledged message is reflected in a placement's initial state and in
+//! the outputs; outputs match those of a fault-free run and come only from the newest placement that has started
+//! consuming.
 
 use crate::simulation::net::Seeded;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
@@ -20,10 +21,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
 
-/// Messages that a connection has unacknowledged, at the most.
+/// Maximum number of unacknowledged messages per connection.
 const IN_FLIGHT: usize = 200;
 
-/// Time that a packet or a connection takes, at the most, ms; and while the broker is slow.
+/// Maximum packet and connect latency, normally and while the broker is slow.
 const LATENCY_MS: u64 = 12;
 const SLOW_LATENCY_MS: u64 = 2_000;
 
@@ -38,23 +39,23 @@ struct BrokerState {
     sessions: BTreeMap<PipelineKey, Session>,
     attempts: Vec<Attempt>,
     next_connection: u64,
-    /// Workers of which nothing arrives, and to which nothing goes.
+    /// Workers whose traffic is blocked in both directions.
     held: BTreeSet<String>,
     accepts: bool,
     is_slow: bool,
-    /// Time from one message of a session to the next.
+    /// Interval between a session's messages.
     pace_ms: u64,
-    /// Does anything more come?
+    /// Whether new messages are generated.
     publishes: bool,
 }
 
-/// Somebody connects.
+/// A pending connection attempt.
 struct Attempt {
     due_ms: u64,
     pipeline: PipelineKey,
     keeps_state: bool,
     connection: Connection,
-    /// Told that the connection is there.
+    /// Notified once the connection is established.
     accepted: oneshot::Sender<()>,
 }
 
@@ -69,7 +70,7 @@ struct Session {
     acknowledged: u64,
     /// Outputs that have arrived.
     outputs: BTreeSet<u64>,
-    /// The newest placement that took messages.
+    /// The newest placement that has started consuming.
     begun: EpochNumber,
     connection: Option<Connection>,
 }
@@ -83,23 +84,23 @@ struct Connection {
     arrived: VecDeque<Delivery>,
     on_their_way: VecDeque<(u64, Packet)>,
     changed: Arc<Notify>,
-    /// The client is gone; what it has sent may arrive still.
+    /// The client has disconnected, but its packets may still arrive.
     is_left: bool,
 }
 
-/// From a client.
+/// A packet from a client.
 enum Packet {
     Output(Output),
     Acknowledgement(u64),
 }
 
-/// To a client.
+/// An event delivered to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
     Message(u64),
     /// An output has arrived.
     Confirmed(u64),
-    /// The connection is gone.
+    /// The connection was closed.
     Cut,
 }
 
@@ -112,7 +113,7 @@ pub struct BrokerLink {
 }
 
 impl Session {
-    /// Has an output that this message belongs to arrived, with all before it?
+    /// Returns whether the output for `message` and all earlier outputs have arrived.
     fn has_outputs_of(&self, message: u64) -> bool {
         if self.keeps_state {
             self.outputs.range(..=message / WINDOW).count() as u64 == message / WINDOW
@@ -157,7 +158,7 @@ impl Session {
         Ok(())
     }
 
-    /// Sends what the connection has room for.
+    /// Delivers messages up to the in-flight limit.
     fn send(&mut self) {
         let Some(connection) = &mut self.connection else { return };
         let in_flight = self.unacknowledged.range(..=connection.sent).count();
@@ -188,7 +189,7 @@ impl Broker {
         Broker { world, state: Mutex::new(state) }
     }
 
-    /// Time has passed.
+    /// Advances the broker to `now_ms`.
     pub fn step(&self, now_ms: u64) {
         let mut state = self.state.lock();
         state.now_ms = now_ms;
@@ -213,7 +214,7 @@ impl Broker {
         }
     }
 
-    /// Nothing passes between it and a worker, or everything does.
+    /// Blocks or unblocks all traffic with a worker.
     pub fn hold(&self, worker: &str, is_held: bool) {
         let held = &mut self.state.lock().held;
         if is_held {
@@ -223,17 +224,17 @@ impl Broker {
         };
     }
 
-    /// Does it take connections?
+    /// Sets whether new connections are accepted.
     pub fn accept(&self, accepts: bool) {
         self.state.lock().accepts = accepts;
     }
 
-    /// Does what is sent to it take long?
+    /// Sets whether inbound packets have high latency.
     pub fn slow_down(&self, is_slow: bool) {
         self.state.lock().is_slow = is_slow;
     }
 
-    /// All connections end.
+    /// Closes all connections.
     pub fn disconnect(&self) {
         for session in self.state.lock().sessions.values_mut() {
             if let Some(connection) = session.connection.take() {
@@ -242,12 +243,12 @@ impl Broker {
         }
     }
 
-    /// No message comes any more.
+    /// Stops generating messages.
     pub fn dry_up(&self) {
         self.state.lock().publishes = false;
     }
 
-    /// What is missing until everything that has come in is acknowledged and put out.
+    /// Describes a pipeline's unacknowledged messages, or returns `None` if all are acknowledged.
     pub fn missing(&self, pipeline: &PipelineKey) -> Option<String> {
         let state = self.state.lock();
         let Some(session) = state.sessions.get(pipeline) else { return Some("nobody has connected".into()) };
@@ -255,7 +256,7 @@ impl Broker {
         first.map(|first| format!("{} of {} from {first} on", session.unacknowledged.len(), session.published))
     }
 
-    /// Who is connected for a pipeline.
+    /// Returns the worker and epoch of a pipeline's current connection.
     pub fn connected(&self, pipeline: &PipelineKey) -> Option<(String, EpochNumber)> {
         let state = self.state.lock();
         let connection = state.sessions.get(pipeline)?.connection.as_ref().filter(|connection| !connection.is_left)?;
@@ -269,7 +270,7 @@ impl Broker {
         connections.filter(|connection| !connection.is_left).count()
     }
 
-    /// Connects for a pipeline, as soon as the broker takes connections.
+    /// Connects to a pipeline's session, waiting until the broker accepts connections.
     pub async fn connect(
         self: &Arc<Broker>,
         pipeline: &PipelineKey,
@@ -303,7 +304,7 @@ impl Broker {
 }
 
 impl BrokerState {
-    /// When something arrives that is sent now.
+    /// Returns the arrival time of a packet sent now.
     fn due_ms(&self) -> u64 {
         self.now_ms + 1 + self.draw.below(if self.is_slow { SLOW_LATENCY_MS } else { LATENCY_MS })
     }
@@ -312,7 +313,7 @@ impl BrokerState {
         let accepts = self.accepts;
         let now_ms = self.now_ms;
         let held = &self.held;
-        // Who has given up is not let in.
+        // Drop cancelled attempts.
         self.attempts.retain(|attempt| !attempt.accepted.is_closed());
         let is_due =
             |attempt: &mut Attempt| accepts && attempt.due_ms <= now_ms && !held.contains(&attempt.connection.worker);
@@ -323,14 +324,14 @@ impl BrokerState {
             if let Some(before) = before {
                 before.changed.notify_one();
             }
-            // It has waited until now.
+            // Cannot fail: cancelled attempts were dropped above.
             _ = accepted.send(());
         }
     }
 }
 
 impl BrokerLink {
-    /// What comes next.
+    /// Waits for the next delivery.
     pub async fn next(&self) -> Delivery {
         loop {
             if let Some(delivery) =
@@ -342,7 +343,7 @@ impl BrokerLink {
         }
     }
 
-    /// The placement takes messages from now on, with this state if it keeps one.
+    /// Marks the placement as consuming and validates its initial state.
     pub fn begin(&self, state: &PipelineState) {
         let mut broker = self.broker.state.lock();
         let session = broker.sessions.get_mut(&self.pipeline).expect("it was made with the connection");
@@ -363,12 +364,11 @@ impl BrokerLink {
         session.begun = session.begun.max(epoch);
     }
 
-    /// Puts something out.
     pub fn publish(&self, output: Output) {
         self.send(Packet::Output(output));
     }
 
-    /// A message is not to come again.
+    /// Acknowledges a message, so that it is not redelivered.
     pub fn acknowledge(&self, message: u64) {
         self.send(Packet::Acknowledgement(message));
     }
@@ -381,7 +381,7 @@ impl BrokerLink {
         });
     }
 
-    /// Does something with the connection, if it is still there.
+    /// Runs a closure on the connection if it is still current.
     fn with<T>(&self, does: impl FnOnce(&mut Connection) -> T) -> Option<T> {
         let mut broker = self.broker.state.lock();
         let connection = broker.sessions.get_mut(&self.pipeline)?.connection.as_mut()?;
@@ -395,7 +395,7 @@ impl Drop for BrokerLink {
         let BrokerState { sessions, draw, .. } = &mut *broker;
         let connection = sessions.get_mut(&self.pipeline).and_then(|session| session.connection.as_mut());
         if let Some(connection) = connection.filter(|connection| connection.number == self.number) {
-            // Some of what it has sent has left its host.
+            // Only a random prefix of the sent packets has left the host.
             connection.on_their_way.truncate(draw.below(connection.on_their_way.len() as u64 + 1) as usize);
             connection.is_left = true;
         }

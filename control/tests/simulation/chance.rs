@@ -1,9 +1,9 @@
-//! What chance is left in a simulated process, decided by its seed.
+//! Derives the remaining randomness in a simulation process from its seed.
 //!
-//! Tokio draws the order in which it looks at branches and wakes waiters, and the standard library the order of its hash maps, from
-//! the system. So this test has a `getrandom` of its own, which stands in for the one of libc. It gives the same bytes on every
-//! call: what was drawn before, and on which thread, makes no difference. One run to a process: tokio counts its runtimes.
-//! Processes that play no seed, such as those of the Raft tests, get real random bytes.
+//! Tokio's branch and wakeup order and the standard library's hash map order depend on OS randomness, so this test
+//! overrides libc's `getrandom`. The override returns the same bytes on every call, regardless of earlier calls and of
+//! the thread. Each run needs its own process, because tokio counts its runtimes. Processes without a seed, such as the
+//! Raft tests, get real random bytes.
 #![allow(unsafe_code)]
 
 use super::processes::seed_of_process;
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// Decides all that is drawn from now on by threads that have drawn nothing before.
+/// Sets the seed for all threads that have not yet requested random bytes.
 pub fn seed(seed: u64) {
     SEED.store(seed, Ordering::SeqCst);
 }
@@ -33,7 +33,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
         File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes)).expect("/dev/urandom is readable");
     }
     for (at, byte) in bytes.into_iter().enumerate() {
-        // SAFETY: the caller says that `length` bytes can be written there, and `at` is less.
+        // SAFETY: the caller guarantees that `length` bytes are writable, and `at < length`.
         unsafe { buffer.add(at).write(byte) };
     }
     length as isize

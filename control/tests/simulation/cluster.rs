@@ -1,4 +1,4 @@
-//! The simulated hosts, what can be done to them, and what is seen of them from outside.
+//! The simulated cluster: its hosts, fault injection and observable state.
 
 use crate::simulation::agent::{self, WorkerHost};
 use crate::simulation::broker::Broker;
@@ -20,24 +20,24 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use turmoil::Sim;
 
-/// Somebody who asks coordinators for things.
+/// The host name of the simulated API client.
 const USER: &str = "user";
 
 const TICK_MS: u64 = 2;
 
-/// The time of day at which runs begin, Unix time, s.
+/// The Unix time at which runs start.
 const EPOCH_S: u64 = 1_700_000_000;
 
-/// Time of a run at the most, s.
+/// Maximum duration of a run.
 const RUN_S: u64 = 300;
 
-/// Writes that a disk may take still when it begins to fail.
+/// Upper bound on the writes that succeed before an injected disk failure.
 const WRITES_BEFORE_FAILURE: u64 = 6;
 
-/// Lines of the record that are shown when a run has failed.
+/// Number of trace lines printed when a run fails.
 const SHOWN: usize = 80;
 
-/// Time for everything that has no deadline of its own, ms.
+/// The default timeout.
 pub const PATIENCE_MS: u64 = 20_000;
 
 pub struct Cluster {
@@ -47,14 +47,15 @@ pub struct Cluster {
     pub nodes: &'static [CoordinatorId],
     coordinators: BTreeMap<String, Host>,
     workers: BTreeMap<&'static str, WorkerHost>,
-    /// What takes checkpoints instead of the disks of workers, if there is something.
+    /// The object store, if checkpoints go there instead of to the workers' disks.
     pub objects: Option<Arc<MemoryObjects>>,
     wishes: Wishes,
     pub draw: Seeded,
 }
 
 impl Cluster {
-    /// All hosts, just started. `pace_ms`: time from one message of a pipeline to the next. Checkpoints go to `objects`, if there are some.
+    /// Starts all hosts. `pace_ms` is the interval between a pipeline's messages. Checkpoints go to `objects`, if
+    /// given.
     pub fn new(
         seed: u64,
         nodes: &'static [CoordinatorId],
@@ -102,14 +103,14 @@ impl Cluster {
         Cluster { sim, world, broker, nodes, coordinators, workers: of_workers, objects, wishes, draw }
     }
 
-    /// Asks some coordinator for something, and waits for the answer.
+    /// Sends a request to a random coordinator and waits for the response.
     pub fn ask(&mut self, method: Method, path: &str, body: Value) {
         let before = self.world.answers();
         self.wish(method, path, body, false);
         self.until("it is answered", PATIENCE_MS, |it| it.world.answers() > before);
     }
 
-    /// Asks for something that may fail.
+    /// Sends a request that is allowed to fail.
     pub fn try_to(&self, method: Method, path: &str, body: Value) {
         self.wish(method, path, body, true);
     }
@@ -129,13 +130,13 @@ impl Cluster {
         &self.workers[name].copies
     }
 
-    /// What the object store is like from now on.
+    /// Sets the object store's fault mode and latency.
     pub fn set_store(&self, condition: StoreCondition, delay_ms: u64) {
         let store = self.objects.as_ref().expect("it is in trouble only if there is one");
         store.set_condition(condition, Duration::from_millis(delay_ms));
     }
 
-    /// A worker's process is told to end.
+    /// Triggers a worker's graceful shutdown.
     pub fn leave(&mut self, name: &str) {
         self.note(format_args!("{name} is told to end"));
         self.workers[name].leave.notify_one();
@@ -168,7 +169,7 @@ impl Cluster {
         self.sim.bounce(name);
     }
 
-    /// Nothing comes from a worker to coordinators, or the other way.
+    /// Partitions a worker from all coordinators.
     pub fn cut_off(&mut self, name: &str) {
         self.note(format_args!("{name} is cut off"));
         for node in self.nodes {
@@ -183,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// Nothing comes from a worker to anybody, or the other way.
+    /// Partitions a worker from all other hosts and the broker.
     pub fn isolate(&mut self, name: &str) {
         self.note(format_args!("{name} is alone"));
         self.broker.hold(name, true);
@@ -200,7 +201,7 @@ impl Cluster {
         }
     }
 
-    /// These workers reach each other and the broker, and nobody else.
+    /// Partitions these workers from everything except each other and the broker.
     pub fn part(&mut self, names: &[&str]) {
         self.note(format_args!("{} are parted from the others", names.join(" and ")));
         for (name, other) in self.between(names) {
@@ -225,7 +226,7 @@ impl Cluster {
         names.iter().flat_map(pairs).collect()
     }
 
-    /// A coordinator and a worker reach each other, and no other coordinator.
+    /// Partitions a coordinator and a worker from the other coordinators.
     pub fn split_off(&mut self, node: CoordinatorId, worker: &str) {
         let coordinator = coordinator::name(node);
         self.note(format_args!("{coordinator} and {worker} are split off"));
@@ -244,7 +245,7 @@ impl Cluster {
         }
     }
 
-    /// All messages from and to a host wait, as if its process were stopped.
+    /// Holds all messages to and from a host, as if its process were suspended.
     pub fn hold(&mut self, name: &str) {
         self.note(format_args!("{name} is held"));
         self.broker.hold(name, true);
@@ -267,12 +268,12 @@ impl Cluster {
         self.nodes.iter().copied().map(coordinator::name).chain(workers).filter(|other| other != name).collect()
     }
 
-    /// Notes something that is done from outside.
+    /// Adds an action of the test harness to the trace.
     pub fn note(&self, what: impl Display) {
         self.world.note_at(self.sim.elapsed(), what);
     }
 
-    /// Lets time pass.
+    /// Advances simulated time.
     pub fn run(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.step();
@@ -288,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until it is so.
+    /// Advances simulated time until the condition holds.
     pub fn until(&mut self, what: &str, limit_ms: u64, is_so: impl Fn(&Cluster) -> bool) {
         for _ in 0..limit_ms / TICK_MS {
             if is_so(self) {
@@ -299,14 +300,14 @@ impl Cluster {
         Judgement::fall(format!("not within {limit_ms} ms: {what}"));
     }
 
-    /// The newest state that is shown.
+    /// Returns the newest state published by any coordinator.
     pub fn state(&self) -> Arc<ClusterState> {
         let shown = self.world.coordinators();
         let newest = shown.into_values().map(|(state, _)| state).max_by_key(|state| state.version);
         newest.unwrap_or_default()
     }
 
-    /// Do all coordinators that run show the same, and know a leader?
+    /// Returns whether all running coordinators agree on the state and the leader.
     pub fn agree(&self) -> bool {
         let shown = self.world.coordinators();
         let mut all = shown.values();
@@ -351,7 +352,7 @@ impl Cluster {
         self.placements().values().filter(|(worker, ..)| worker == name).count()
     }
 
-    /// Pipelines that run where the state says, and nowhere else.
+    /// Counts the pipelines that run exactly where they are placed.
     pub fn running(&self) -> usize {
         let runs = |(key, (worker, epoch, phase)): &(PipelineKey, (String, EpochNumber, Phase))| {
             *phase == Phase::Running && self.broker.connected(key) == Some((worker.clone(), *epoch))
@@ -359,7 +360,7 @@ impl Cluster {
         self.placements().into_iter().filter(runs).count()
     }
 
-    /// Committed checkpoints that are not where they are to be: on the disk of a worker, or in the object store.
+    /// Returns the committed checkpoints that are missing from a worker's disk or from the object store.
     pub fn missing_copies(&self) -> Vec<String> {
         let mut missing = Vec::new();
         if let Some(objects) = &self.objects {
@@ -380,7 +381,8 @@ impl Cluster {
         missing
     }
 
-    /// So many pipelines are there and run, on workers that are ready, under the newest epoch, and all coordinators show it.
+    /// Returns whether exactly `pipelines` pipelines run, on ready workers and at their latest epoch, and all
+    /// coordinators agree.
     pub fn is_settled(&self, pipelines: usize) -> bool {
         let state = self.state();
         let is_home = |(worker, ..): &(String, EpochNumber, Phase)| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Where coordinators listen.
 const PORT: u16 = 9100;
 
-/// Silence after which a worker is gone.
+/// Ping timeout after which a worker is considered dead.
 pub const PING_DEADLINE: Duration = Duration::from_secs(1);
 
 /// `c1` … `c3`.
@@ -20,7 +20,6 @@ pub fn name(node: CoordinatorId) -> String {
     format!("c{node}")
 }
 
-/// Where a coordinator is reached.
 pub fn url(node: CoordinatorId) -> String {
     format!("http://{}:{PORT}", name(node))
 }
@@ -39,7 +38,7 @@ pub async fn run(node: CoordinatorId, nodes: Vec<CoordinatorId>, host: Host, wor
     Err("consensus has ended".into())
 }
 
-/// Records every state that is shown.
+/// Records every published state.
 async fn watch(node: CoordinatorId, consensus: &Consensus, world: &World) {
     let mut states = consensus.watch();
     let mut leaders = consensus.watch_leadership();

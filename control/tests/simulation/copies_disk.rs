@@ -1,7 +1,7 @@
-//! The disk on which a simulated worker stores copies of checkpoints. It can be full, also in the middle of several files, slow,
-//! lost or damaged.
+//! A simulated worker's disk for checkpoint copies. It can be slow, lost or corrupted, or fill up, even in the middle
+//! of a multi-file write.
 //!
-//! Invariant: as [`Disk`] says, what was written is durable, unless a defect is planted.
+//! Invariant: writes are durable, as [`Disk`] requires, unless a defect is planted.
 
 use crate::simulation::defects::Defect;
 use crate::simulation::net::Seeded;
@@ -11,10 +11,10 @@ use rarog_control::seams::memory::MemoryDisk;
 use std::io;
 use std::time::Duration;
 
-/// Writes that a disk which is not synced may lose, at the most.
+/// Maximum number of writes that an unsynced disk can lose.
 const UNSYNCED: usize = 40;
 
-/// A file and what it was, or that there was none.
+/// A file name and its previous contents, if it existed.
 type Before = (String, Option<Vec<u8>>);
 
 #[derive(Default)]
@@ -25,31 +25,30 @@ pub struct CopiesDisk {
 
 #[derive(Default)]
 struct Condition {
-    /// Files that there is room for; `None`: for any number.
+    /// The number of files that still fit, or `None` if unlimited.
     room: Option<u64>,
-    /// How long calls for it take.
+    /// The latency of each call.
     delay: Duration,
     /// The last writes, undone by a crash if nothing is synced.
     unsynced: Vec<Before>,
 }
 
 impl CopiesDisk {
-    /// It takes so many more files; `None`: any number.
+    /// Sets the number of files that still fit. `None` means unlimited.
     pub fn set_room(&self, room: Option<u64>) {
         self.condition.lock().room = room;
     }
 
-    /// Calls take so long from now on.
+    /// Sets the latency of each call.
     pub fn set_delay(&self, delay: Duration) {
         self.condition.lock().delay = delay;
     }
 
-    /// How long calls take.
     pub fn delay(&self) -> Duration {
         self.condition.lock().delay
     }
 
-    /// The power is gone.
+    /// Simulates a power failure.
     pub fn crash(&self, draw: &Seeded) {
         let mut unsynced = std::mem::take(&mut self.condition.lock().unsynced);
         let lost = draw.below(unsynced.len() as u64 + 1) as usize;
@@ -58,14 +57,14 @@ impl CopiesDisk {
         }
     }
 
-    /// There is another disk in its place, without files.
+    /// Simulates replacing the disk with an empty one.
     pub fn lose(&self) {
         for name in &self.names() {
             self.put(name, None);
         }
     }
 
-    /// One bit of one of its files is wrong.
+    /// Flips one bit in a random file.
     pub fn damage(&self, draw: &Seeded) {
         let names = self.names();
         let Some(name) = names.get(draw.below(names.len().max(1) as u64) as usize) else { return };
@@ -78,7 +77,7 @@ impl CopiesDisk {
         self.put(name, Some(&bytes));
     }
 
-    /// Is there a file of this name?
+    /// Returns whether the file exists.
     pub fn has(&self, name: &str) -> bool {
         self.files.read(name).is_ok_and(|file| file.is_some())
     }
@@ -95,7 +94,7 @@ impl CopiesDisk {
         done.expect("memory takes everything");
     }
 
-    /// A file is about to change.
+    /// Saves a file's contents before a write, so that a crash can undo it.
     fn note(&self, name: &str) -> io::Result<()> {
         if Defect::SkipsSync.is_planted() {
             let before = self.files.read(name)?;

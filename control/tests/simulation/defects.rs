@@ -1,35 +1,37 @@
 //! Defects that are planted on purpose, to show that the simulation finds them. `RAROG_DEFECT=NAME` plants one in this process.
 //!
-//! They sit in what stands around the code under test: the engine, the broker's clients, disks, and the requests that reach a worker.
+//! They are planted in the harness around the code under test: the engine, broker clients, disks and requests to
+//! workers.
 
 use std::sync::OnceLock;
 
-/// Tells a process which defect it has.
+/// The environment variable that selects the defect.
 pub const VARIABLE: &str = "RAROG_DEFECT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// Input is acknowledged when it is taken, before a checkpoint that covers it is committed.
+    /// Input is acknowledged on receipt, before a checkpoint that covers it is committed.
     AcknowledgesBeforeCommit,
-    /// A committed checkpoint acknowledges all that was taken so far, also what came after it.
+    /// A committed checkpoint acknowledges all received input, including input that it does not cover.
     AcknowledgesBeyondCheckpoint,
-    /// A checkpoint is stored while outputs of what it covers are on their way.
+    /// A checkpoint is stored while the outputs that it covers are still unconfirmed.
     StoresBeforeOutputs,
-    /// A checkpoint that was overruled counts.
+    /// An overruled checkpoint is treated as committed.
     IgnoresOverruling,
-    /// A placement that has lost its connection makes another one without asking whether it is still the owner.
+    /// A disconnected placement reconnects without an ownership check.
     ReconnectsUnasked,
-    /// What comes again is processed again.
+    /// Redelivered messages are processed twice.
     TakesTwice,
-    /// Outputs that were not confirmed are not put out again over the next connection.
+    /// Unconfirmed outputs are not resent after a reconnect.
     ForgetsUnconfirmed,
-    /// A worker goes on with the state that a former placement has left in its memory.
+    /// A worker resumes from the stale in-memory state of an earlier placement.
     KeepsOldState,
-    /// One copy is enough for a checkpoint to count.
+    /// A checkpoint is committed with only one copy.
     CountsOneCopy,
-    /// Workers take checkpoints of a former placement when another one has asked for the newest, or has newer ones.
+    /// Workers accept checkpoints from a superseded placement even after its successor has queried the latest one or
+    /// stored newer ones.
     IgnoresEpoch,
-    /// What was written to a disk is lost when the power goes.
+    /// Disk writes are lost on power failure.
     SkipsSync,
     /// A full disk is not noticed.
     IgnoresFullDisk,
@@ -54,7 +56,7 @@ impl Defect {
         Defect::ResumesInPlace,
     ];
 
-    /// Seeds within which it is found.
+    /// The number of seeds within which the defect is detected.
     pub fn within(self) -> u64 {
         match self {
             Defect::AcknowledgesBeforeCommit
@@ -73,12 +75,12 @@ impl Defect {
         }
     }
 
-    /// As it is asked for.
+    /// The name used in `RAROG_DEFECT`.
     pub fn name(self) -> String {
         format!("{self:?}")
     }
 
-    /// Does this process have it?
+    /// Returns whether this defect is active in this process.
     pub fn is_planted(self) -> bool {
         static PLANTED: OnceLock<Option<Defect>> = OnceLock::new();
         let planted = PLANTED.get_or_init(|| {

@@ -21,13 +21,13 @@ use tokio::sync::{mpsc, watch};
 
 pub struct ModelEngine(Arc<EngineShared>);
 
-/// What an engine shares with its placements.
+/// State shared between an engine and its placements.
 pub struct EngineShared {
     pub worker: String,
     pub world: Arc<World>,
     pub broker: Arc<Broker>,
     pub draw: Seeded,
-    /// What this worker stores of checkpoints.
+    /// This worker's checkpoint store.
     pub copies: CopyStore,
     hook: OnceLock<Box<dyn Fn(EngineEvent) + Send + Sync>>,
     peers: OnceLock<PeerLinks>,
@@ -38,7 +38,7 @@ pub struct EngineShared {
 struct HeldPlacements {
     placements: BTreeMap<PipelineKey, HeldPlacement>,
     newest: NewestEpochs,
-    /// What pipelines had when they ended here; only a defect looks at it.
+    /// The final states of pipelines that stopped here. Read only by a planted defect.
     left: BTreeMap<PipelineKey, Vec<u8>>,
 }
 
@@ -75,7 +75,7 @@ impl EngineShared {
         }
     }
 
-    /// A placement is gone; its successor stays.
+    /// Removes a stopped placement, unless a successor has replaced it.
     pub fn forget(&self, pipeline: &PipelineKey, epoch: EpochNumber, left: Vec<u8>) {
         let mut held = self.held.lock();
         held.left.insert(pipeline.clone(), left);
@@ -84,7 +84,7 @@ impl EngineShared {
         }
     }
 
-    /// What a former placement has left here.
+    /// Returns the final state of an earlier placement on this worker.
     pub fn left(&self, pipeline: &PipelineKey) -> Option<Vec<u8>> {
         self.held.lock().left.get(pipeline).cloned()
     }
@@ -136,7 +136,7 @@ impl Engine for ModelEngine {
             return Ok(());
         }
         let before = before.map(|before| {
-            // It may have ended by itself.
+            // It may already have stopped.
             _ = before.orders.send(PlacementOrder::Stop(StopMode::Now));
             before.gone.clone()
         });
@@ -146,7 +146,7 @@ impl Engine for ModelEngine {
         let engine = self.0.clone();
         tokio::spawn(async move {
             if let Some(mut before) = before {
-                // Whoever is dropped is gone as well.
+                // A dropped sender also means that the placement has stopped.
                 _ = before.wait_for(|gone| *gone).await;
             }
             Placement::new(engine, assignment, of_placement).live().await;

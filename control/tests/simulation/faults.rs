@@ -1,8 +1,8 @@
-//! Faults at random, two at a time, while pipelines take messages: judged by the broker at every step, and in the end by whether
-//! everything runs and every message is acknowledged.
+//! Injects random faults, up to two at a time, while pipelines consume messages. The broker checks invariants at every
+//! step. At the end, all pipelines must be running and every message acknowledged.
 //!
-//! What may not be lost is what the product promises: one disk at a time is lost for good, and only when the others have what it had.
-//! Everything else comes back, whatever it was. An object store, if that has the checkpoints, loses nothing.
+//! The faults stay within the product's durability guarantee: only one disk at a time is lost permanently, and only
+//! once its data is replicated. All other faults are transient. The object store, if used, never loses data.
 
 use crate::simulation::cluster::{Cluster, PATIENCE_MS};
 use crate::simulation::coordinator;
@@ -17,54 +17,55 @@ use std::time::Duration;
 
 const NODES: [CoordinatorId; 3] = [1, 2, 3];
 
-/// Of so many runs one has all coordinators, the others a single one, which takes a third of the time.
+/// One in this many runs has three coordinators. The rest have one, which is three times as fast.
 const RUNS_TO_THREE: u64 = 4;
 
 const WORKERS: [&str; 4] = ["w1", "w2", "w3", "w4"];
 
-/// Time from one message of a pipeline to the next, ms.
+/// Interval between a pipeline's messages.
 const PACE_MS: u64 = 20;
 
-/// The pipelines: two whose states travel whole, one whose state is stored in segments, and one that keeps none.
+/// The pipelines: two with unsegmented state, one with segmented state, and a stateless one.
 const STATEFUL: [&str; 3] = ["first", "second", "large"];
 const STATELESS: &str = "plain";
 
-/// Times that something fails.
+/// Number of fault rounds.
 const ROUNDS: u64 = 3;
 
-/// Time from the start of one worker to that of the next after all were without power, at the most, ms.
+/// Maximum delay between worker restarts after a power failure.
 const STAGGERED_MS: u64 = 4_000;
 
-/// Time between faults and until they are over, at the most, ms.
+/// Maximum gap between faults, and their maximum duration.
 const BETWEEN_MS: u64 = 1_500;
 const LASTING_MS: u64 = 5_000;
 
-/// Time in which everything runs and is acknowledged once nothing fails any more, ms.
+/// Timeout for convergence after the last fault.
 const CONVERGED_MS: u64 = 30_000;
 
-/// The time that a slow disk takes for each call, at the most, ms.
+/// Maximum latency of a slow disk.
 const SLOW_MS: u64 = 3_000;
 
-/// The time that each half of a call to a slow object store takes, at the most, ms.
+/// Maximum one-way latency of a slow object store.
 const SLOW_STORE_MS: u64 = 400;
 
-/// Files that a disk takes still when it begins to be full, at the most.
+/// Upper bound on the files that a nearly full disk still accepts.
 const ROOM: u64 = 6;
 
-/// Something that lasts until it is ended.
+/// A fault, which lasts until it is explicitly ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     WorkerDies(&'static str),
-    /// Its process ends as it is to, for another one.
+    /// The worker shuts down gracefully for a restart.
     WorkerLeaves(&'static str),
     WorkerHangs(&'static str),
-    /// No coordinator reaches it; the broker and other workers do.
+    /// The worker is partitioned from the coordinators, but not from the broker or other workers.
     WorkerIsCutOff(&'static str),
-    /// Nobody does.
+    /// The worker is partitioned from everything.
     WorkerIsAlone(&'static str),
-    /// Two workers reach each other and the broker, and nobody else.
+    /// Two workers can reach only each other and the broker.
     TwoArePart([&'static str; 2]),
-    /// No coordinator reaches it, and its successors do not reach the broker, to which it is still connected.
+    /// The worker is partitioned from the coordinators and stays connected to the broker, which its successors cannot
+    /// reach.
     OwnerStays(&'static str),
     DiskIsFull(&'static str),
     AllDisksAreFull,
@@ -74,29 +75,29 @@ enum Fault {
     AllCoordinatorsDie,
     /// All workers die at once.
     PowerFails,
-    /// The broker ends all connections, and takes none for a while.
+    /// The broker closes all connections and temporarily refuses new ones.
     BrokerRestarts,
-    /// The broker takes no new connections.
+    /// The broker refuses new connections.
     BrokerRefuses,
-    /// What is sent to the broker takes long.
+    /// Packets to the broker have high latency.
     BrokerIsSlow,
-    /// Something is moved.
+    /// A pipeline is migrated to a worker.
     Move(&'static str, &'static str),
-    /// The object store is in trouble, or slow.
+    /// The object store fails or is slow.
     Store(StoreCondition),
 }
 
-/// Plays a seed with checkpoints on the disks of workers; gives the record of what happened.
+/// Runs a seed with checkpoints on the workers' disks and returns the trace.
 pub fn play(seed: u64) -> Vec<String> {
     play_with(seed, None, 1)
 }
 
-/// Plays a seed in which each pipeline has two workers.
+/// Runs a seed in which each pipeline has two workers.
 pub fn play_with_two_workers(seed: u64) -> Vec<String> {
     play_with(seed, None, 2)
 }
 
-/// Plays a seed with checkpoints in an object store.
+/// Runs a seed with checkpoints in an object store.
 pub fn play_with_objects(seed: u64) -> Vec<String> {
     play_with(seed, Some(Arc::default()), 1)
 }
@@ -159,7 +160,7 @@ fn fail(it: &mut Cluster) {
     }
 }
 
-/// A worker gets another disk, or one of its files is damaged. The others have everything, and have it again before the next fault.
+/// Replaces a worker's disk or corrupts one of its files, then waits for new checkpoints to restore redundancy.
 fn lose_a_disk(it: &mut Cluster) {
     it.until("everything runs", CONVERGED_MS, is_whole);
     let name = some(it, &WORKERS);
@@ -238,7 +239,7 @@ impl Fault {
         matches!(self, Fault::CoordinatorDies(_) | Fault::CoordinatorHangs(_) | Fault::AllCoordinatorsDie)
     }
 
-    /// Does it change the links between hosts?
+    /// Returns whether the fault affects links between hosts.
     fn is_of_network(self) -> bool {
         matches!(
             self,
@@ -259,7 +260,7 @@ impl Fault {
         matches!(self, Fault::DiskIsFull(_) | Fault::AllDisksAreFull)
     }
 
-    /// Can both be begun and ended in any order?
+    /// Returns whether the two faults can start and end in any order.
     fn goes_with(self, other: Fault) -> bool {
         let power = Fault::PowerFails;
         let workers = [self.worker(), other.worker()];

@@ -1,10 +1,11 @@
-//! The end of a run in which something has happened that must not, or has not happened in time.
+//! Aborts a run on a safety or liveness violation.
 //!
-//! It is told from an error of the simulation itself, which panics: a planted defect counts as found only by a judgement.
+//! A violation is distinct from a harness bug, which is an ordinary panic. Only a violation counts as detecting a
+//! planted defect.
 
 use std::panic::resume_unwind;
 
-/// Why a run has ended.
+/// The description of a violation.
 pub struct Judgement(pub String);
 
 impl Judgement {

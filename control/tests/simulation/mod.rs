@@ -1,8 +1,9 @@
 //! The whole control plane in a simulated network, with simulated time, disks, a broker, pipelines that keep checkpoints, and faults.
 //!
-//! A run is decided by its seed, down to the order in which tasks are woken. `RAROG_SEED=s` plays that seed alone. How many are played
-//! otherwise say `RAROG_SEEDS` for the scenario with one fault of each kind, and `RAROG_FAULT_SEEDS` for faults at random. That these find
-//! what they are for is shown with planted defects: `RAROG_DEFECTS=n` plants those that are found within n seeds.
+//! A run is fully determined by its seed, including task wakeup order. `RAROG_SEED=s` runs one seed. Otherwise
+//! `RAROG_SEEDS` sets the seed count for the scenario with one fault of each kind, and `RAROG_FAULT_SEEDS` for random
+//! faults. Planted defects verify that the simulation detects bugs: `RAROG_DEFECTS=n` plants those that are detected
+//! within n seeds.
 
 mod agent;
 mod broker;
@@ -27,12 +28,12 @@ use defects::Defect;
 use processes::{Run, first_found, play, play_all, seed_of_process};
 use std::thread;
 
-/// Seeds that are played when nobody asks for others.
+/// Default seed counts.
 const SEEDS: u64 = 3;
 const FAULT_SEEDS: u64 = 5;
 const STORE_SEEDS: u64 = 2;
 
-/// Defects that are found within so many seeds are planted when nobody asks for others.
+/// By default, only defects that are detected within this many seeds are planted.
 const QUICK: u64 = 10;
 
 const SCENARIO: &str = "simulation::every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held";
@@ -44,7 +45,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("it is to be a number"))
 }
 
-/// Seeds to play; `name` says how many.
+/// Returns the seeds to run. The environment variable `name` sets their count.
 fn seeds(name: &str, usual: u64) -> Vec<u64> {
     match number("RAROG_SEED") {
         Some(seed) => vec![seed],

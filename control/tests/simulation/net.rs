@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// The seams of a host, of which the disk and the state of its randomness outlive its crashes.
+/// A host's seams. Its disk and RNG state survive crashes.
 #[derive(Clone)]
 pub struct Host {
     pub disk: Arc<MemoryDisk>,

@@ -1,58 +1,57 @@
-//! What a pipeline of a simulation remembers, and what it puts out: it counts numbered messages, and puts out its state behind every
-//! few of them.
+//! The state and outputs of a model pipeline, which counts numbered messages and emits its totals every few messages.
 //!
-//! Messages are numbered from 1 without gaps, so what an undisturbed run has behind each of them is known. Invariant: the bytes of a
-//! state are those of its [`CheckpointContent`] put together.
+//! Messages are numbered consecutively from 1, so the fault-free state after each one is known. Invariant: an encoded
+//! state is the concatenation of its [`CheckpointContent`].
 
 use bytes::Bytes;
 use rarog_control::agent::copies::Segment;
 use rarog_control::agent::engine::CheckpointContent;
 
-/// Messages from one output to the next.
+/// Messages per output.
 pub const WINDOW: u64 = 5;
 
-/// Messages whose numbers are a segment of their own.
+/// Message numbers per segment.
 const PAGE: u64 = 32;
 
-/// Pages that are remembered beside the one that is not full.
+/// Full pages retained in addition to the current one.
 const PAGES: u64 = 3;
 
-/// Numbers behind those of messages: chunk, last, count, sum.
+/// The number of fields encoded after the message numbers: chunk, last, count, sum.
 const FIELDS: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PipelineState {
-    /// The last chunk behind which there was a checkpoint.
+    /// The last checkpointed chunk.
     pub chunk: u64,
     /// The last message.
     pub last: u64,
-    /// How many there were.
+    /// The number of messages processed.
     pub count: u64,
     /// The sum of their numbers.
     pub sum: u64,
-    /// The numbers of the last ones, from the beginning of a page on; none if the pipeline remembers none.
+    /// Recent message numbers, starting at a page boundary. Empty if the pipeline does not retain them.
     recent: Vec<u64>,
 }
 
-/// What a pipeline puts out.
+/// A model pipeline's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// The same whenever the same messages are processed again.
+    /// Stable across replays.
     pub id: u64,
-    /// How many messages there were up to it.
+    /// The number of messages processed so far.
     pub count: u64,
     /// The sum of their numbers.
     pub sum: u64,
 }
 
 impl Output {
-    /// That of an undisturbed run.
+    /// Returns the output with this id in a fault-free run.
     pub fn expected(id: u64) -> Output {
         let count = id * WINDOW;
         Output { id, count, sum: sum_up_to(count) }
     }
 
-    /// Of a pipeline that remembers nothing: each message is one.
+    /// Returns a stateless pipeline's output for a message.
     pub fn of_message(number: u64) -> Output {
         Output { id: number, count: 1, sum: number }
     }
@@ -63,7 +62,7 @@ fn sum_up_to(last: u64) -> u64 {
 }
 
 impl PipelineState {
-    /// Takes a message in. `remembers`: its number, too.
+    /// Processes a message, and retains its number if `remembers` is set.
     pub fn take(&mut self, number: u64, remembers: bool) -> Option<Output> {
         (self.last, self.count, self.sum) = (number, self.count + 1, self.sum + number);
         if remembers {
@@ -76,7 +75,7 @@ impl PipelineState {
         is_end.then_some(Output { id: number / WINDOW, count: self.count, sum: self.sum })
     }
 
-    /// What is wrong with it, compared with that of an undisturbed run.
+    /// Returns an error description if the state cannot occur in a fault-free run.
     pub fn problem(&self) -> Option<String> {
         let is_whole = self.count == self.last && self.sum == sum_up_to(self.last);
         let is_in_order =
@@ -84,7 +83,7 @@ impl PipelineState {
         (!is_whole || !is_in_order).then(|| format!("a state that no undisturbed run has: {self:?}"))
     }
 
-    /// As it is stored. What a committed checkpoint has up to message `stored` is not sent again.
+    /// Encodes the state as a checkpoint, omitting the bytes of segments already committed up to message `stored`.
     pub fn content(&self, stored: u64) -> CheckpointContent {
         let mut pages = self.recent.chunks_exact(PAGE as usize);
         let segment = |page: &[u64]| {
@@ -102,7 +101,7 @@ impl PipelineState {
         segments.into_iter().filter_map(|(_, bytes)| bytes).chain([rest]).collect::<Vec<_>>().concat()
     }
 
-    /// From the bytes of its content.
+    /// Decodes the output of `encode`.
     pub fn decode(state: &[u8]) -> Option<PipelineState> {
         let (numbers, rest) = state.as_chunks::<8>();
         let numbers: Vec<u64> = numbers.iter().map(|number| u64::from_le_bytes(*number)).collect();

@@ -1,13 +1,13 @@
-//! The life of a placement in a simulation: everything that a worker does for a pipeline but for the dataflow.
+//! A simulated placement's lifecycle: everything that a worker does for a pipeline, except the dataflow.
 //!
 //! ```text
 //!   predecessor gone ──> owner? ──> connect ──> owner? ──> messages ──> state, outputs
 //!                          ^──────── cut ─────────────────────┤            │ outputs confirmed
 //!                                                             └── acknowledged <── checkpoint committed
 //! ```
-//! Invariants, as those of the product's engine: a connection is made, and used, only by the owner; a checkpoint is stored when
-//! all outputs of what it covers are confirmed; input is acknowledged when a checkpoint that covers it is committed. A pipeline that
-//! keeps no state acknowledges a message when its output is confirmed.
+//! Invariants, as in the real engine: only the owner opens or uses a connection; a checkpoint is stored once all
+//! outputs that it covers are confirmed; input is acknowledged once a checkpoint that covers it is committed. A
+//! stateless pipeline acknowledges a message when its output is confirmed.
 
 use crate::simulation::broker::{BrokerLink, Delivery};
 use crate::simulation::defects::Defect;
@@ -29,10 +29,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Time that a pipeline takes to start, at the most, ms.
+/// Maximum startup delay of a pipeline.
 const START_MS: u64 = 30;
 
-/// Time after which an ownership check that nobody could answer is repeated.
+/// Delay before retrying an inconclusive ownership check.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Time from the loss of a secondary to the request for a restart.
@@ -41,69 +41,69 @@ const RESTART: Duration = Duration::from_millis(500);
 /// Time from one checkpoint to the next.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Pipelines whose names end so have a state that is stored in segments.
+/// The name suffix of pipelines with segmented state.
 const WITH_SEGMENTS: &str = "large";
 
-/// What a placement is told to do.
+/// A command to a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlacementOrder {
     Stop(StopMode),
-    /// End, and leave the state.
+    /// Stop and hand over the state.
     Release,
 }
 
 pub struct Placement {
     owner: Owner,
     orders: mpsc::UnboundedReceiver<PlacementOrder>,
-    /// How it is to end, once it was told so.
+    /// The stop or release order, once one has been received.
     ending: Option<PlacementOrder>,
     progress: Progress,
 }
 
-/// Who it is, towards the broker and coordinators.
+/// The placement's identity at the broker and the coordinators.
 struct Owner {
     engine: Arc<EngineShared>,
     assignment: Assignment,
     pipeline: PipelineKey,
     epoch: EpochNumber,
-    /// Where its checkpoints go; `None`: it keeps no state.
+    /// The checkpoint storage, or `None` for a stateless pipeline.
     keeper: Option<Arc<dyn CheckpointKeeper>>,
-    /// It had a connection before.
+    /// Whether the placement has been connected before.
     has_begun: bool,
 }
 
-/// What it has taken in and put out.
+/// The placement's input and output progress.
 struct Progress {
     keeps_state: bool,
     remembers: bool,
     state: PipelineState,
-    /// A committed checkpoint covers all up to this message.
+    /// The last message covered by a committed checkpoint.
     stored: u64,
-    /// Messages that came over the present connection and are not acknowledged.
+    /// Unacknowledged messages received on the current connection.
     taken: BTreeSet<u64>,
     /// Outputs by their ids.
     unconfirmed: BTreeMap<u64, Output>,
     checkpoint: CheckpointStage,
-    /// The one behind the last message, once it is committed.
+    /// The committed checkpoint that covers the latest message, if any.
     last: Option<CheckpointId>,
 }
 
 enum CheckpointStage {
-    /// The next one begins then.
+    /// The next checkpoint starts at this time.
     Waits(Instant),
-    /// This is to be stored when all outputs up to it are confirmed.
+    /// This state will be stored once its outputs are confirmed.
     Begun(PipelineState),
-    /// It is being stored.
+    /// The checkpoint is being stored.
     Storing(PipelineState, Pending<'static, CheckpointOutcome>),
 }
 
-/// Why a placement does nothing with its connection any more.
+/// Why a placement stopped using its connection.
 enum WorkEnd {
-    /// The connection is gone.
+    /// The connection was lost.
     Cut,
-    /// All is done that was to be.
+    /// The placement has drained.
     Done,
-    /// It is to end at once.
+    /// The placement must stop immediately.
     Over,
 }
 
@@ -136,7 +136,7 @@ impl Placement {
         Placement { owner, orders, ending: None, progress }
     }
 
-    /// Until it is gone.
+    /// Runs the placement until it stops.
     pub async fn live(mut self) {
         let Owner { engine, pipeline, epoch, .. } = &self.owner;
         let engine = engine.clone();
@@ -189,7 +189,7 @@ impl Placement {
         }
     }
 
-    /// A connection that it may use; `None`: it is to end.
+    /// Connects as the owner. Returns `None` if the placement must stop.
     async fn connect(&mut self) -> Option<BrokerLink> {
         loop {
             tokio::select! {
@@ -232,7 +232,7 @@ impl Placement {
                 delivery = link.next() => match delivery {
                     Delivery::Cut => return WorkEnd::Cut,
                     Delivery::Message(number) if ending.is_none() => progress.take(number, link),
-                    // It comes again to whoever is next.
+                    // The broker redelivers it to the next placement.
                     Delivery::Message(_) => {}
                     Delivery::Confirmed(output) => progress.confirm(output, link),
                 },
@@ -240,7 +240,7 @@ impl Placement {
         }
     }
 
-    /// If its state was asked for, here it is.
+    /// Reports the released state, if a release was ordered.
     fn tell_released(&self) {
         if self.ending != Some(PlacementOrder::Release) {
             return;
@@ -292,7 +292,7 @@ impl Owner {
     }
 }
 
-/// Stores a checkpoint here alone.
+/// Stores a checkpoint on this worker only.
 async fn keep_here(
     copies: CopyStore,
     pipeline: PipelineKey,
@@ -309,7 +309,7 @@ async fn keep_here(
 }
 
 impl CheckpointStage {
-    /// What became of the one that is being stored; `None`: another one is due.
+    /// Waits for the outcome of the checkpoint being stored. Returns `None` when the next one is due.
     async fn next(&mut self) -> Option<CheckpointOutcome> {
         match self {
             CheckpointStage::Waits(until) => {
@@ -327,7 +327,7 @@ impl CheckpointStage {
 }
 
 impl Progress {
-    /// There is another connection: what was unacknowledged comes again, and what was not confirmed is put out again.
+    /// Handles a reconnect: resends unconfirmed outputs and expects unacknowledged messages to be redelivered.
     fn begin_again(&mut self, link: &BrokerLink) {
         self.taken.clear();
         if Defect::ForgetsUnconfirmed.is_planted() {
@@ -367,7 +367,7 @@ impl Progress {
         }
     }
 
-    /// All that was taken up to this message is not to come again.
+    /// Acknowledges all received messages up to and including `until`.
     fn acknowledge(&mut self, until: u64, link: &BrokerLink) {
         let later = self.taken.split_off(&(until + 1));
         for message in std::mem::replace(&mut self.taken, later) {
@@ -388,7 +388,7 @@ impl Progress {
         self.checkpoint = CheckpointStage::Begun(self.state.clone());
     }
 
-    /// Stores the checkpoint whose turn it is. `ends`: another one follows behind the last message.
+    /// Stores the pending checkpoint once its outputs are confirmed. If `ends` is set, also starts a final checkpoint.
     fn store(&mut self, owner: &Owner, ends: bool) {
         if ends && self.keeps_state && self.last.is_none() && matches!(self.checkpoint, CheckpointStage::Waits(_)) {
             self.cut();
@@ -401,12 +401,12 @@ impl Progress {
         }
     }
 
-    /// Is everything finished, now that nothing more is taken?
+    /// Returns whether the placement has drained after intake stopped.
     fn is_done(&self) -> bool {
         self.unconfirmed.is_empty() && (!self.keeps_state || self.last.is_some())
     }
 
-    /// A checkpoint is stored, or is not; false: the placement is to end.
+    /// Handles a checkpoint's outcome. Returns `false` if the placement must stop.
     fn settle(&mut self, outcome: &CheckpointOutcome, epoch: EpochNumber, link: &BrokerLink) -> bool {
         let stage = std::mem::replace(&mut self.checkpoint, CheckpointStage::later());
         let CheckpointStage::Storing(state, _) = stage else { return true };

@@ -1,7 +1,7 @@
-//! Plays seeds, each in a process of its own, as many at a time as there are processors.
+//! Runs each seed in its own process, with at most one process per CPU.
 //!
-//! A process plays one run, because tokio counts its runtimes and what they draw depends on that. The tests run side by side and
-//! share the processors.
+//! Each run needs a fresh process, because tokio's RNG seeds depend on how many runtimes it has created. Concurrent
+//! tests share the CPU limit.
 
 use crate::simulation::chance;
 use crate::simulation::defects::{self, Defect};
@@ -14,19 +14,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 
-/// Tells a process that it is to play this seed.
+/// The environment variable with the child process's seed.
 const PLAY: &str = "RAROG_SIMULATION_PLAY";
 
-/// Tells it where to write its record.
+/// The environment variable with the path of the child's trace file.
 const RECORD: &str = "RAROG_SIMULATION_RECORD";
 
-/// Exit code of a process whose run was judged.
+/// The exit code of a run that found a violation.
 const JUDGED: i32 = 3;
 
-/// Failed seeds after which no more are played.
+/// Number of failed seeds after which the test stops.
 const FAILURES: usize = 10;
 
-/// A run: the name of its test, its seed, and what is planted in it.
+/// A run's test name, seed and planted defect.
 #[derive(Clone, Copy)]
 pub struct Run {
     pub test: &'static str,
@@ -34,29 +34,28 @@ pub struct Run {
     pub defect: Option<Defect>,
 }
 
-/// What became of a run.
 pub enum Played {
-    /// Everything held: its record.
+    /// All invariants held. Contains the trace.
     Held(Vec<String>),
-    /// Something did not: what, and the end of the record.
+    /// An invariant was violated. Contains the violation and the end of the trace.
     Judged(String),
     /// The simulation itself has failed.
     Broken(String),
 }
 
-/// Processes that play at present, of all tests.
+/// The number of running child processes across all tests.
 static PLAYING: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
 
 fn processors() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// The seed that this process is to play, if it is one that plays.
+/// Returns the seed to run, if this is a child process.
 pub fn seed_of_process() -> Option<u64> {
     std::env::var(PLAY).ok().map(|seed| seed.parse().expect("it is a number"))
 }
 
-/// Plays a seed in this process, on a thread that has drawn nothing so far.
+/// Runs a seed in this process, on a new thread that has not used any randomness yet.
 pub fn play(seed: u64, scenario: fn(u64) -> Vec<String>) {
     chance::seed(seed);
     match thread::spawn(move || scenario(seed)).join().map_err(|why| why.downcast::<Judgement>()) {
@@ -73,14 +72,14 @@ pub fn play(seed: u64, scenario: fn(u64) -> Vec<String>) {
 }
 
 impl Run {
-    /// What repeats it.
+    /// Returns the shell command that reproduces this run.
     fn command(self) -> String {
         let Run { test, seed, defect } = self;
         let planted = defect.map(|defect| format!("{}={} ", defects::VARIABLE, defect.name())).unwrap_or_default();
         format!("{planted}RAROG_SEED={seed} cargo test -p rarog-control --test control -- --exact {test}")
     }
 
-    /// Plays it in a process of its own, once a processor is free. `place`: tells it from others of this seed.
+    /// Runs in a child process once a CPU is free. `label` distinguishes runs with the same seed.
     pub fn play(self, place: &str) -> Played {
         let (playing, ended) = &PLAYING;
         let playing_now = playing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -116,7 +115,7 @@ impl Run {
         Played::Held(text.lines().map(str::to_owned).collect())
     }
 
-    /// The record of a run in which everything holds.
+    /// Runs and returns the trace. Panics if the run fails.
     pub fn record(self, place: &str) -> Vec<String> {
         match self.play(place) {
             Played::Held(record) => record,
@@ -125,7 +124,7 @@ impl Run {
     }
 }
 
-/// Plays all of these seeds, and fails with those in which something does not hold.
+/// Runs all seeds and fails with a list of the failures.
 pub fn play_all(test: &'static str, seeds: &[u64]) {
     let next = AtomicUsize::new(0);
     let failures = Mutex::new(Vec::new());
@@ -149,7 +148,7 @@ pub fn play_all(test: &'static str, seeds: &[u64]) {
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
 
-/// The first seed that finds a planted defect, within those that it may take.
+/// Returns the first seed that detects a planted defect, within the defect's seed budget.
 pub fn first_found(test: &'static str, defect: Defect) -> Option<u64> {
     (1..=defect.within()).find(|seed| match (Run { test, seed: *seed, defect: Some(defect) }).play("planted") {
         Played::Held(_) => false,

@@ -1,4 +1,4 @@
-//! What is done to the cluster in a run, and what must hold after each of it.
+//! A fixed sequence of faults, with the conditions that must hold after each.
 
 use crate::simulation::cluster::{Cluster, PATIENCE_MS};
 use crate::simulation::coordinator::{self, PING_DEADLINE};
@@ -8,25 +8,25 @@ use rarog_control::model::state::WorkerStatus;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// What a change may take on its way through consensus and digests, ms.
+/// Time allowed for a change to propagate through consensus and digests.
 const SLACK_MS: u64 = 400;
 
-/// Time in which a coordinator is elected, ms.
+/// Time allowed for a leader election.
 const ELECTION_MS: u64 = 2_000;
 
-/// Time in which a false alarm would have been given, ms.
+/// How long to wait to rule out a spurious failover.
 const QUIET_MS: u64 = 3_000;
 
 /// Time for which all coordinators are down, ms.
 const DARK_MS: u64 = 2_000;
 
-/// Within this time after it was asked for something of a move is on its way, ms.
+/// The window after a migration request during which the migration is in progress.
 const IN_FLIGHT_MS: u64 = 60;
 
 const NODES: [CoordinatorId; 3] = [1, 2, 3];
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 
-/// Time from one message of a pipeline to the next, ms.
+/// Interval between a pipeline's messages.
 const PACE_MS: u64 = 100;
 
 /// Pipelines of the two groups.
@@ -42,7 +42,7 @@ stream S = E
     .to(m, topic: \"out\")
 ";
 
-/// Plays it all; gives the record of what happened.
+/// Runs the scenario and returns the trace.
 pub fn play(seed: u64) -> Vec<String> {
     let mut cluster = Cluster::new(seed, &NODES, &WORKERS, PACE_MS, None);
     let it = &mut cluster;
@@ -64,7 +64,7 @@ pub fn play(seed: u64) -> Vec<String> {
     it.world.record()
 }
 
-/// Two groups, each by way of some coordinator, one of them twice.
+/// Deploys two groups through random coordinators, one of them twice.
 fn deploy(it: &mut Cluster) {
     let connector = json!({"name": "m", "connector_type": "mqtt", "params": {"host": "broker"}});
     it.ask(Method::POST, "/connectors", connector);
@@ -76,7 +76,7 @@ fn deploy(it: &mut Cluster) {
     it.until("everything runs", PATIENCE_MS, |it| it.is_settled(ALL) && it.state().groups.len() == 2);
 }
 
-/// Workers move to the others, and nothing that runs is touched.
+/// Workers reconnect to the other coordinators, and no pipeline moves.
 fn kill_the_leader(it: &mut Cluster) {
     let before = it.epochs();
     let leader = it.leader().expect("there is one");
@@ -87,14 +87,14 @@ fn kill_the_leader(it: &mut Cluster) {
     assert_eq!(it.ready(), WORKERS.len());
 }
 
-/// Its pipelines run elsewhere.
+/// A killed worker's pipelines fail over.
 fn kill_a_worker(it: &mut Cluster) {
     let name = some_worker(it);
     it.crash_worker(name);
     lose(it, name);
 }
 
-/// Both come back, and the worker gets its share.
+/// Restarts the killed coordinator and worker. The worker receives pipelines again.
 fn bring_back(it: &mut Cluster) {
     let is_down = |node: &CoordinatorId| !it.world.coordinators().contains_key(node);
     let down: Vec<CoordinatorId> = NODES.into_iter().filter(is_down).collect();
@@ -109,7 +109,7 @@ fn bring_back(it: &mut Cluster) {
     });
 }
 
-/// A worker that can store nothing takes over what another one ran; what it has stored in part does no harm when it comes back.
+/// A worker with a failing disk takes over another's pipelines. Its partial writes must be harmless after a restart.
 fn fail_a_disk(it: &mut Cluster) {
     let name = some_worker(it);
     let other = WORKERS.into_iter().find(|other| *other != name).expect("there are others");
@@ -123,7 +123,7 @@ fn fail_a_disk(it: &mut Cluster) {
     it.until("both are back", PATIENCE_MS, |it| is_whole(it) && it.placed_on(name) > 0);
 }
 
-/// A worker that no coordinator reaches, and that reaches the broker.
+/// Partitions a worker from the coordinators but not from the broker.
 fn cut_off_a_worker(it: &mut Cluster) {
     let name = some_worker(it);
     it.cut_off(name);
@@ -143,10 +143,11 @@ fn hold_a_worker(it: &mut Cluster) {
     it.until("it is back", PATIENCE_MS, is_whole);
 }
 
-/// A worker with a coordinator that knows nothing of what the others decide, and must not call it the owner of what it has lost.
+/// Partitions a worker together with a coordinator. The stale coordinator must not confirm the worker's ownership of
+/// pipelines that have failed over.
 fn split_off_a_coordinator_with_a_worker(it: &mut Cluster) {
     let place = it.draw.below(WORKERS.len() as u64) as usize;
-    // Its home, as hosts are set up.
+    // Each worker connects first to the coordinator with the same index.
     let node = NODES[place];
     let name = WORKERS[place];
     it.split_off(node, name);
@@ -157,7 +158,7 @@ fn split_off_a_coordinator_with_a_worker(it: &mut Cluster) {
     it.until("they are back", PATIENCE_MS, is_whole);
 }
 
-/// A coordinator that hangs for a while, with workers at it: they move, and nothing that runs is touched.
+/// Suspends a coordinator. Its workers reconnect to others, and no pipeline moves.
 fn hold_a_coordinator(it: &mut Cluster) {
     let before = it.epochs();
     let node = it.some_node();
@@ -169,7 +170,7 @@ fn hold_a_coordinator(it: &mut Cluster) {
     assert_eq!(it.epochs(), before, "no worker was lost, so nothing moves");
 }
 
-/// What runs goes on, and is known when they are back.
+/// Pipelines keep running without coordinators and keep their placements afterwards.
 fn kill_all_coordinators(it: &mut Cluster) {
     let before = it.epochs();
     for node in NODES {
@@ -185,7 +186,7 @@ fn kill_all_coordinators(it: &mut Cluster) {
     assert_eq!(it.epochs(), before, "no worker was lost, so nothing moves");
 }
 
-/// Nothing is left of it, at the broker neither.
+/// Deleting a group also removes its broker sessions.
 fn delete_a_group(it: &mut Cluster) {
     let state = it.state();
     let (id, _) = state.groups.iter().find(|(_, group)| group.spec.name == "beta").expect("it was deployed");
@@ -195,8 +196,8 @@ fn delete_a_group(it: &mut Cluster) {
     assert_eq!(it.world.buried(), BETA, "each of its pipelines had one");
 }
 
-/// A pipeline that keeps state moves while nothing happens, or its target or the leader goes: it runs again, and the world looks
-/// that it goes on with what it had.
+/// Migrates a stateful pipeline, without faults and while the target or the leader fails. The pipeline must resume with
+/// its state.
 fn move_a_state(it: &mut Cluster) {
     let pipeline = json!({"name": "gamma-1", "source": SOURCE.replace(".where(a > 1)", ".limit(9)")});
     it.ask(Method::POST, "/pipeline-groups", json!({"name": "gamma", "pipelines": [pipeline]}));
@@ -233,7 +234,7 @@ fn move_a_state(it: &mut Cluster) {
     it.until("everything runs", PATIENCE_MS, |it| it.is_settled(all));
 }
 
-/// What happens while a pipeline moves.
+/// A fault injected during a migration.
 enum Fault {
     None,
     Target,
@@ -241,7 +242,7 @@ enum Fault {
     Leader,
 }
 
-/// A worker is found gone in time, and all that it ran runs elsewhere.
+/// Asserts that a worker's loss is detected in time and its pipelines fail over.
 fn lose(it: &mut Cluster, name: &str) {
     lose_within(it, name, PING_DEADLINE);
 }

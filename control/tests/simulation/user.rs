@@ -1,4 +1,4 @@
-//! Somebody who asks coordinators for things, over REST.
+//! A simulated client of the coordinators' REST API.
 
 use crate::simulation::coordinator;
 use crate::simulation::net::Host;
@@ -13,23 +13,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A request: at which coordinator, what.
+/// A request and its target coordinator.
 pub struct Wish {
     pub node: CoordinatorId,
     pub method: Method,
     pub path: String,
     pub body: Value,
-    /// May it fail, because of what happens meanwhile?
+    /// Whether concurrent faults are allowed to make the request fail.
     pub may_fail: bool,
 }
 
-/// Requests, in order.
 pub type Wishes = Arc<Mutex<VecDeque<Wish>>>;
 
-/// Time for an answer, s.
 const ANSWER_S: u64 = 10;
 
-/// Asks for ever.
+/// Sends queued requests forever.
 pub async fn run(wishes: Wishes, host: Host, world: Arc<World>) -> turmoil::Result {
     let http = HttpClient::new(host.seams().net);
     loop {

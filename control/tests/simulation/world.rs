@@ -1,5 +1,4 @@
-//! What a simulation knows beside its hosts: the states that coordinators show, the record of all that happened, and what of it must
-//! not have.
+//! Global simulation state: the coordinators' published states, the trace and the invariant violations.
 
 use parking_lot::Mutex;
 use rarog_control::model::ids::{CoordinatorId, EpochNumber, PipelineKey};
@@ -17,45 +16,43 @@ pub struct World {
 #[derive(Default)]
 struct Inner {
     record: Vec<String>,
-    /// By coordinator that runs, its newest state and who leads.
+    /// Each running coordinator's latest state and leader.
     coordinators: BTreeMap<CoordinatorId, (Arc<ClusterState>, Option<CoordinatorId>)>,
-    /// By pipeline, the newest placement that was told that it is the owner.
+    /// Each pipeline's highest epoch that was granted ownership.
     granted: BTreeMap<PipelineKey, EpochNumber>,
-    /// Requests that were answered.
+    /// The number of completed requests.
     answers: usize,
     /// Client ids whose sessions were removed.
     buried: BTreeSet<String>,
-    /// What must not have happened.
     wrongs: Vec<String>,
 }
 
 impl World {
-    /// Notes something that happened now, on some host.
+    /// Adds a host's event to the trace, at the current time.
     pub fn note(&self, what: impl Display) {
         self.note_at(turmoil::sim_elapsed().expect("hosts run in a simulation"), what);
     }
 
-    /// Notes something that was done from outside.
+    /// Adds an action of the test harness to the trace.
     pub fn note_at(&self, at: Duration, what: impl Display) {
         self.inner.lock().record.push(format!("{:>7} ms  {what}", at.as_millis()));
     }
 
-    /// Everything that happened, in order.
+    /// Returns the trace.
     pub fn record(&self) -> Vec<String> {
         self.inner.lock().record.clone()
     }
 
-    /// Something has happened that must not.
+    /// Records an invariant violation.
     pub fn judge(&self, wrong: String) {
         self.inner.lock().wrongs.push(wrong);
     }
 
-    /// What must not have happened.
     pub fn wrongs(&self) -> Vec<String> {
         self.inner.lock().wrongs.clone()
     }
 
-    /// A coordinator shows this.
+    /// Records a coordinator's published state.
     pub fn shows(&self, node: CoordinatorId, state: Arc<ClusterState>, leader: Option<CoordinatorId>) {
         self.inner.lock().coordinators.insert(node, (state, leader));
     }
@@ -65,17 +62,17 @@ impl World {
         self.inner.lock().coordinators.remove(&node);
     }
 
-    /// What the coordinators that run show.
+    /// Returns the state and leader of each running coordinator.
     pub fn coordinators(&self) -> BTreeMap<CoordinatorId, (Arc<ClusterState>, Option<CoordinatorId>)> {
         self.inner.lock().coordinators.clone()
     }
 
-    /// The newest placement of a pipeline that was told so far that it is the owner.
+    /// Returns the pipeline's highest epoch that has been granted ownership.
     pub fn granted(&self, pipeline: &PipelineKey) -> EpochNumber {
         self.inner.lock().granted.get(pipeline).copied().unwrap_or(0)
     }
 
-    /// A placement was told that it is the owner; when it asked, `before` had been told so.
+    /// Records an ownership grant. `before` is the highest epoch that had been granted when the check started.
     pub fn grant(&self, pipeline: &PipelineKey, epoch: EpochNumber, before: EpochNumber) {
         let mut inner = self.inner.lock();
         if epoch < before {
@@ -85,7 +82,7 @@ impl World {
         *newest = epoch.max(*newest);
     }
 
-    /// A request was answered.
+    /// Counts a completed request.
     pub fn answered(&self) {
         self.inner.lock().answers += 1;
     }
@@ -95,7 +92,7 @@ impl World {
         self.inner.lock().answers
     }
 
-    /// A session is removed.
+    /// Records the removal of a session.
     pub fn bury(&self, client: &str) {
         self.inner.lock().buried.insert(client.into());
     }

@@ -16,17 +16,17 @@ use std::str::FromStr;
 
 const MAGIC: &[u8; 8] = b"RAROGCC1";
 
-/// Bytes of a segment at the most.
+/// The maximum size of a segment.
 pub const SEGMENT_BYTES: usize = 4 << 20;
 
 /// The hash of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentId(u64, u64);
 
-/// Bytes of a checkpoint that others may share.
+/// A content-addressed block that several checkpoints may share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// Their hash.
+    /// The hash of `bytes`.
     pub id: SegmentId,
     pub bytes: Bytes,
 }
@@ -36,14 +36,14 @@ pub struct Segment {
 pub struct CheckpointCopy {
     pub pipeline: PipelineKey,
     pub id: CheckpointId,
-    /// What its content begins with.
+    /// The segments that form the start of the content.
     pub segments: Vec<SegmentId>,
     /// The rest of its content.
     pub content: Bytes,
 }
 
 impl SegmentId {
-    /// Of bytes with this [`hash128`].
+    /// Creates an ID from a [`hash128`].
     pub fn of_hash(hash: (u64, u64)) -> SegmentId {
         let (high, low) = hash;
         SegmentId(high, low)
@@ -54,7 +54,7 @@ impl SegmentId {
         (self.0, self.1)
     }
 
-    /// Of these bytes.
+    /// Hashes the bytes of a segment.
     pub fn of(bytes: &[u8]) -> SegmentId {
         SegmentId::of_hash(hash128(bytes))
     }
@@ -90,27 +90,25 @@ impl fmt::Debug for Segment {
 }
 
 impl Segment {
-    /// These bytes.
     pub fn new(bytes: Bytes) -> Segment {
         Segment { id: SegmentId::of(&bytes), bytes }
     }
 }
 
 impl CheckpointCopy {
-    /// As bytes.
     pub fn encode(&self) -> Bytes {
         sealed(MAGIC, self)
     }
 
-    /// From bytes; what is wrong with them, for people.
+    /// Deserializes a copy, or returns a human-readable error.
     pub fn decode(bytes: &[u8]) -> Result<CheckpointCopy, String> {
         opened(MAGIC, bytes)
     }
 }
 
-/// Something with a mark and a checksum before it.
+/// Serializes a value, prefixed with a magic number and a checksum.
 pub(super) fn sealed(magic: &[u8; 8], content: &impl Serialize) -> Bytes {
-    let body = postcard::to_stdvec(content).expect("memory takes everything, and lengths are known");
+    let body = postcard::to_stdvec(content).expect("serializing to memory cannot fail");
     let mut bytes = Vec::with_capacity(magic.len() + 4 + body.len());
     bytes.extend_from_slice(magic);
     bytes.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
@@ -118,7 +116,7 @@ pub(super) fn sealed(magic: &[u8; 8], content: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// What was sealed with this mark; otherwise what is wrong with it, for people.
+/// Verifies the magic number and checksum and deserializes the value, or returns a human-readable error.
 pub(super) fn opened<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Result<T, String> {
     let body = bytes.strip_prefix(magic).ok_or("not a checkpoint of this version")?;
     let (crc, body) = body.split_first_chunk::<4>().ok_or("the checkpoint is truncated")?;

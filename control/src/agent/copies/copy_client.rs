@@ -1,4 +1,4 @@
-//! Who has copies of checkpoints: this worker, another one over HTTP, or an object store.
+//! Access to a holder of checkpoint copies: this worker, another worker over HTTP, or an object store.
 
 use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
 use super::copy_routes::in_path;
@@ -19,27 +19,24 @@ use std::io;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long it may take to bring or get a segment: several go over a link at a time, which may be slow.
+/// The timeout of a segment transfer. Several run concurrently, possibly over a slow link.
 const SEGMENT_PATIENCE: Duration = Duration::from_secs(15);
 
-/// Segments that are read at a time.
 const SEGMENTS_AT_ONCE: usize = 4;
 
-/// How often a segment is asked for whose holder does not answer.
+/// The number of attempts to read a segment from an unreachable holder.
 const ATTEMPTS: usize = 3;
 
-/// How long until it is asked for again.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Why something stored cannot be read.
+/// An error reading a checkpoint or segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadFailure {
-    /// It is damaged, or parts of it are gone.
+    /// The data is corrupt or partly missing.
     Damaged(String),
-    /// Whoever has it does not answer as it should: it may be whole.
+    /// The holder did not respond properly. The data may be intact.
     Unreachable(String),
 }
 
@@ -48,12 +45,12 @@ pub enum CopyHolder {
     /// This worker.
     Here(CopyStore),
     There(HttpClient, PeerWorker),
-    /// All of them together.
+    /// An object store that all workers share.
     Shared(ObjectCopies),
 }
 
 impl CopyHolder {
-    /// Has copies stored.
+    /// Stores copies and returns a verdict for each.
     pub async fn store(&self, copies: Vec<Bytes>) -> Result<Vec<CopyVerdict>, String> {
         match self {
             CopyHolder::Here(store) => store.store(copies).await.map_err(|error| error.to_string()),
@@ -66,7 +63,7 @@ impl CopyHolder {
         }
     }
 
-    /// Has a segment stored, which a checkpoint of this placement is to name.
+    /// Stores a segment that a checkpoint of this placement will reference.
     pub async fn store_segment(
         &self,
         pipeline: &PipelineKey,
@@ -87,7 +84,7 @@ impl CopyHolder {
         }
     }
 
-    /// The checkpoints that it has, newest first. It takes none of placements before `epoch` any more.
+    /// Lists the holder's checkpoints, newest first, and fences placements older than `epoch`.
     pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Result<Vec<CheckpointId>, String> {
         match self {
             CopyHolder::Here(store) => store.find(pipeline.clone(), epoch).await.map_err(|error| error.to_string()),
@@ -102,13 +99,13 @@ impl CopyHolder {
         }
     }
 
-    /// Is it this worker?
+    /// Returns whether the holder is this worker.
     pub fn is_here(&self) -> bool {
         matches!(self, CopyHolder::Here(_))
     }
 
-    /// A checkpoint with all its content; `None`: it is not there. If it goes on from the one that had the `known` segments, it comes
-    /// without them.
+    /// Reads a checkpoint with its segments, or returns `None` if it does not exist. The `known` segments are omitted
+    /// if the checkpoint extends the one that they came from.
     pub async fn read(
         &self,
         pipeline: &PipelineKey,
@@ -128,7 +125,7 @@ impl CopyHolder {
         if (&copy.pipeline, copy.id) != (pipeline, id) {
             return Err(ReadFailure::Damaged("received a different checkpoint than requested".into()));
         }
-        // What is behind the last of them is new, whatever it looks like.
+        // Every segment after the last known one counts as new, even if its hash is known.
         let last = known.last().and_then(|last| copy.segments.iter().position(|id| id == last));
         let segment = |(at, id): (usize, SegmentId)| async move {
             if last.is_some_and(|last| at <= last) && known.contains(&id) {
@@ -153,7 +150,7 @@ impl CopyHolder {
         Ok(Some(CheckpointContent { segments, rest: copy.content }))
     }
 
-    /// A segment of a pipeline; `None`: it is not there.
+    /// Reads and verifies a segment. Returns `None` if it does not exist.
     pub async fn read_segment(&self, pipeline: &PipelineKey, id: SegmentId) -> Result<Option<Bytes>, ReadFailure> {
         let segment = match self {
             CopyHolder::Here(store) => store.read_segment(id).await.map_err(of_disk)?,
@@ -166,7 +163,7 @@ impl CopyHolder {
         }
     }
 
-    /// What another worker has stored.
+    /// Fetches stored data from another worker.
     async fn get(&self, path: &str) -> Result<Option<Bytes>, ReadFailure> {
         let answer = self.call_within(SEGMENT_PATIENCE, Method::GET, path, Bytes::new()).await;
         let answer = answer.map_err(ReadFailure::Unreachable)?;
@@ -192,7 +189,7 @@ impl CopyHolder {
     }
 }
 
-/// What this disk does not give, it does not give the next time, either.
+/// Local disk errors are treated as permanent.
 fn of_disk(error: io::Error) -> ReadFailure {
     ReadFailure::Damaged(error.to_string())
 }
@@ -229,7 +226,7 @@ mod tests {
         store.store(vec![copy.encode()]).await.expect("the disk works");
         for (known, read) in [(vec![], [true; 3]), (vec![a, b], [false, false, true]), (vec![a, b, c], [true; 3])] {
             let found = CopyHolder::Here(store.clone()).read(&pipeline, id, &known).await;
-            let found = found.expect("it can be read").expect("it is there").segments;
+            let found = found.expect("the read succeeds").expect("the entry exists").segments;
             assert_eq!(found.iter().map(|(_, bytes)| bytes.is_some()).collect::<Vec<_>>(), read, "{known:?}");
         }
     }

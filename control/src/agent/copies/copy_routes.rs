@@ -1,12 +1,12 @@
-//! Where other workers bring copies of checkpoints, and find them again.
+//! The HTTP routes through which other workers store and fetch checkpoint copies.
 //!
 //! ```text
-//!   PUT /internal/checkpoints                             several copies at a time: verdicts
-//!   POST /internal/checkpoints/{pipeline}/{epoch}         which there are; older placements are refused from then on
-//!   GET /internal/checkpoints/{pipeline}/{epoch}/{chunk}  one of them
+//!   PUT /internal/checkpoints                             stores a batch of copies and returns verdicts
+//!   POST /internal/checkpoints/{pipeline}/{epoch}         lists copies and fences older placements
+//!   GET /internal/checkpoints/{pipeline}/{epoch}/{chunk}  reads one copy
 //!   PUT, GET /internal/segments/{id}
 //! ```
-//! Bodies are postcard, or the bytes of a copy or segment as they are.
+//! Bodies are postcard, or the raw bytes of a copy or segment.
 
 use super::checkpoint_copy::{SEGMENT_BYTES, Segment, SegmentId};
 use super::copy_store::CopyStore;
@@ -23,10 +23,10 @@ use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// Bytes of copies that are sent at a time, at the most. One copy may be as large as a segment, and a little more.
+/// The maximum size of a batch of copies. One copy may be slightly larger than a segment.
 pub(super) const BATCH_BYTES: usize = 32 << 20;
 
-/// What the routes work with.
+/// The shared state of the routes.
 struct CopyKeeper {
     store: CopyStore,
     api_key: Option<Secret>,
@@ -38,7 +38,7 @@ impl ClusterKeyHolder for Arc<CopyKeeper> {
     }
 }
 
-/// The routes, for servers that show this key.
+/// Returns the routes, which require the cluster key `api_key`.
 pub fn routes(store: CopyStore, api_key: Option<Secret>) -> RouteTable {
     let routes = vec![
         put("/internal/checkpoints", Access::Servers, store_copies),
@@ -50,7 +50,7 @@ pub fn routes(store: CopyStore, api_key: Option<Secret>) -> RouteTable {
     RouteTable::new(routes, Arc::new(CopyKeeper { store, api_key }))
 }
 
-/// A pipeline's key as one segment of a path: its `/` and `#` mean something there.
+/// Encodes a pipeline key as one URL path segment, replacing the reserved `/` and `#`.
 pub(super) fn in_path(pipeline: &PipelineKey) -> String {
     pipeline.to_string().replace('/', "~").replace('#', "$")
 }
@@ -66,7 +66,7 @@ fn failed(error: io::Error) -> ApiError {
 }
 
 fn encoded(answer: &impl serde::Serialize) -> Bytes {
-    postcard::to_stdvec(answer).expect("memory takes everything, and lengths are known").into()
+    postcard::to_stdvec(answer).expect("serializing to memory cannot fail").into()
 }
 
 async fn store_copies(

@@ -1,12 +1,12 @@
-//! The copies that a worker has on its disk: of its own pipelines' checkpoints and of those of others.
+//! The on-disk store of checkpoint copies, for this worker's pipelines and those of other workers.
 //!
 //! ```text
 //!   GROUP-NAME@INCARNATION#REPLICA-EPOCH-CHUNK.checkpoint    a checkpoint, the two newest of each pipeline
-//!   HASH.segment                                             what several checkpoints share
+//!   HASH.segment                                             a block that checkpoints share
 //!   GROUP-NAME@INCARNATION#REPLICA.epoch                     placements before this one are refused
 //! ```
-//! Invariants: what was reported as stored is durable; once somebody has asked for the newest checkpoint on behalf of a placement,
-//! none of an older placement is reported as stored, also if it was being written at that moment.
+//! Invariants: a copy that was reported as stored is durable. Once a placement has looked up the newest checkpoint, no
+//! checkpoint of an older placement is reported as stored, even if its write was already in progress.
 
 use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
 use crate::agent::coordinator_questions::UnneededCopies;
@@ -23,22 +23,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Checkpoints of a pipeline that are kept: the one before stands in if the newest is damaged.
+/// The number of checkpoints kept per pipeline. The previous one is the fallback if the newest is corrupt.
 pub(super) const KEPT: usize = 2;
 
-/// How long a segment waits for the checkpoint that names it.
+/// How long a new segment is kept until a checkpoint references it.
 pub(super) const SEGMENT_WAITS: Duration = Duration::from_secs(600);
 
 const CHECKPOINT: &str = ".checkpoint";
 const SEGMENT: &str = ".segment";
 const EPOCH: &str = ".epoch";
 
-/// What became of a copy that was brought.
+/// The result of storing a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyVerdict {
-    /// It is on the disk.
+    /// The copy is durable.
     Stored,
-    /// A newer placement has asked for the newest checkpoint: this one comes too late.
+    /// The copy was rejected because a newer placement has fenced its epoch.
     Overruled,
     /// These segments are missing. Nothing was stored.
     Lacks(Vec<SegmentId>),
@@ -46,12 +46,12 @@ pub enum CopyVerdict {
     Failed(String),
 }
 
-/// Clones are the same store.
+/// Clones share the same store.
 #[derive(Clone)]
 pub struct CopyStore {
     disk: Arc<dyn Disk>,
     index: Arc<Mutex<CopyIndex>>,
-    /// Whoever writes a segment reads this, so that nobody removes its file, which may have been there before.
+    /// Segment writers hold the read lock, so that garbage collection cannot delete an existing file that they rely on.
     segment_files: Arc<RwLock<()>>,
 }
 
@@ -59,11 +59,11 @@ pub struct CopyStore {
 struct CopyIndex {
     pipelines: BTreeMap<PipelineKey, PipelineCopies>,
     segments: BTreeMap<SegmentId, SegmentUse>,
-    /// Files that nobody needs any more: they go with the next write.
+    /// Obsolete files, which are deleted with the next write.
     garbage: Vec<String>,
-    /// Segments that no checkpoint names any more.
+    /// Segments that no checkpoint references any more.
     unneeded: Vec<SegmentId>,
-    /// Segments that came by themselves, in order, and when: a checkpoint may have named them since.
+    /// Uploaded segments with their arrival times, oldest first. They may have been referenced since.
     arrived: VecDeque<(Instant, SegmentId)>,
 }
 
@@ -74,12 +74,12 @@ struct PipelineCopies {
     checkpoints: BTreeMap<CheckpointId, Vec<SegmentId>>,
 }
 
-/// Who needs a segment.
+/// The reference count and status of a segment.
 struct SegmentUse {
     checkpoints: usize,
-    /// Since when it is there.
+    /// When the segment was stored.
     since: Instant,
-    /// Its file has been found to be damaged.
+    /// Whether its file was found to be corrupt.
     is_damaged: bool,
 }
 
@@ -92,7 +92,7 @@ impl CopyIndex {
         copy.segments.iter().filter(|id| !self.has(id)).copied().collect()
     }
 
-    /// A checkpoint is on the disk. Those that are not needed any more go.
+    /// Indexes a stored checkpoint, and marks obsolete ones for deletion.
     fn add(&mut self, pipeline: &PipelineKey, id: CheckpointId, segments: Vec<SegmentId>) {
         for segment in &segments {
             self.segments.entry(*segment).or_insert_with(SegmentUse::new).checkpoints += 1;
@@ -108,7 +108,7 @@ impl CopyIndex {
         self.release(dropped.into_iter().flatten());
     }
 
-    /// A pipeline is gone.
+    /// Marks all files of a pipeline for deletion.
     fn forget(&mut self, pipeline: &PipelineKey) {
         let Some(copies) = self.pipelines.remove(pipeline) else { return };
         self.garbage.push(format!("{}{EPOCH}", shown(pipeline)));
@@ -116,7 +116,7 @@ impl CopyIndex {
         self.release(copies.checkpoints.into_values().flatten());
     }
 
-    /// Other workers have this checkpoint of a pipeline: it and those before it go. The epoch stays.
+    /// Marks the checkpoints up to `last`, which other workers hold, for deletion. The fencing epoch is kept.
     fn forget_up_to(&mut self, pipeline: &PipelineKey, last: CheckpointId) {
         let Some(copies) = self.pipelines.get_mut(pipeline) else { return };
         let (outdated, kept) = std::mem::take(&mut copies.checkpoints).into_iter().partition(|(id, _)| *id <= last);
@@ -137,12 +137,12 @@ impl CopyIndex {
         }
     }
 
-    /// Files that can go now.
+    /// Takes the files to delete.
     fn take_garbage(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
         std::mem::take(&mut self.garbage).into_iter().map(|name| (name, None)).collect()
     }
 
-    /// A segment is there that no checkpoint names so far.
+    /// Indexes a segment that no checkpoint references yet.
     fn arrive(&mut self, id: SegmentId) {
         let now = Instant::now();
         let of = self.segments.entry(id).or_insert_with(SegmentUse::new);
@@ -150,7 +150,7 @@ impl CopyIndex {
         self.arrived.push_back((now, id));
     }
 
-    /// Files of segments that can go now. One that was stored again stays.
+    /// Takes the segment files to delete, except for those that were stored again.
     fn take_unneeded(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
         let waits = |of: &SegmentUse| of.checkpoints > 0 || of.since.elapsed() < SEGMENT_WAITS;
         while self.arrived.front().is_some_and(|(since, _)| since.elapsed() >= SEGMENT_WAITS) {
@@ -172,7 +172,7 @@ impl SegmentUse {
 }
 
 impl CopyStore {
-    /// What a disk has. A copy that is damaged is said and removed: others have it, too.
+    /// Opens the store on a disk. Corrupt copies are logged and removed, because other workers hold them too.
     pub fn open(disk: Arc<dyn Disk>) -> io::Result<CopyStore> {
         let mut index = CopyIndex::default();
         let names = disk.list()?;
@@ -197,19 +197,19 @@ impl CopyStore {
             let bytes = disk.read(name)?.unwrap_or_default();
             match read_epoch(&bytes) {
                 Some((pipeline, epoch)) => index.pipelines.entry(pipeline).or_default().since = epoch,
-                // Others know it, too.
+                // Other workers store the epoch too.
                 None => tracing::error!("{}/{name} is damaged: skipping it", disk.place()),
             }
         }
         Ok(CopyStore { disk, index: Arc::new(Mutex::new(index)), segment_files: Arc::default() })
     }
 
-    /// One that is gone with the process, for tests.
+    /// Creates an in-memory store, for tests.
     pub fn in_memory() -> CopyStore {
         CopyStore::open(Arc::new(MemoryDisk::new())).expect("an empty disk can be read")
     }
 
-    /// Stores copies; each is durable if it is reported so.
+    /// Stores copies. Those reported as stored are durable.
     pub async fn store(&self, copies: Vec<Bytes>) -> io::Result<Vec<CopyVerdict>> {
         self.aside(move |store| store.store_now(&copies)).await
     }
@@ -220,7 +220,7 @@ impl CopyStore {
         let whole = copies.iter().zip(&read).filter_map(|(bytes, copy)| Some((bytes, copy.clone().ok()?)));
         let (copies, decoded): (Vec<&Bytes>, Vec<CheckpointCopy>) = whole.unzip();
         let mut verdicts = self.store_whole(&copies, decoded)?.into_iter();
-        // One that is damaged holds up no others.
+        // A corrupt copy does not fail the rest of the batch.
         let verdict = |read| match read {
             Ok(_) => verdicts
                 .next()
@@ -238,7 +238,7 @@ impl CopyStore {
         };
         let written = copies.iter().zip(&decoded).zip(&lacks).filter(|(_, lacks)| lacks.is_empty());
         let written = written.map(|((bytes, copy), _)| (file_name(&copy.pipeline, copy.id), Some(bytes.to_vec())));
-        // What comes first is in place first.
+        // Changes apply in order, so write the new files before deleting old ones.
         files.splice(0..0, written);
         self.disk.replace_all(files)?;
         let mut index = self.index.lock();
@@ -246,16 +246,16 @@ impl CopyStore {
             if !lacks.is_empty() {
                 return CopyVerdict::Lacks(lacks);
             }
-            // One may have gone while it was being written. The file is replaced when it comes again.
+            // A segment may have been deleted during the write. A retry replaces the file.
             let gone = index.lacks(&copy);
             if !gone.is_empty() {
                 return CopyVerdict::Lacks(gone);
             }
-            // Asked for while it was being written?
+            // Check whether the epoch was fenced during the write.
             let CheckpointCopy { pipeline, id, segments, .. } = copy;
             let known = index.pipelines.get(&pipeline).filter(|known| known.since > id.epoch);
             if let Some(is_here) = known.map(|known| known.checkpoints.contains_key(&id)) {
-                // One that was here before has come again: whoever has asked may read it.
+                // Keep a resent copy that was already stored, because the newer placement may read it.
                 if !is_here {
                     index.garbage.push(file_name(&pipeline, id));
                 }
@@ -270,7 +270,7 @@ impl CopyStore {
         Ok(verdicts)
     }
 
-    /// Removes segments that nobody needs, or leaves that to the next one who stores something.
+    /// Deletes unreferenced segments, or defers that to the next write if a segment is being stored.
     fn remove_segments(&self) {
         let Some(_alone) = self.segment_files.try_write() else { return };
         let files = self.index.lock().take_unneeded();
@@ -279,7 +279,7 @@ impl CopyStore {
         }
     }
 
-    /// Stores a segment, which a checkpoint is to name soon.
+    /// Stores a segment that a checkpoint will reference soon.
     pub async fn store_segment(&self, segment: Segment) -> io::Result<()> {
         self.aside(move |store| {
             let _writing = store.segment_files.read();
@@ -293,7 +293,7 @@ impl CopyStore {
         .await
     }
 
-    /// The checkpoints of a pipeline, newest first. From now on none of placements before `epoch` is stored.
+    /// Lists the checkpoints of a pipeline, newest first, and fences placements older than `epoch`.
     pub async fn find(&self, pipeline: PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
         self.aside(move |store| store.find_now(&pipeline, epoch)).await
     }
@@ -309,14 +309,14 @@ impl CopyStore {
         Ok(known.checkpoints.keys().rev().copied().collect())
     }
 
-    /// Is a checkpoint here that is so large that it has segments?
+    /// Returns whether the checkpoint is stored here and is large enough to have segments.
     pub fn has_segments(&self, pipeline: &PipelineKey, id: CheckpointId) -> bool {
         let index = self.index.lock();
         let copies = index.pipelines.get(pipeline);
         copies.and_then(|copies| copies.checkpoints.get(&id)).is_some_and(|segments| !segments.is_empty())
     }
 
-    /// Pipelines of which something is here.
+    /// Returns the pipelines that have data in this store.
     pub fn pipelines(&self) -> Vec<PipelineKey> {
         self.index.lock().pipelines.keys().cloned().collect()
     }
@@ -330,7 +330,7 @@ impl CopyStore {
         index.pipelines.iter().filter_map(newest).collect()
     }
 
-    /// Removes what nobody needs any more.
+    /// Deletes obsolete checkpoints.
     pub async fn remove_unneeded(&self, unneeded: UnneededCopies) -> io::Result<()> {
         let UnneededCopies { gone, outdated } = unneeded;
         let forget = move |index: &mut CopyIndex| {
@@ -344,7 +344,7 @@ impl CopyStore {
         self.aside(move |store| store.remove(forget)).await
     }
 
-    /// Pipelines are gone for good: nothing of them is kept.
+    /// Deletes all data of permanently removed pipelines.
     pub fn forget_now(&self, pipelines: &[PipelineKey]) -> io::Result<()> {
         self.remove(|index| {
             for pipeline in pipelines {
@@ -364,7 +364,7 @@ impl CopyStore {
         Ok(())
     }
 
-    /// The newest checkpoint of a pipeline with all its content, for a placement that no other worker may have.
+    /// Reads the newest intact checkpoint with its segments, for a pipeline that only this worker can run.
     pub fn newest_now(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Option<Vec<u8>>> {
         for id in self.find_now(pipeline, epoch)? {
             let bytes = self.disk.read(&file_name(pipeline, id))?.unwrap_or_default();
@@ -378,17 +378,17 @@ impl CopyStore {
         Ok(None)
     }
 
-    /// A checkpoint as it was stored, if it is there.
+    /// Reads an encoded checkpoint, if it exists.
     pub async fn read(&self, pipeline: PipelineKey, id: CheckpointId) -> io::Result<Option<Bytes>> {
         self.aside(move |store| Ok(store.disk.read(&file_name(&pipeline, id))?.map(Bytes::from))).await
     }
 
-    /// A segment, if it is there and whole.
+    /// Reads a segment, if it exists and is intact.
     pub async fn read_segment(&self, id: SegmentId) -> io::Result<Option<Bytes>> {
         self.aside(move |store| Ok(store.segment_now(id)?.map(Bytes::from))).await
     }
 
-    /// The same on this thread. One that is damaged is stored again with the next checkpoint that names it.
+    /// Reads a segment synchronously. A corrupt one is stored again with the next checkpoint that references it.
     fn segment_now(&self, id: SegmentId) -> io::Result<Option<Vec<u8>>> {
         let read = self.disk.read(&format!("{id}{SEGMENT}"))?;
         let is_damaged = read.as_ref().is_some_and(|bytes| SegmentId::of(bytes) != id);
@@ -400,7 +400,7 @@ impl CopyStore {
         Ok(None)
     }
 
-    /// Does something with the disk, leaving the thread to others while that is waited for.
+    /// Runs disk I/O without blocking the async runtime.
     async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&CopyStore) -> io::Result<T> + Send + 'static,
@@ -414,13 +414,13 @@ impl CopyStore {
     }
 }
 
-/// Since which epoch placements of a pipeline are taken, with a checksum: a wrong one would refuse the owner.
+/// Encodes a pipeline's fencing epoch. It has a checksum because a corrupt epoch could lock out the owner.
 fn epoch_file(pipeline: &PipelineKey, epoch: EpochNumber) -> Vec<u8> {
     let crc = crc32fast::hash(format!("{pipeline} {epoch}").as_bytes());
     serde_json::to_vec(&(pipeline, epoch, crc)).expect("keys and numbers are JSON")
 }
 
-/// What such a file says; the first ones had no checksum.
+/// Parses an epoch file, including the old format without a checksum.
 fn read_epoch(bytes: &[u8]) -> Option<(PipelineKey, EpochNumber)> {
     if let Ok(plain) = serde_json::from_slice(bytes) {
         return Some(plain);
@@ -429,7 +429,7 @@ fn read_epoch(bytes: &[u8]) -> Option<(PipelineKey, EpochNumber)> {
     (epoch_file(&pipeline, epoch) == bytes).then_some((pipeline, epoch))
 }
 
-/// A pipeline as part of the name of a file. The id of its group has a fixed length, so no two are alike.
+/// Formats a pipeline key for a file name. The result is unique because group IDs have a fixed length.
 fn shown(pipeline: &PipelineKey) -> String {
     pipeline.to_string().replace('/', "-")
 }
@@ -454,7 +454,7 @@ mod tests {
     }
 
     fn open(disk: &Arc<MemoryDisk>) -> CopyStore {
-        CopyStore::open(disk.clone()).expect("it can be read")
+        CopyStore::open(disk.clone()).expect("the read succeeds")
     }
 
     async fn store(store: &CopyStore, copies: Vec<Bytes>) -> Vec<CopyVerdict> {
@@ -465,7 +465,7 @@ mod tests {
     async fn one_that_is_damaged_holds_up_no_others() {
         let copies = open(&Arc::default());
         let mut damaged = copy(1, 6, &[]).to_vec();
-        *damaged.last_mut().expect("it has a content") ^= 1;
+        *damaged.last_mut().expect("the data is not empty") ^= 1;
         let verdicts = store(&copies, vec![copy(1, 5, &[]), damaged.into(), copy(1, 7, &[])]).await;
         assert!(matches!(&verdicts[..], [CopyVerdict::Stored, CopyVerdict::Failed(_), CopyVerdict::Stored]));
     }
@@ -474,17 +474,17 @@ mod tests {
     async fn a_damaged_epoch_refuses_nobody() {
         let disk = Arc::new(MemoryDisk::new());
         open(&disk).find(key(), 3).await.expect("the disk works");
-        let name = disk.list().expect("memory can be read").pop().expect("it is there");
-        let whole = disk.read(&name).expect("memory can be read").expect("it is there");
+        let name = disk.list().expect("memory can be read").pop().expect("the entry exists");
+        let whole = disk.read(&name).expect("memory can be read").expect("the entry exists");
         for at in 0..whole.len() {
             let mut damaged = whole.clone();
             damaged[at] ^= 4;
-            disk.replace(&name, &damaged).expect("memory takes it");
+            disk.replace(&name, &damaged).expect("in-memory writes cannot fail");
             assert_eq!(store(&open(&disk), vec![copy(2, 1, &[])]).await, [CopyVerdict::Stored], "byte {at}");
         }
-        // Also as it was written before it had a checksum.
+        // The old format without a checksum also fences.
         for known in [whole, serde_json::to_vec(&(key(), 3)).expect("it is JSON")] {
-            disk.replace(&name, &known).expect("memory takes it");
+            disk.replace(&name, &known).expect("in-memory writes cannot fail");
             assert_eq!(store(&open(&disk), vec![copy(2, 1, &[])]).await, [CopyVerdict::Overruled]);
         }
     }
@@ -500,8 +500,8 @@ mod tests {
         for copies in [copies, again] {
             let found = copies.find(key(), 2).await.expect("the disk works");
             assert_eq!(found.iter().map(|id| id.chunk).collect::<Vec<_>>(), [100, 90]);
-            let newest = copies.read(key(), found[0]).await.expect("the disk works").expect("it is there");
-            assert_eq!(CheckpointCopy::decode(&newest).expect("it is whole").content, [100][..]);
+            let newest = copies.read(key(), found[0]).await.expect("the disk works").expect("the entry exists");
+            assert_eq!(CheckpointCopy::decode(&newest).expect("the data is intact").content, [100][..]);
         }
     }
 
@@ -523,7 +523,7 @@ mod tests {
         let copies = open(&Arc::new(MemoryDisk::new()));
         store(&copies, vec![copy(1, 5, &[])]).await;
         let found = copies.find(key(), 3).await.expect("the disk works");
-        // The second write would remove what the first has left behind.
+        // The second write would delete the garbage of the first.
         for chunk in [5, 6] {
             assert_eq!(store(&copies, vec![copy(1, chunk, &[])]).await, [CopyVerdict::Overruled]);
         }
@@ -550,7 +550,7 @@ mod tests {
         let has = |segment: &Segment| copies.read_segment(segment.id);
         assert_eq!(has(&shared).await.expect("the disk works"), Some(shared.bytes.clone()));
         assert_eq!(has(&own).await.expect("the disk works"), None);
-        // One whose checkpoint never comes goes, too.
+        // A segment that is never referenced is deleted too.
         copies.store_segment(own.clone()).await.expect("the disk works");
         tokio::time::advance(SEGMENT_WAITS).await;
         store(&copies, vec![copy(1, 6, &[&shared])]).await;
@@ -611,7 +611,7 @@ mod tests {
             assert_eq!(store(&copies, vec![copy(1, chunk, &[segment])]).await, [CopyVerdict::Stored]);
         }
         disk.replace(&format!("{}{SEGMENT}", second.id), b"secomd").expect("the disk works");
-        let newest = || copies.newest_now(&key(), 1).expect("the disk works").expect("one of them is whole");
+        let newest = || copies.newest_now(&key(), 1).expect("the disk works").expect("one copy is intact");
         assert_eq!(newest(), b"first\x01");
         let next = copy(1, 3, &[&second]);
         assert_eq!(store(&copies, vec![next.clone()]).await, [CopyVerdict::Lacks(vec![second.id])]);

@@ -1,20 +1,19 @@
-//! Checkpoints of pipelines, stored on several workers, so that a pipeline goes on elsewhere when its worker dies.
+//! Replicates checkpoints to several workers, so that a pipeline can resume elsewhere when its worker dies.
 //!
 //! ```text
 //!   engine ── keep ──> CheckpointReplicator ──> CopyStore here ─┐
 //!                        │              └─ HTTP ─> CopyStore there ─┴─ a majority has it
 //!                        └─ Checkpoints ──> coordinator ──> Raft ──> the engine acknowledges its input
 //!
-//!   next placement ──> newest_checkpoint: asks the workers with copies ──> engine
+//!   next placement ──> newest_checkpoint: queries the workers with copies ──> engine
 //! ```
-//! Instead of the disks of workers it may be an object store that takes the checkpoints: it is the one holder of a copy then, and needs no
-//! majority.
+//! An object store can replace the workers' disks. It is then the only holder, and no majority is needed.
 //!
-//! A checkpoint is its content, which may be spread over *segments*: blocks of bytes by their hash, which checkpoints share.
+//! A checkpoint's content may be split into *segments*: content-addressed blocks that checkpoints share.
 //!
-//! Invariants: input is acknowledged only when a majority of the workers that are to store a checkpoint has it on disk; a worker
-//! that was asked for the newest checkpoint of a pipeline takes none of an older placement any more. So whoever asks a majority
-//! finds everything that input was acknowledged for.
+//! Invariants: input is acknowledged only when a majority of a checkpoint's holders have it on disk. A worker that was
+//! queried for a pipeline's newest checkpoint rejects checkpoints of older placements. Querying a majority therefore
+//! finds a checkpoint that covers all acknowledged input.
 
 mod checkpoint_copy;
 mod copy_client;
@@ -34,10 +33,10 @@ pub use objects::ObjectCopies;
 pub use replicator::{CheckpointReplicator, ReplicatorParts};
 pub use restore::{FoundCheckpoint, RestoreSources, newest_checkpoint};
 
-/// Workers that store each checkpoint, the one that runs the pipeline included, if there are as many.
+/// The replication factor, including the worker that runs the pipeline. Smaller clusters keep fewer copies.
 const COPIES: usize = 3;
 
-/// How many of so many are a majority.
+/// Returns the quorum size for `copies` holders.
 fn majority(copies: usize) -> usize {
     copies / 2 + 1
 }

@@ -1,15 +1,15 @@
-//! The object stores that a worker was given for checkpoints. Without any, workers store them on each other's disks.
+//! The object stores configured for checkpoints. Without any, workers store checkpoints on each other's disks.
 
 use super::objects::ObjectCopies;
 use crate::model::ids::{Uuid, WorkerId};
 use std::time::Duration;
 
-/// Clones are the same.
+/// Clones share the same stores.
 #[derive(Clone, Default)]
 pub struct ObjectStores {
-    /// Where checkpoints go; `None`: to the disks of workers.
+    /// The store for new checkpoints. With `None`, they go to the workers' disks.
     pub target: Option<ObjectCopies>,
-    /// Where some may still be that pipelines go on from.
+    /// Previous stores, from which pipelines may still resume.
     pub former: Vec<ObjectCopies>,
     /// The minimum time between two checkpoints of a pipeline.
     pub min_interval: Duration,
@@ -20,12 +20,12 @@ impl ObjectStores {
         self.target.iter().chain(&self.former)
     }
 
-    /// The one that is called so where there are names of workers with copies.
+    /// Returns the store that `name` denotes in a list of copy holders.
     pub fn named(&self, name: &WorkerId) -> Option<&ObjectCopies> {
         self.all().find(|copies| copies.name() == name)
     }
 
-    /// This worker is in that cluster.
+    /// Sets the cluster ID of all stores.
     pub fn join(&self, cluster: Uuid) {
         for copies in self.all() {
             copies.join(cluster);
@@ -33,7 +33,7 @@ impl ObjectStores {
     }
 }
 
-/// Is that the name of an object store? They are called by their URLs.
+/// Returns whether a holder name denotes an object store. Stores are named by their URLs.
 pub fn is_object_store(name: &WorkerId) -> bool {
     name.as_str().contains("://")
 }

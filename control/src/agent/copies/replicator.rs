@@ -1,17 +1,18 @@
-//! Brings checkpoints to this worker's disk and to those of others, or to an object store, and has them committed.
+//! Replicates checkpoints to this and other workers' disks, or to an object store, and commits them.
 //!
 //! ```text
-//!   keep ──> pending ──> a lane to each one that is to store it: one batch under way, the next one gathers
+//!   keep ──> pending ──> one lane per holder: one batch in flight while the next accumulates
 //!               │ a majority has it
-//!               └──> commit: one command for all that are ready ──> whoever waits
+//!               └──> commit: one command for all that are ready ──> waiters
 //! ```
-//! Without coordinators the workers that the last committed checkpoint names are enough: at first all of them, and a majority when that
-//! lasts. Whoever takes the pipeline over asks them, and they refuse what comes later. The commit follows when coordinators are back.
+//! While coordinators are unavailable, it suffices that the holders of the last committed checkpoint store a new one:
+//! all of them at first, and a majority if the outage persists. A successor queries these holders, which fences later
+//! writes. The commit follows when coordinators return.
 //!
-//! When workers come or go, the last checkpoints of pipelines that run here are stored by those that are to have them now.
+//! When workers join or leave, the latest checkpoints of local pipelines are replicated to their new holders.
 //!
-//! Invariants: of a pipeline only the newest checkpoint is under way; whoever waits for an older one is told with it; one task decides
-//! all of this.
+//! Invariants: only a pipeline's newest checkpoint is pending, and the waiters of older ones receive its outcome. A
+//! single task makes all decisions.
 
 use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
 use super::copy_client::CopyHolder;
@@ -37,37 +38,36 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-/// How long until something that failed is tried again.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// How long coordinators are waited for before the workers decide alone.
+/// How long to wait for coordinators before the workers proceed without them.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
 
-/// How long all of them have to have a checkpoint for that, before a majority is enough. If only this part of the cluster is without
-/// coordinators, a successor begins in the other one by then, and may have found a single worker to ask.
+/// How long all holders must store a checkpoint during a coordinator outage, before a majority suffices. In a network
+/// partition, a successor starts on the other side within this time, and may have reached only one holder.
 const MAJORITY_AFTER: Duration = Duration::from_secs(10);
 
-/// How long workers have to be there, or away, before checkpoints follow them.
+/// How long the set of workers must be stable before checkpoints are re-replicated.
 const SETTLED: Duration = Duration::from_secs(5);
 
-/// How often it is looked whether copies here are still needed.
+/// The interval between checks for obsolete copies.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// How often it is looked what is due.
+/// The interval at which deadlines are checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Gives checkpoints to the task. Clones are the same.
+/// A cloneable handle to the replication task.
 #[derive(Clone)]
 pub struct CheckpointReplicator {
     messages: mpsc::UnboundedSender<ReplicatorMessage>,
-    /// The object store that takes them, if there is one.
+    /// The object store for checkpoints, if any.
     store: Option<WorkerId>,
     min_interval: Duration,
 }
 
-/// What the task works with.
+/// The dependencies of the replication task.
 pub struct ReplicatorParts {
-    /// Who stores checkpoints, this worker included.
+    /// The available checkpoint holders, including this worker.
     pub sources: RestoreSources,
     /// Where checkpoints are committed.
     pub questions: CoordinatorQuestions,
@@ -75,9 +75,9 @@ pub struct ReplicatorParts {
 
 enum ReplicatorMessage {
     Keep(PipelineKey, CheckpointId, CheckpointContent, oneshot::Sender<CheckpointOutcome>),
-    /// A pipeline goes on here from this checkpoint.
+    /// A pipeline resumes on this worker from this checkpoint.
     Adopt(PipelineKey, CheckpointSource),
-    /// Somebody wants to know its last committed one.
+    /// Queries a pipeline's last committed checkpoint.
     Committed(PipelineKey, oneshot::Sender<Option<CheckpointSource>>),
 }
 
@@ -91,13 +91,13 @@ impl CheckpointReplicator {
         CheckpointReplicator { messages: sender, store, min_interval }
     }
 
-    /// A pipeline begins here with a checkpoint that others have stored.
+    /// Records that a pipeline starts here from a checkpoint that other workers have stored.
     pub fn adopt(&self, pipeline: &PipelineKey, source: &CheckpointSource) {
-        // The task lives as long as this.
+        // The task outlives this handle.
         _ = self.messages.send(ReplicatorMessage::Adopt(pipeline.clone(), source.clone()));
     }
 
-    /// The last checkpoint of a pipeline that runs here which was committed.
+    /// Returns the last committed checkpoint of a local pipeline.
     pub async fn committed(&self, pipeline: &PipelineKey) -> Option<CheckpointSource> {
         let (asks, answer) = oneshot::channel();
         self.messages.send(ReplicatorMessage::Committed(pipeline.clone(), asks)).ok()?;
@@ -113,7 +113,7 @@ impl CheckpointKeeper for CheckpointReplicator {
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome> {
         let (waiting, told) = oneshot::channel();
-        // If the task is gone, so is the sender.
+        // If the task has exited, the reply sender is dropped, which reports a failure.
         _ = self.messages.send(ReplicatorMessage::Keep(pipeline.clone(), id, content, waiting));
         let ending = || CheckpointOutcome::Failed("the worker is stopping".into());
         Box::pin(async move { told.await.unwrap_or_else(|_| ending()) })
@@ -130,9 +130,9 @@ impl CheckpointKeeper for CheckpointReplicator {
 
 struct PendingCheckpoint {
     checkpoint: Arc<OutgoingCheckpoint>,
-    /// Who is to store it.
+    /// The intended holders.
     copies: Vec<WorkerId>,
-    /// Whom it was sent to, or will be.
+    /// The holders that it was sent to or is queued for.
     sent: BTreeSet<WorkerId>,
     stored: BTreeSet<WorkerId>,
     waiting: Vec<oneshot::Sender<CheckpointOutcome>>,
@@ -161,21 +161,21 @@ struct ReplicatorLoop {
     parts: ReplicatorParts,
     messages: mpsc::UnboundedReceiver<ReplicatorMessage>,
     pending: BTreeMap<PipelineKey, PendingCheckpoint>,
-    /// The last committed checkpoint of a pipeline, and who was to store it.
+    /// The last committed checkpoint of each pipeline, with its intended holders.
     committed: BTreeMap<PipelineKey, CheckpointSource>,
-    /// Who was to store checkpoints that may have been committed since: no answer has come.
+    /// The holder sets of later commits that got no response and may have succeeded.
     unanswered: BTreeMap<PipelineKey, BTreeSet<Vec<WorkerId>>>,
-    /// Who has not stored it so far.
+    /// The holders that have not yet stored the last committed checkpoint.
     lacking: BTreeMap<PipelineKey, BTreeSet<WorkerId>>,
-    /// When it is looked whether other workers are to have them.
+    /// When to check whether checkpoints need re-replication.
     spread_at: Option<Instant>,
     lanes: BTreeMap<LaneKey, StoreLane>,
     work: FuturesUnordered<Pending<'static, ReplicatorStep>>,
     is_committing: bool,
     commit_at: Instant,
-    /// Since when coordinators do not decide.
+    /// The time since which commits have been failing.
     alone_since: Option<Instant>,
-    /// When it is looked for pipelines that are gone.
+    /// The time of the next garbage collection.
     look_at: Instant,
 }
 
@@ -218,23 +218,23 @@ impl ReplicatorLoop {
             }
             self.look_for_gone();
             self.spread();
-            // All that waits goes with the next batches.
+            // Drain the queue, so that the next batches include all waiting checkpoints.
             while let Ok(message) = self.messages.try_recv() {
                 self.take(message);
             }
             self.start_lanes();
             self.commit();
-            // Also while a commit is waited for: the coordinator may be gone without a word.
+            // Also do this while a commit is in flight, because the coordinator may have failed silently.
             self.decide_alone();
         }
     }
 
-    /// Is something due soon that nobody tells of?
+    /// Returns whether any pending work depends on the timer.
     fn has_work(&self) -> bool {
         !self.pending.is_empty() || self.spread_at.is_some() || self.lanes.values().any(StoreLane::is_waiting)
     }
 
-    /// Now and then it is asked which copies here are not needed any more.
+    /// Periodically queries the coordinator for obsolete copies and deletes them.
     fn look_for_gone(&mut self) {
         if self.look_at > Instant::now() {
             return;
@@ -263,7 +263,7 @@ impl ReplicatorLoop {
                 self.committed.insert(pipeline, source);
                 self.spread_at.get_or_insert_with(|| Instant::now() + SETTLED);
             }
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             ReplicatorMessage::Committed(pipeline, asks) => _ = asks.send(self.committed.get(&pipeline).cloned()),
             ReplicatorMessage::Keep(pipeline, id, content, waiting) => {
                 let CheckpointContent { segments, rest } = content;
@@ -283,7 +283,7 @@ impl ReplicatorLoop {
         let before = self.pending.remove(&key);
         if before.as_ref().is_some_and(|before| before.checkpoint.id > checkpoint.id) {
             // It is covered by the newer one.
-            let mut newer = before.into_iter().next().expect("it is there");
+            let mut newer = before.into_iter().next().expect("the entry exists");
             newer.waiting.push(waiting);
             self.pending.insert(key, newer);
             return;
@@ -304,8 +304,8 @@ impl ReplicatorLoop {
         self.send_to(&key, copies);
     }
 
-    /// Who is to store checkpoints of a pipeline: the object store if there is one, otherwise this worker and those others that come first
-    /// in an order that is different for each pipeline and changes little with the workers.
+    /// Selects the holders of a pipeline's checkpoints: the object store if there is one, otherwise this worker and the
+    /// top-ranked peers by rendezvous hashing.
     fn choose(&self, pipeline: &PipelineKey) -> Vec<WorkerId> {
         if let Some(copies) = &self.parts.sources.objects.target {
             return vec![copies.name().clone()];
@@ -318,20 +318,20 @@ impl ReplicatorLoop {
         std::iter::once(self.parts.sources.worker.clone()).chain(others).collect()
     }
 
-    /// Other workers are there, or some are gone.
+    /// Reselects holders after the set of workers has changed.
     fn choose_again(&mut self) {
-        // One that restarts is back soon.
+        // Delay, because a restarting worker returns soon.
         self.spread_at = Some(Instant::now() + SETTLED);
         let keys: Vec<PipelineKey> = self.pending.keys().cloned().collect();
         for key in keys {
             let copies = self.choose(&key);
             self.send_to(&key, copies);
         }
-        // What this worker alone has does not wait: nobody could go on with it.
+        // Replicate immediately if only this worker has a copy, because no other worker could resume from it.
         self.share_where(|source, chosen, _| source.copies.len() < majority(COPIES).min(chosen.len()));
     }
 
-    /// Has the last checkpoints stored by workers that did not have them, once it is clear who stays.
+    /// Replicates the latest checkpoints to holders that lack them, once the set of workers is stable.
     fn spread(&mut self) {
         if self.spread_at.is_none_or(|at| at > Instant::now()) {
             return;
@@ -340,8 +340,8 @@ impl ReplicatorLoop {
         self.share_where(|source, chosen, is_lacking| is_lacking || source.copies != chosen);
     }
 
-    /// Has those of the last checkpoints stored again that need it: by who was to have them, who is to have them now, and whether somebody
-    /// lacks them.
+    /// Re-replicates the latest checkpoints that satisfy `needs_it`. It receives the previous holders, the new holders,
+    /// and whether any holder lacks a copy.
     fn share_where(&mut self, needs_it: impl Fn(&CheckpointSource, &[WorkerId], bool) -> bool) {
         let is_asked = |(key, source): &(&PipelineKey, &CheckpointSource)| {
             !self.pending.contains_key(*key) && needs_it(source, &self.choose(key), self.lacking.contains_key(*key))
@@ -351,14 +351,14 @@ impl ReplicatorLoop {
             let store = self.parts.sources.store.clone();
             self.work.push(Box::pin(async move {
                 let read = store.read(pipeline.clone(), id).await.ok().flatten();
-                // One that is damaged here is not spread.
+                // Do not propagate a corrupt local copy.
                 let read = read.filter(|bytes| CheckpointCopy::decode(bytes).is_ok());
                 ReplicatorStep::Read(pipeline, id, read)
             }));
         }
     }
 
-    /// A checkpoint that is here is to be stored by others, too.
+    /// Replicates a local checkpoint to its other holders.
     fn share(&mut self, pipeline: PipelineKey, id: CheckpointId, encoded: Option<Bytes>) {
         let is_newest = self.committed.get(&pipeline).is_some_and(|committed| committed.id == id);
         let (Some(encoded), true) = (encoded, is_newest && !self.pending.contains_key(&pipeline)) else { return };
@@ -366,7 +366,7 @@ impl ReplicatorLoop {
         self.send(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes }, Vec::new());
     }
 
-    /// These workers are to store what is pending of a pipeline.
+    /// Sets the holders of a pipeline's pending checkpoint, and queues it for them.
     fn send_to(&mut self, key: &PipelineKey, copies: Vec<WorkerId>) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let is_large = !pending.checkpoint.segments.is_empty();
@@ -379,7 +379,7 @@ impl ReplicatorLoop {
         pending.copies = copies;
     }
 
-    /// Who may have what these checkpoints share with earlier ones: this worker first.
+    /// Returns the holders that may have the segments shared with earlier checkpoints, this worker first.
     fn others_with(&self, batch: &[Arc<OutgoingCheckpoint>], target: &WorkerId) -> Vec<CopyHolder> {
         let known = |checkpoint: &Arc<OutgoingCheckpoint>| self.committed.get(&checkpoint.pipeline);
         let workers: BTreeSet<&WorkerId> = batch.iter().filter_map(known).flat_map(|known| &known.copies).collect();
@@ -396,7 +396,7 @@ impl ReplicatorLoop {
             let holder = self.parts.sources.holder(&key.0);
             let Some(lane) = self.lanes.get_mut(&key) else { continue };
             let Some(holder) = holder else {
-                // It is gone. If it comes back, it gets what is pending then.
+                // The worker has left. If it returns, it receives the checkpoints pending at that time.
                 if lane.clear() {
                     self.lanes.remove(&key);
                 }
@@ -462,7 +462,7 @@ impl ReplicatorLoop {
                     self.finish(&checkpoint.pipeline, &CheckpointOutcome::Overruled);
                 }
                 CopyVerdict::Overruled => {}
-                // Also if a majority has it: later ones need these segments, too.
+                // Retry even if a majority has the checkpoint, because later ones need these segments too.
                 CopyVerdict::Lacks(_) if !key.1 => {
                     self.lanes.entry((key.0.clone(), true)).or_default().add_again(checkpoint);
                 }
@@ -476,7 +476,7 @@ impl ReplicatorLoop {
         }
     }
 
-    /// A worker has stored a checkpoint, perhaps after it was committed.
+    /// Records that a worker has stored a checkpoint, possibly after the commit.
     fn note_copy(&mut self, checkpoint: &OutgoingCheckpoint, worker: &WorkerId) {
         let key = &checkpoint.pipeline;
         let is_last = self.committed.get(key).is_some_and(|committed| committed.id == checkpoint.id);
@@ -503,7 +503,7 @@ impl ReplicatorLoop {
         }
     }
 
-    /// Has committed what a majority has.
+    /// Commits the checkpoints that a majority has stored.
     fn commit(&mut self) {
         if self.is_committing || self.commit_at > Instant::now() {
             return;
@@ -545,7 +545,7 @@ impl ReplicatorLoop {
         for (key, source) in checkpoints {
             self.unanswered.remove(&key);
             if overruled.contains(&key) {
-                // A later placement may have begun here meanwhile: that is not meant.
+                // The rejection does not apply to a later placement that may have started here since.
                 let pending = self.pending.get(&key).map(|pending| pending.checkpoint.id);
                 let known = pending.into_iter().chain(self.committed.get(&key).map(|committed| committed.id));
                 if known.into_iter().all(|known| known.epoch <= source.id.epoch) {
@@ -563,7 +563,8 @@ impl ReplicatorLoop {
         }
     }
 
-    /// Coordinators cannot decide: those that wait are told what the workers have that a successor will ask. The commit follows.
+    /// During a coordinator outage, reports checkpoints as committed once the holders that a successor would query have
+    /// them. The actual commit follows later.
     fn decide_alone(&mut self) {
         let Some(alone) = self.alone_since.map(|since| since.elapsed()).filter(|alone| *alone >= ALONE_AFTER) else {
             return;
@@ -592,7 +593,7 @@ impl ReplicatorLoop {
     }
 }
 
-/// Removes from an object store what belongs to pipelines that are gone.
+/// Deletes the objects of removed pipelines from an object store.
 async fn forget_gone(questions: &CoordinatorQuestions, copies: &ObjectCopies) -> io::Result<()> {
     let unneeded = questions.unneeded(copies.pipelines().await?).await;
     copies.forget(&unneeded.gone).await
@@ -628,7 +629,7 @@ mod tests {
         let encoded = Bytes::new();
         let (waiting, _told) = oneshot::channel();
         replicator.add(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes: 0 }, waiting);
-        // All others are gone for a moment, and nobody chooses again before they are back.
+        // All peers disappear briefly, and return before holders are reselected.
         peers.send_replace(Vec::new());
         replicator.start_lanes();
         peers.send_replace(vec![peer("w2"), peer("w3")]);

@@ -1,4 +1,4 @@
-//! Finds the newest checkpoint of a pipeline among those who have copies.
+//! Finds the newest checkpoint of a pipeline among its holders.
 
 use super::copy_client::{CopyHolder, ReadFailure};
 use super::copy_store::CopyStore;
@@ -16,34 +16,33 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a worker may take to say what it has.
+/// The timeout for listing a worker's checkpoints.
 const ASK_LIMIT: Duration = Duration::from_millis(1500);
 
-/// How long until all are asked again.
+/// The delay before all holders are queried again.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// How long a majority is waited for when the checkpoint that is known to count was found.
+/// How long to wait for a majority if the last committed checkpoint has been found.
 const MAJORITY_LIMIT: Duration = Duration::from_secs(3);
 
-/// Where checkpoints are looked for.
+/// The locations that checkpoints can be restored from.
 #[derive(Clone)]
 pub struct RestoreSources {
     /// This worker.
     pub worker: WorkerId,
-    /// Its disk.
+    /// The local copy store.
     pub store: CopyStore,
-    /// What it shares with others.
+    /// The shared object stores.
     pub objects: ObjectStores,
-    /// Asks the others.
+    /// The client for requests to peers.
     pub http: HttpClient,
-    /// The others.
     pub peers: watch::Receiver<Vec<PeerWorker>>,
-    /// Whose turn it is to put the states of several replicas together.
+    /// Limits concurrent redistributions of replica state.
     pub redistributing: Arc<Semaphore>,
 }
 
 impl RestoreSources {
-    /// Who has copies under this name; `None`: it is unknown here.
+    /// Returns the holder with this name, or `None` if it is unknown.
     pub fn holder(&self, name: &WorkerId) -> Option<CopyHolder> {
         if *name == self.worker {
             return Some(CopyHolder::Here(self.store.clone()));
@@ -56,12 +55,12 @@ impl RestoreSources {
         Some(CopyHolder::There(self.http.clone(), peer.clone()))
     }
 
-    /// Who has what a placement here has stored last.
+    /// Returns the holder that has a local placement's latest checkpoint.
     pub fn own_holder(&self) -> WorkerId {
         self.objects.target.as_ref().map_or(&self.worker, |copies| copies.name()).clone()
     }
 
-    /// Is a checkpoint there that a placement here has stored, and so large that it has segments?
+    /// Returns whether this worker has stored the checkpoint and it is large enough to have segments.
     pub fn has_segments(&self, pipeline: &PipelineKey, id: CheckpointId) -> bool {
         match &self.objects.target {
             Some(copies) => copies.has_segments(pipeline, id),
@@ -69,7 +68,7 @@ impl RestoreSources {
         }
     }
 
-    /// Puts the segments of a checkpoint where the next ones are to share them, if that is on this worker.
+    /// Stores a checkpoint's segments locally for later checkpoints to share, unless an object store is used.
     pub async fn keep_segments(&self, content: &CheckpointContent) {
         if self.objects.target.is_none() {
             content.store_segments(&self.store).await;
@@ -77,17 +76,16 @@ impl RestoreSources {
     }
 }
 
-/// A checkpoint that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundCheckpoint {
     pub id: CheckpointId,
     pub content: CheckpointContent,
-    /// What is to be said of it, if it is not the newest one.
+    /// A warning for the user, if this is not the newest checkpoint.
     pub note: Option<String>,
 }
 
-/// The newest checkpoint for a placement; from then on no older placement stores another one. Waits until it can be had, and `waits` is
-/// told why that takes long; `None`: it is not wanted any more. Segments that were `prepared` are left out.
+/// Fetches the newest checkpoint for a placement, and fences older placements. Retries until it succeeds, and reports
+/// the reason for a long delay to `waits`. Returns `None` if cancelled. Omits the segments in `prepared`.
 pub async fn newest_checkpoint(
     sources: &RestoreSources,
     pipeline: &PipelineKey,
@@ -107,17 +105,17 @@ pub async fn newest_checkpoint(
                 found.entry(*id).or_default().push((name, holder));
             }
         }
-        // More than those who can have missed one that a majority has stored.
+        // The responding holders must intersect every write majority.
         let is_sure = answers.len() > known.copies.len() - majority(known.copies.len());
         let has_newest = found.keys().next_back().is_some_and(|newest| *newest >= known.id);
-        // Everybody has said what there is, again and again: the newest one is gone.
+        // If all holders keep responding without the newest checkpoint, it is lost.
         let is_lost = silent.is_empty() && began.elapsed() >= MAJORITY_LIMIT;
         if (has_newest || is_lost) && (is_sure || began.elapsed() >= MAJORITY_LIMIT) {
             match read_newest(pipeline, known.id, &found, prepared).await {
                 Ok(None) => {}
                 Ok(Some(checkpoint)) => {
                     if !is_sure {
-                        // Only those that were stored without a leader can be newer than the one that is known.
+                        // Only checkpoints stored while there was no leader can be newer than the known one.
                         let silent: Vec<&str> = silent.iter().map(|(holder, _)| holder.as_str()).collect();
                         let silent = silent.join(" and ");
                         tracing::warn!(%pipeline, "{silent} did not respond and may have a newer checkpoint");
@@ -137,7 +135,7 @@ pub async fn newest_checkpoint(
     None
 }
 
-/// What a pipeline waits for, and what helps.
+/// Explains what a pipeline is waiting for, with a remedy.
 fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
     let names = |of: Vec<&WorkerId>| of.into_iter().map(WorkerId::as_str).collect::<Vec<_>>().join(" and ");
     match silent {
@@ -155,7 +153,7 @@ fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
     }
 }
 
-/// What each of those with copies has, and those that do not answer, with the reason.
+/// Returns the checkpoints of each responding holder, and the error of each other holder.
 async fn ask_all(
     sources: &RestoreSources,
     pipeline: &PipelineKey,
@@ -173,7 +171,7 @@ async fn ask_all(
         let holder = sources.holder(worker).ok_or_else(|| (worker.clone(), unknown(worker)))?;
         let asking = holder.find(pipeline, epoch);
         let ids = match &holder {
-            // Nobody else has it, and its calls end by themselves.
+            // An object store is the only holder, and has its own timeouts.
             CopyHolder::Shared(_) => asking.await,
             _ => timeout(ASK_LIMIT, asking).await.unwrap_or_else(|_| Err("it is not responding".into())),
         };
@@ -193,11 +191,10 @@ async fn ask_all(
     (answers, silent)
 }
 
-/// Somebody who has copies.
 type NamedHolder<'h> = (&'h WorkerId, &'h CopyHolder);
 
-/// The newest one that can be read. One that is damaged everywhere is passed over; the error says who could not be asked for one that may
-/// be whole.
+/// Reads the newest readable checkpoint, skipping those whose copies are all corrupt. Fails with the holder's name if a
+/// possibly intact copy is unreachable.
 async fn read_newest(
     pipeline: &PipelineKey,
     known: CheckpointId,
@@ -263,13 +260,13 @@ mod tests {
         let found = BTreeMap::from(ids.map(|id| (id, vec![(&name, &holder)])));
         let read = || read_newest(&pipeline, ids[1], &found, None);
         shared.set_condition(StoreCondition::Away, Duration::ZERO);
-        assert_eq!(read().await.expect_err("nobody answers").0, name);
+        assert_eq!(read().await.expect_err("no peer responds").0, name);
         shared.set_condition(StoreCondition::Well, Duration::ZERO);
-        let newest = read().await.expect("it answers").expect("it is there");
+        let newest = read().await.expect("the request succeeds").expect("the entry exists");
         assert_eq!((newest.id, newest.note), (ids[1], None));
         let object = shared.names().into_iter().find(|object| object.ends_with("1-2")).expect("it was stored");
         shared.tamper(&object, Some(Bytes::from_static(b"damaged")));
-        let before = read().await.expect("it answers").expect("it is there");
+        let before = read().await.expect("the request succeeds").expect("the entry exists");
         assert!(before.id == ids[0] && before.note.is_some_and(|note| note.contains("damaged or missing")));
     }
 }

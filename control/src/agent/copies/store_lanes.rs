@@ -1,10 +1,10 @@
-//! Brings checkpoints to those who store them: what waits for each of them, and in which order it goes.
+//! Per-holder send queues (*lanes*) for checkpoints.
 //!
 //! ```text
 //!   waiting ──> the small ones together ──> stored, or it lacks segments ─┐
 //!          └──> one by one, with the segments that are missing there <────┘
 //! ```
-//! Invariant: of a pipeline one checkpoint at a time is brought to a worker in each of the two ways.
+//! Invariant: each of a holder's two lanes has at most one checkpoint per pipeline in flight.
 
 use super::checkpoint_copy::{Segment, SegmentId};
 use super::copy_client::CopyHolder;
@@ -17,36 +17,35 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Checkpoints with segments that are brought to a worker at a time.
+/// The maximum number of checkpoints with segments in flight per holder.
 const LARGE_AT_ONCE: usize = 4;
 
-/// A checkpoint on its way.
+/// A checkpoint to send.
 pub struct OutgoingCheckpoint {
-    /// Of this pipeline.
     pub pipeline: PipelineKey,
     pub id: CheckpointId,
-    /// As it is stored.
+    /// The encoded checkpoint.
     pub encoded: Bytes,
-    /// Those of its segments that are new.
+    /// The new segments.
     pub segments: Vec<Segment>,
-    /// How much there is to send.
+    /// The number of bytes to send.
     pub bytes: u64,
 }
 
-/// What waits for a worker. Checkpoints that come with segments have a lane of their own: they hold up no others.
+/// A send queue for one holder. Checkpoints with segments have a separate lane, so that they do not block small ones.
 pub struct StoreLane {
-    /// Bytes that are sent at once: fewer if that takes too long.
+    /// The batch size limit, which shrinks after a timeout or failure.
     batch_bytes: usize,
     waiting: BTreeMap<PipelineKey, Arc<OutgoingCheckpoint>>,
-    /// Whose turn it is. A newer checkpoint takes the turn of the one before.
+    /// The send order. A newer checkpoint inherits the position of the one that it replaces.
     turns: VecDeque<PipelineKey>,
-    /// Batches that are being stored.
+    /// The number of batches in flight.
     busy: usize,
-    /// The pipelines that they are of.
+    /// The pipelines in those batches.
     under_way: BTreeSet<PipelineKey>,
-    /// When it goes on after something has failed.
+    /// When to retry after a failure.
     pub again_at: Option<Instant>,
-    /// The last thing that went wrong, which is said once.
+    /// The last error, kept so that it is logged only once.
     pub said: Option<String>,
 }
 
@@ -64,11 +63,11 @@ impl Default for StoreLane {
     }
 }
 
-/// The worker, and whether it is the lane for those with segments.
+/// The holder, and whether this is its lane for checkpoints with segments.
 pub type LaneKey = (WorkerId, bool);
 
 impl StoreLane {
-    /// A checkpoint is to be stored.
+    /// Queues a checkpoint.
     pub fn add(&mut self, checkpoint: Arc<OutgoingCheckpoint>) {
         let pipeline = checkpoint.pipeline.clone();
         if self.waiting.insert(pipeline.clone(), checkpoint).is_none() {
@@ -76,31 +75,31 @@ impl StoreLane {
         }
     }
 
-    /// A checkpoint could not be stored: others come first. A newer one may wait already.
+    /// Puts a failed checkpoint at the back of the queue, unless a newer one is queued.
     pub fn add_again(&mut self, checkpoint: Arc<OutgoingCheckpoint>) {
         if self.waiting.get(&checkpoint.pipeline).is_none_or(|waiting| waiting.id < checkpoint.id) {
             self.add(checkpoint);
         }
     }
 
-    /// Is there something to send, now or later?
+    /// Returns whether any checkpoint is queued.
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Is there something to send at this time?
+    /// Returns whether a checkpoint is queued and any retry delay has elapsed.
     pub fn is_due(&self, now: Instant) -> bool {
         self.is_waiting() && self.again_at.is_none_or(|again_at| again_at <= now)
     }
 
-    /// Whoever it leads to is gone. True: nothing is left of it.
+    /// Empties the queue after the holder has left. Returns whether no batch is in flight.
     pub fn clear(&mut self) -> bool {
         self.waiting.clear();
         self.turns.clear();
         self.busy == 0
     }
 
-    /// What is to be sent now: one with segments, or all others that have room.
+    /// Takes the next batch: one checkpoint with segments, or as many small ones as fit.
     pub fn take_batch(&mut self, with_segments: bool) -> Vec<Arc<OutgoingCheckpoint>> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -127,7 +126,7 @@ impl StoreLane {
         batch
     }
 
-    /// A batch has come through, or has not: the next one is larger, or smaller.
+    /// Completes a batch. The size limit doubles on success and drops to half the batch on failure.
     pub fn end(&mut self, batch: &[Arc<OutgoingCheckpoint>], is_through: bool) {
         self.busy -= 1;
         let sent: usize = batch.iter().map(|checkpoint| checkpoint.encoded.len()).sum();
@@ -138,16 +137,16 @@ impl StoreLane {
     }
 }
 
-/// What a worker has done with a batch.
+/// A holder's response to a batch.
 pub struct StoreAnswer {
-    /// For each checkpoint.
+    /// One verdict per checkpoint.
     pub verdicts: Vec<CopyVerdict>,
-    /// Why some of it could not be stored, if so.
+    /// The error, if any checkpoint could not be stored.
     pub trouble: Option<String>,
 }
 
-/// Has checkpoints stored by a worker, and brings it the segments that it lacks if there are `others` to ask for them. One whose segments
-/// cannot be had holds up no others.
+/// Stores a batch at a holder. If `others` is given, also uploads missing segments, fetching them from there if needed.
+/// An unavailable segment fails only its own checkpoint.
 pub async fn store(
     holder: &CopyHolder,
     others: Option<&[CopyHolder]>,
@@ -171,7 +170,7 @@ pub async fn store(
     Ok(StoreAnswer { verdicts, trouble })
 }
 
-/// Has a checkpoint stored by a worker that lacks segments of it.
+/// Uploads the missing segments of a checkpoint, and stores it again.
 async fn complete(
     holder: &CopyHolder,
     others: &[CopyHolder],
@@ -190,10 +189,10 @@ async fn complete(
     holder.store(vec![checkpoint.encoded.clone()]).await?.pop().ok_or_else(|| "its response is empty".into())
 }
 
-/// A segment that an earlier checkpoint had.
+/// Fetches a segment of an earlier checkpoint from any holder.
 async fn find_segment(others: &[CopyHolder], pipeline: &PipelineKey, id: SegmentId) -> Option<Segment> {
     for other in others {
-        // Whoever does not answer is not the only one.
+        // On an error, try the next holder.
         if let Ok(Some(bytes)) = other.read_segment(pipeline, id).await {
             return Some(Segment { id, bytes });
         }
@@ -234,7 +233,7 @@ mod tests {
         for failed in first {
             lane.add_again(failed);
         }
-        // One that is older than what waits changes nothing, a newer one takes its place.
+        // An older checkpoint is ignored, and a newer one replaces the queued one.
         lane.add_again(checkpoint("b", 1));
         lane.add_again(checkpoint("a", 5));
         assert_eq!(chunks(&lane.take_batch(false)), [("c", 1), ("b", 2), ("a", 5)]);

@@ -1,4 +1,4 @@
-//! Coordinators of paper, and the pipes that lead to them.
+//! Fake coordinators and an in-memory network.
 
 use crate::seams::memory::MemoryDisk;
 use crate::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
@@ -20,10 +20,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep};
 use uuid::Uuid;
 
-/// Longer than anything that is waited for takes.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub async fn until(what: &str, is: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is() {
@@ -32,13 +31,12 @@ pub async fn until(what: &str, is: impl Fn() -> bool) {
     }
 }
 
-/// By address, where the far ends of new connections go.
+/// An in-memory network that maps each address to its accept queue.
 #[derive(Default)]
 pub struct Pipes {
     ends: Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>,
 }
 
-/// A coordinator.
 #[derive(Clone)]
 pub struct Paper(Arc<Mutex<Sheet>>);
 
@@ -68,7 +66,7 @@ impl Pipes {
         Seams { net: self.clone(), disk: Arc::new(MemoryDisk::new()), clock: count.clone(), entropy: count }
     }
 
-    /// A coordinator that works.
+    /// Starts a healthy coordinator.
     pub fn coordinator(&self, address: &str) -> Paper {
         let paper = Paper(Arc::default());
         let at_socket = paper.clone();
@@ -84,12 +82,12 @@ impl Pipes {
         paper
     }
 
-    /// One that answers nothing, as long as what is given is kept.
+    /// Accepts connections without responding, until the returned receiver is dropped.
     pub fn hanging(&self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
         self.open(address)
     }
 
-    /// Something that has no WebSocket and takes what is posted; gives the paths.
+    /// Starts a server that accepts POST requests but no WebSockets. Returns the log of request paths.
     pub fn without_websockets(&self, address: &str) -> Arc<Mutex<Vec<String>>> {
         let paths: Arc<Mutex<Vec<String>>> = Arc::default();
         let noted = paths.clone();
@@ -102,7 +100,7 @@ impl Pipes {
         paths
     }
 
-    /// Nobody is there any more.
+    /// Stops listening on an address.
     pub fn remove(&self, address: &str) {
         self.ends.lock().remove(address);
     }
@@ -135,7 +133,7 @@ impl Net for Pipes {
     }
 }
 
-/// Takes connections for a server.
+/// Accepts connections for a server.
 struct Door(mpsc::UnboundedReceiver<DuplexStream>);
 
 impl axum::serve::Listener for Door {
@@ -155,17 +153,17 @@ impl axum::serve::Listener for Door {
 }
 
 impl Paper {
-    /// Live sockets of workers that were let in.
+    /// Returns the number of open sockets that have completed the handshake.
     pub fn sockets(&self) -> usize {
         self.0.lock().open.iter().filter(|socket| !socket.is_closed()).count()
     }
 
-    /// Calls so far.
+    /// Returns the number of hello frames received.
     pub fn opened(&self) -> usize {
         self.0.lock().opened
     }
 
-    /// Says something on all sockets.
+    /// Sends a frame on all sockets.
     pub fn say(&self, frame: ToAgent) {
         self.0.lock().open.retain(|socket| socket.send(Step::Say(frame.clone())).is_ok());
     }
@@ -182,12 +180,12 @@ impl Paper {
         self.0.lock().no_quorum = true;
     }
 
-    /// Says nothing any more, and closes nothing.
+    /// Stops sending frames, but keeps the sockets open.
     pub fn fall_silent(&self) {
         self.0.lock().silent = true;
     }
 
-    /// Answers again from now on.
+    /// Resumes sending frames.
     pub fn speak(&self) {
         self.0.lock().silent = false;
     }
@@ -204,12 +202,12 @@ impl Paper {
         !self.times(is).is_empty()
     }
 
-    /// When frames came.
+    /// Returns the arrival times of matching frames.
     pub fn times(&self, is: impl Fn(&ToCoordinator) -> bool) -> Vec<Instant> {
         self.0.lock().log.iter().filter(|(_, frame)| is(frame)).map(|(at, _)| *at).collect()
     }
 
-    /// Listens while it speaks, as a real one does: a worker that writes may wait for nothing but that.
+    /// Reads and writes concurrently like a real coordinator, so that a worker's write cannot deadlock.
     async fn serve(self, socket: WebSocket) {
         let (sink, stream) = socket.split();
         let (steps, todo) = mpsc::unbounded_channel();
@@ -259,7 +257,7 @@ impl Paper {
             let frame = tokio::select! {
                 biased;
                 Some(answer) = answers.recv() => answer,
-                // Last, as with a real one: many orders must not keep questions waiting.
+                // Lowest priority, as in a real coordinator: a burst of orders must not delay responses.
                 Some(step) = todo.recv() => match step {
                     Step::Say(frame) => frame,
                     Step::Close => return,
@@ -269,7 +267,7 @@ impl Paper {
             if self.0.lock().silent {
                 continue;
             }
-            let text = serde_json::to_string(&frame).expect("it is a frame");
+            let text = serde_json::to_string(&frame).expect("a valid frame");
             if sink.send(Message::text(text)).await.is_err() || matches!(frame, ToAgent::Refused { .. }) {
                 return;
             }
@@ -308,7 +306,7 @@ impl Paper {
     }
 }
 
-/// A clock and a source of numbers that count.
+/// A deterministic, counter-based clock and entropy source.
 #[derive(Default)]
 struct Count(AtomicU64);
 

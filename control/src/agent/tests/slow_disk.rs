@@ -1,4 +1,4 @@
-//! A worker whose disk takes long.
+//! Tests a worker with a slow disk.
 
 use super::paper::{Pipes, until};
 use super::{A, start_on};
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
-/// A disk that writes nothing until it is let go.
+/// A disk whose writes block until it is released.
 struct HeldDisk {
     disk: MemoryDisk,
-    /// Nobody sends: it ends when the other side is dropped.
+    /// Blocks until the sender is dropped. Nothing is ever sent.
     held: Mutex<Receiver<()>>,
     writes: AtomicUsize,
 }
@@ -84,7 +84,10 @@ async fn pings_do_not_wait_for_the_disk_and_what_waits_is_written_at_once() {
     })
     .await;
     until("it writes", || disk.writes.load(Ordering::Relaxed) > 0).await;
-    assert!(agent.placed().iter().all(|placed| placed.phase != Phase::Running), "what runs is on the disk");
+    assert!(
+        agent.placed().iter().all(|placed| placed.phase != Phase::Running),
+        "assignments are persisted before they show as running"
+    );
     drop(hold);
     let runs = || agent.placed().iter().filter(|placed| placed.phase == Phase::Running).count();
     until("all run", || runs() == PIPELINES).await;

@@ -1,6 +1,6 @@
-//! What it costs a worker to take over many pipelines at once: the whole agent with a real disk, and an engine that only keeps books.
+//! Measures the cost of taking over many pipelines at once, with the full agent, a real disk and a fake engine.
 //!
-//! `TMPDIR` says on which disk. The bytes are those of the whole process, so it runs alone.
+//! `TMPDIR` selects the disk. The byte counts cover the whole process, so run this test alone.
 
 use super::paper::{Pipes, until};
 use super::{A, install, start_on};
@@ -25,9 +25,9 @@ fn written() -> u64 {
     line.and_then(|bytes| bytes.parse().ok()).expect("it is a number")
 }
 
-/// Seconds and bytes until all run.
+/// Returns the seconds elapsed and bytes written until all pipelines run.
 async fn take_over(count: u64) -> (f64, u64) {
-    let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("it is an example"));
+    let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("the program compiles"));
     let folder = std::env::temp_dir().join(format!("rarog-takeover-{}-{count}", std::process::id()));
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);

@@ -168,7 +168,7 @@ pub struct WorkerSummary {
     /// The first of its pipelines.
     pub pipelines: Vec<PipelineName>,
     pub activity: Activity,
-    /// Absent if it is not heard, and before 0.3.0.
+    /// Absent if the worker is not reporting, and before 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<WorkerMemory>,
 }

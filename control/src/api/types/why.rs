@@ -1,4 +1,4 @@
-//! Explanations: what has made a result, and what has become of the events of a key.
+//! Explanations: the lineage of a result, and the trace of a key's events.
 
 use indexmap::IndexMap;
 use schemars::JsonSchema;
@@ -95,20 +95,20 @@ impl fmt::Display for OperatorPlace {
     }
 }
 
-/// A node in the tree of what has made a result.
+/// A node in the lineage tree of a result.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RecordOrigin {
     /// 0 for the result.
     pub depth: usize,
-    /// What it is to the record above it: an alias, a table, `window`, `record` or `earlier`.
+    /// Its role in the parent record: an alias, a table, `window`, `record` or `earlier`.
     pub role: String,
     /// Null if its input is no longer retained.
     pub record: Option<TracedRecord>,
-    /// The operator that has made it of the records below.
+    /// The operator that produced it from its child records.
     pub made_by: Option<OperatorPlace>,
 }
 
-/// An event and what has become of it.
+/// An event and its trace through the operators.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventStory {
     pub event: TracedRecord,
@@ -116,7 +116,7 @@ pub struct EventStory {
     pub steps: Vec<StoryStep>,
 }
 
-/// What an operator has done with an event, or with a record made of it.
+/// How an operator handled an event, or a record derived from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoryStep {
     /// Null for an event that could not be decoded.
@@ -125,7 +125,7 @@ pub struct StoryStep {
     pub detail: String,
 }
 
-/// The kind of a step in the story of an event.
+/// The kind of a step in the trace of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
@@ -168,8 +168,8 @@ pub struct StepCount {
     /// Null for an event type.
     pub records_in: Option<u64>,
     pub records_out: u64,
-    /// Whether everything has stopped here.
+    /// Whether all records were dropped here.
     pub is_dead_end: bool,
-    /// The runs of a sequence, and the values that were compared with a text in vain.
+    /// The runs of a sequence, and the values that failed a string comparison.
     pub details: Vec<String>,
 }

@@ -1,6 +1,6 @@
-//! Decides whether a worker that connects may stay, and registers it.
+//! Validates and registers connecting workers.
 //!
-//! Invariant: a worker is let in only if it is registered, as the process that calls, in the state that is given back.
+//! Invariant: a worker is admitted only if the returned state has it registered with the connecting instance.
 
 use super::WorkerGateway;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
@@ -13,21 +13,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time for a registration to be decided, ms.
+/// The timeout for committing a registration.
 const REGISTER_MS: u64 = 2_000;
 
-/// Characters of a worker's name at the most.
+/// The maximum length of a worker name.
 const NAME_LIMIT: usize = 128;
 
-/// Why a worker is not let in.
+/// The reason why a worker is not admitted.
 pub(super) enum AdmissionError {
-    /// It may not come: code and reason.
+    /// A permanent rejection, with code and message.
     Refused(&'static str, String),
-    /// It may come later, or elsewhere.
+    /// The worker may retry later or at another coordinator.
     NotNow(String),
 }
 
-/// Registers a worker; gives a state in which it is.
+/// Registers a worker, and returns a state that contains it.
 pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<ClusterState>, AdmissionError> {
     check(gateway, hello)?;
     let consensus = &gateway.parts.consensus;
@@ -38,7 +38,7 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
         return check_cluster(&state, hello).map(|()| state);
     }
     if hello.welcomed && !was_ahead {
-        // It was registered before: if another one is known now, that is the newer one.
+        // This instance was registered before, so any other registered instance is newer.
         state = consensus.read(patience).await.ok_or_else(no_leader)?;
         check_cluster(&state, hello)?;
         check_instance(&state, hello)?;
@@ -70,8 +70,8 @@ fn no_leader() -> AdmissionError {
     AdmissionError::NotNow("no leader, or no quorum".into())
 }
 
-/// Overtakes the placements that a worker has seen and the state lacks, before the worker is told to remove them.
-/// Returns whether there were any.
+/// Advances the cluster state past placements that only the worker knows, before it is ordered to remove them. Returns
+/// whether there were any.
 async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, AdmissionError> {
     let consensus = &gateway.parts.consensus;
     let patience = Duration::from_millis(REGISTER_MS);
@@ -101,7 +101,7 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
         let is_running = hello.welcomed && newest == *epoch;
         seen.push(SeenPlacement { pipeline: pipeline.clone(), epoch: newest, is_running, checkpoint });
     }
-    // Copies of unknown pipelines say nothing new: they stay on disk for a while after the state has caught up.
+    // Ignore copies of unknown pipelines, which stay on disk for a while after the state has caught up.
     for (pipeline, id) in stored.into_iter().filter(|(pipeline, _)| state.pipeline(pipeline).is_some()) {
         seen.push(SeenPlacement {
             pipeline: pipeline.clone(),
@@ -114,7 +114,7 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
     seen
 }
 
-/// The version that a worker is registered with.
+/// Returns the protocol version to register for a worker.
 fn protocol(hello: &Hello) -> u16 {
     match (hello.stores_checkpoints, hello.rescales) {
         (true, true) if hello.runs_in_parallel => PARALLELISM_PROTOCOL,
@@ -125,7 +125,7 @@ fn protocol(hello: &Hello) -> u16 {
     }
 }
 
-/// Nothing would change by registering it again.
+/// Returns whether registering the worker again would change nothing.
 fn is_registered(worker: &WorkerRecord, hello: &Hello) -> bool {
     matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining)
         && (worker.instance, worker.protocol, worker.capacity) == (hello.instance, protocol(hello), hello.capacity)

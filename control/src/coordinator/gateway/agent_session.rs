@@ -1,7 +1,7 @@
-//! One worker's session over our own protocol, from its first frame to the end of the socket.
+//! One worker's agent protocol session, from the hello frame until the socket closes.
 //!
-//! Invariants: a worker gets no orders before it is registered; orders follow from the replicated state alone; whatever a worker sends,
-//! only its own socket ends; one that was removed keeps its socket only if it was drained.
+//! Invariants: a worker gets no orders before it is registered. Orders derive only from the replicated state. Bad input
+//! from a worker closes only its own socket. A removed worker keeps its socket only if it was drained.
 
 use super::admission::{AdmissionError, admit};
 use super::order_sync::{OrderStep, OrderSync};
@@ -23,19 +23,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Time for the first frame, s.
+/// The timeout for the first frame.
 const HELLO_S: u64 = 5;
 
-/// Time for what is queued to go out when a socket is closed, s.
+/// The timeout for flushing queued frames on close.
 const CLOSE_S: u64 = 2;
 
-/// Silence after which a socket is closed, s. Its worker is known to be silent long before.
+/// The idle time after which a socket is closed. Its worker is reported as silent much earlier.
 const SILENCE_S: u64 = 30;
 
-/// Regular looks per deadline, at least. They tell a silent worker from a pause of this process.
+/// The minimum number of liveness checks per deadline. They distinguish a silent worker from a pause of this process.
 const LOOKS_PER_DEADLINE: u32 = 4;
 
-/// Serves a socket to its end.
+/// Serves a socket until it closes.
 pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, allowance: ReadAllowance) {
     let Some(hello) = first_frame(&mut socket).await else {
         let message = "the first frame must be a hello, and must be small unless the x-api-key header has the key";
@@ -73,7 +73,7 @@ pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, al
             reason = &mut sending => return closed(&worker, &reason),
             reason = session.run(stream, state) => reason,
         };
-        // What was queued goes out before the socket is closed: a refusal says why.
+        // Flush the queue before closing, so that the worker receives the reason for a rejection.
         let _ = timeout(Duration::from_secs(CLOSE_S), sending).await;
         ended
     };
@@ -96,7 +96,7 @@ async fn first_frame(socket: &mut WebSocket) -> Option<Hello> {
     }
 }
 
-/// Closes a socket that is not a session.
+/// Closes a socket whose worker was not admitted.
 async fn end(mut socket: WebSocket, last: Option<ToAgent>) {
     let closing = async {
         if let Some(last) = last {
@@ -104,7 +104,7 @@ async fn end(mut socket: WebSocket, last: Option<ToAgent>) {
         }
         SinkExt::close(&mut socket).await
     };
-    // It is gone either way.
+    // The socket is dropped either way.
     let _ = timeout(Duration::from_secs(1), closing).await;
 }
 
@@ -122,9 +122,9 @@ struct AgentSession<'a> {
     pings: u64,
     details: DetailsPace,
     farewell: Option<String>,
-    /// What it holds, as it said when it called.
+    /// The placements listed in the worker's hello frame.
     held: Vec<HeldPlacement>,
-    /// The other workers, as it was told.
+    /// The peer list that was last sent.
     peers: Option<Vec<PeerWorker>>,
 }
 
@@ -153,11 +153,12 @@ impl<'a> AgentSession<'a> {
         }
     }
 
-    /// Until the socket ends; gives the reason. Frames come first, so that a silence is found only when nothing waits to be read.
+    /// Runs until the socket closes, and returns the reason. Reads have priority, so that a timeout is never detected
+    /// while frames are pending.
     async fn run(mut self, mut stream: SplitStream<WebSocket>, state: Arc<ClusterState>) -> String {
         let mut states = self.gateway.parts.consensus.watch();
         states.mark_changed();
-        // Pings are sent at these looks, too.
+        // The same ticks also trigger pings.
         let config = &self.gateway.config;
         let looks_per_ping = (config.ping_interval * LOOKS_PER_DEADLINE).div_duration_f64(config.deadlines.ping).ceil();
         let period = config.ping_interval.div_f64(looks_per_ping.max(1.0));
@@ -231,7 +232,7 @@ impl<'a> AgentSession<'a> {
         Ok(())
     }
 
-    /// The state has changed.
+    /// Handles a new cluster state.
     fn adopt(&mut self, state: Arc<ClusterState>) -> Result<(), String> {
         if state.version < self.state.version {
             return Ok(());
@@ -247,7 +248,7 @@ impl<'a> AgentSession<'a> {
                 self.answer(refused("superseded", message.clone()))?;
                 return Err(message);
             }
-            // It calls again when its socket ends, and is registered anew. One that was drained would not be.
+            // After the disconnect, the worker reconnects and is registered again. A drained worker would not be.
             None if self.state.drained.get(&self.worker) != Some(&self.instance) => {
                 return Err("the worker was removed while running: it may register again".into());
             }
@@ -263,7 +264,7 @@ impl<'a> AgentSession<'a> {
         self.bury()
     }
 
-    /// Says where copies of checkpoints go, if that has changed.
+    /// Sends the list of peers that can hold checkpoint copies, if it has changed.
     fn tell_peers(&mut self) -> Result<(), String> {
         let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
         if !self.state.workers.get(&self.worker).is_some_and(stores) {
@@ -279,7 +280,7 @@ impl<'a> AgentSession<'a> {
                 stays: worker.status == WorkerStatus::Ready,
             })
             .collect();
-        // The first list of a session is always news: the worker may know another one.
+        // Always send the first list of a session, because the worker's may be stale.
         if self.peers.as_ref() != Some(&peers) {
             self.peers = Some(peers.clone());
             self.answer(ToAgent::Peers { peers })?;
@@ -346,7 +347,7 @@ impl<'a> AgentSession<'a> {
         Err(format!("cannot decode a frame from the worker: {why}"))
     }
 
-    /// Looks at the silence, and pings when it is time.
+    /// Checks for a timeout, and sends a ping if one is due.
     fn look(&mut self, pings: bool) -> Result<(), String> {
         let now = Instant::now();
         self.registration.tick(now);
@@ -362,7 +363,7 @@ impl<'a> AgentSession<'a> {
         Ok(())
     }
 
-    /// The frame for the next step, as the state is now; `None` if the step is overtaken.
+    /// Builds the frame for the next step from the current state. Returns `None` if the step is obsolete.
     fn next_order(&mut self) -> Option<ToAgent> {
         match self.steps.pop_front()? {
             OrderStep::Remove { pipeline, epoch } => Some(ToAgent::Remove { pipeline, epoch }),

@@ -1,11 +1,12 @@
-//! Sockets of heartbeat frames: liveness and lists for workers that do not speak our own protocol.
+//! Heartbeat WebSockets, which provide liveness and listing for workers that do not use the agent protocol.
 //!
 //! ```text
 //!   {"type":"Identify","worker_id","api_key"}          -> {"type":"IdentifyAck","heartbeat_interval_secs"}
 //!   {"type":"Heartbeat","events_processed", …}         -> {"type":"HeartbeatAck"}
 //!   anything else                                      -> {"type":"Error","message"}
 //! ```
-//! Invariants: nothing is ordered here; a frame that cannot be understood is answered and the socket stays; a wrong key ends it.
+//! Invariants: no orders are sent here. An invalid frame gets an error and leaves the socket open; an invalid key
+//! closes it.
 
 use super::WorkerGateway;
 use super::outbox::text;
@@ -22,52 +23,48 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// Bytes of one frame at the most.
+/// The maximum size of a frame.
 pub const FRAME_LIMIT_BYTES: usize = 1 << 20;
 
-/// Time in which a worker that is not known here may turn up in the state, ms.
+/// The timeout of the linearizable read that looks up a locally unknown worker.
 const READ_MS: u64 = 1_000;
 
-/// Time in which the network has to take one frame, s.
+/// The timeout for sending a frame.
 const SEND_S: u64 = 10;
 
-/// Time for a worker to say who it is, s.
+/// The timeout for the `Identify` frame.
 const IDENTIFY_S: u64 = 30;
 
-/// Looks at a silence for each of these parts of the deadline.
+/// The number of liveness checks per deadline.
 const LOOKS_PER_DEADLINE: u32 = 20;
 
-/// What a heartbeat carries, over a socket or REST.
+/// The payload of a WebSocket or REST heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct Heartbeat {
-    /// Records taken in since the process started.
+    /// Records received since the process started.
     #[serde(default)]
     pub events_processed: u64,
-    /// Pipelines that run.
     #[serde(default)]
     pub pipelines_running: u32,
-    /// What they do.
     #[serde(default)]
     pub pipeline_metrics: Vec<PipelineHeartbeat>,
 }
 
-/// What a pipeline does, as workers with heartbeats say it.
+/// The metrics of one pipeline in a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct PipelineHeartbeat {
     pub pipeline_name: String,
-    /// Records taken in.
     #[serde(default)]
     pub events_in: u64,
-    /// Records put out.
     #[serde(default)]
     pub events_out: u64,
-    /// Its connections.
     #[serde(default)]
     pub connector_health: Vec<ConnectorHealth>,
 }
 
 impl Heartbeat {
-    /// What is kept of it. Its pipelines are not ours and have no keys, so they are not.
+    /// Converts to worker metrics. Per-pipeline metrics are dropped, because these pipelines are unmanaged and have no
+    /// keys.
     pub fn metrics(&self) -> WorkerMetrics {
         WorkerMetrics {
             events_processed: self.events_processed,
@@ -77,7 +74,7 @@ impl Heartbeat {
     }
 }
 
-/// From a worker.
+/// A frame from a worker.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type")]
 enum HeartbeatFrame {
@@ -91,7 +88,7 @@ enum HeartbeatFrame {
     Heartbeat(Heartbeat),
 }
 
-/// To a worker.
+/// A frame to a worker.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type")]
 enum HeartbeatAnswer {
@@ -100,23 +97,23 @@ enum HeartbeatAnswer {
     Error { message: String },
 }
 
-/// A worker that has said who it is.
+/// A worker that has identified itself.
 struct IdentifiedWorker {
     worker: WorkerId,
-    /// The process that it named.
+    /// The instance ID that the worker sent, if any.
     named: Option<Uuid>,
-    /// The process that it is taken for.
+    /// The instance ID that its heartbeats are attributed to.
     instance: Uuid,
     registration: SocketRegistration,
 }
 
-/// What is done after a frame.
+/// The response to a frame, and whether the socket stays open.
 enum NextStep {
     Stay(HeartbeatAnswer),
     Leave(HeartbeatAnswer),
 }
 
-/// Serves a socket to its end.
+/// Serves a socket until it closes.
 pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, allowance: ReadAllowance) {
     let mut identified = None;
     let reason = run(&gateway, &mut socket, &allowance, &mut identified).await;
@@ -124,7 +121,7 @@ pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, al
         drop(registration);
         tracing::info!(%worker, "WebSocket disconnected: {worker} ({reason})");
     }
-    // It is gone either way.
+    // The socket is dropped either way.
     let _ = timeout(Duration::from_secs(1), SinkExt::close(&mut socket)).await;
 }
 
@@ -235,7 +232,7 @@ fn open(gateway: &Arc<WorkerGateway>, worker: &WorkerId, instance: Uuid) -> Sock
 
 fn beat(gateway: &Arc<WorkerGateway>, heartbeat: &Heartbeat, identified: &mut Option<IdentifiedWorker>) -> NextStep {
     let Some(known) = identified else { return NextStep::Stay(error("Identify must be sent before Heartbeat")) };
-    // One that names no process is taken for the one that is registered, also when it has registered anew.
+    // A worker that sent no instance ID counts as the registered instance, even after re-registration.
     let registered = gateway.parts.consensus.watch().borrow().workers.get(&known.worker).map(|worker| worker.instance);
     match registered {
         Some(instance) if instance != known.instance && known.named.is_some() => {

@@ -1,12 +1,12 @@
-//! The server side of the sockets that workers hold to this coordinator.
+//! The server side of the workers' WebSocket connections.
 //!
 //! ```text
 //!   worker ── socket ──> admission (registers it) ──> agent_session: pings, orders from the replicated state, answers
-//!                                                         │ heard, silent, ended
+//!                                                         │ live, silent, closed
 //!                                                     SocketRegistry ──> liveness report ──> leader
 //! ```
-//! Whether a worker lives is observed here and decided by the leader. Invariant: a socket counts from before its worker is welcomed
-//! until it ends, so a worker that moves to another coordinator is never without one.
+//! Worker liveness is observed here and decided by the leader. Invariant: a socket is registered from before the
+//! welcome frame until it closes, so a worker that switches coordinators always has one.
 
 mod admission;
 mod agent_session;
@@ -39,52 +39,51 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 
-/// Where workers that send heartbeat frames call.
+/// The path of the heartbeat WebSocket.
 pub const FRAMES_PATH: &str = "/api/v1/cluster/ws";
 
-/// Time without a majority after which a coordinator says so to its workers, ms.
+/// The time without a quorum after which a coordinator notifies its workers.
 pub const QUORUM_MS: u64 = 1_500;
 
-/// Time for which a socket waits until the leader knows of it, ms.
+/// How long a new connection waits to be reported to the leader.
 const FLUSH_MS: u64 = 300;
 
-/// Bytes that a socket may deliver before its worker is let in, if it has shown a key or none is needed: a hello names all placements.
+/// The read limit before admission, if the client sent a valid key or none is required. A hello lists all placements.
 const HELLO_LIMIT_BYTES: usize = 1 << 20;
 
-/// The same if it has shown none so far: earlier versions have the key in their first frame alone.
+/// The read limit if no key was sent yet. Older versions send it only in their first frame.
 const STRANGER_LIMIT_BYTES: usize = 64 << 10;
 
-/// Says whether a key may register workers; without one, whether that is open.
+/// Returns whether a key, or a client without one, may register workers.
 pub type KeyCheck = Arc<dyn Fn(Option<&str>) -> bool + Send + Sync>;
 
-/// What a gateway is to know.
 #[derive(Clone)]
 pub struct GatewayConfig {
     /// This coordinator.
     pub node: CoordinatorId,
     /// Time between pings.
     pub ping_interval: Duration,
-    /// Time between heartbeats of those that send them.
+    /// The interval for workers that send heartbeats.
     pub heartbeat_interval: Duration,
-    /// When silence counts.
+    /// The liveness timeouts.
     pub deadlines: Deadlines,
-    /// Who may register.
+    /// Authorizes registrations.
     pub may_register: KeyCheck,
 }
 
-/// What a gateway works with.
+/// The dependencies of a gateway.
 #[derive(Clone)]
 pub struct GatewayParts {
     pub consensus: Arc<dyn ReplicatedState>,
-    /// Makes orders.
+    /// Builds install orders.
     pub compiler: Arc<ProgramCompiler>,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Draws the number by which this process is told from an earlier one.
+    /// Generates the boot ID, which distinguishes this process from earlier ones.
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// The end of all sockets that workers hold to this coordinator.
+/// Serves all worker connections to this coordinator.
 pub struct WorkerGateway {
     config: GatewayConfig,
     parts: GatewayParts,
@@ -93,13 +92,12 @@ pub struct WorkerGateway {
     began: Instant,
     report_count: AtomicU64,
     health: watch::Sender<Arc<ClusterHealth>>,
-    /// The revision of the sockets that the leader knows of.
+    /// The socket registry revision that the leader has acknowledged.
     known: watch::Sender<u64>,
     is_closing: watch::Sender<bool>,
 }
 
 impl WorkerGateway {
-    /// A gateway without sockets.
     pub fn new(config: GatewayConfig, parts: GatewayParts) -> Arc<WorkerGateway> {
         let boot = parts.entropy.next_u64();
         Arc::new(WorkerGateway {
@@ -117,37 +115,36 @@ impl WorkerGateway {
 
     /// The endpoints for workers' sockets.
     pub fn routes(self: &Arc<WorkerGateway>) -> RouteTable {
-        // Workers show their key when they call, earlier versions in their first frame.
+        // Workers send their key in the upgrade request; older versions send it in the first frame.
         let routes = vec![get(AGENT_PATH, Access::Servers, agent), get(FRAMES_PATH, Access::Servers, frames_socket)];
         RouteTable::new(routes, self.clone())
     }
 
-    /// A heartbeat, or a registration, has come over REST.
+    /// Records a heartbeat or registration received over REST.
     pub fn heartbeat(&self, worker: &WorkerId, metrics: WorkerMetrics) {
         self.sockets.beat(worker, metrics, self.config.deadlines.heartbeat, Instant::now());
     }
 
-    /// Sockets here whose workers are heard.
+    /// Returns the number of sockets with responsive workers.
     pub fn live_sockets(&self) -> usize {
         self.sockets.live()
     }
 
-    /// All workers of the cluster, as the leader last told.
+    /// Returns the health of all workers, as last reported by the leader.
     pub fn health(&self) -> Arc<ClusterHealth> {
         self.health.borrow().clone()
     }
 
-    /// Ends all sockets, and lets nobody in. The leader is told nothing of it: they did not end, this coordinator did.
+    /// Closes all sockets and rejects new ones. The leader is not notified, because the workers have not failed.
     pub fn close(&self) {
         self.is_closing.send_replace(true);
     }
 
-    /// Has it been closed?
     pub fn is_closed(&self) -> bool {
         *self.is_closing.borrow()
     }
 
-    /// What this coordinator sees, for the leader; and the revision that it covers.
+    /// Builds the liveness report for the leader, and returns it with the revision that it covers.
     pub(super) fn report(&self, now: Instant, is_brief: bool) -> (LivenessReport, u64) {
         self.sockets.tick_beats(self.config.deadlines.heartbeat, now);
         let revision = *self.sockets.watch().borrow();
@@ -159,7 +156,7 @@ impl WorkerGateway {
         (LivenessReport { node: self.config.node, boot: self.boot, number, contacts, is_brief }, revision)
     }
 
-    /// The leader has taken a report and answered.
+    /// Handles the leader's response to a report.
     pub(super) fn told(&self, mut health: ClusterHealth, revision: u64) {
         let before = self.health();
         for (id, worker) in &mut health.workers {
@@ -170,13 +167,13 @@ impl WorkerGateway {
         self.known.send_replace(revision);
     }
 
-    /// A sign of everything that opens, closes, falls silent or comes back here.
+    /// Returns a receiver that changes whenever a socket opens, closes, falls silent or recovers.
     pub(super) fn watch_sockets(&self) -> watch::Receiver<u64> {
         self.sockets.watch()
     }
 
-    /// Ticks, the first at once. Those of one period, and of its multiples, fall together: waking a process that rests costs more than
-    /// what it does then.
+    /// Returns an interval whose first tick is immediate. Intervals with the same period or multiples of it are
+    /// aligned, because waking an idle process costs more than the work per tick.
     pub(super) fn ticks(&self, period: Duration) -> Interval {
         let mut ticks = interval_at(self.began, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -186,11 +183,11 @@ impl WorkerGateway {
     /// Waits until this gateway is closed.
     pub(super) async fn closed(&self) {
         let mut closing = self.is_closing.subscribe();
-        // The sender lives as long as the gateway, so this ends only when it is so.
+        // This cannot fail, because the sender lives as long as the gateway.
         let _ = closing.wait_for(|closing| *closing).await;
     }
 
-    /// Looks at the key of whoever wants a socket, and bounds what is read of it until it is let in.
+    /// Checks the key of an upgrade request, and limits reads until the worker is admitted.
     fn meet(&self, headers: &HeaderMap, allowance: &ReadAllowance) -> Result<(), ApiError> {
         let shown = headers.get(KEY_HEADER).map(|key| key.to_str().unwrap_or_default());
         let may_register = (self.config.may_register)(shown);
@@ -201,7 +198,7 @@ impl WorkerGateway {
         Ok(())
     }
 
-    /// Waits, for a short time, until the leader knows of what is here now.
+    /// Waits briefly until the leader has acknowledged the current connections.
     async fn flush(&self) {
         let revision = *self.sockets.watch().borrow();
         let mut known = self.known.subscribe();

@@ -1,4 +1,4 @@
-//! Works out the orders for a worker: the difference between what the replicated state places there and what it holds.
+//! Computes a worker's orders from the difference between its desired and its current placements.
 //!
 //! Pure. Invariant: a worker that has followed all orders holds exactly the placements that the state has for its process.
 
@@ -10,59 +10,55 @@ use crate::model::state::{
 use crate::wire::{HeldPlacement, PROTOCOL};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time after which the removal of a session is asked for again, of the next worker, ms.
+/// The time after which a session removal is retried on the next worker.
 pub const BURY_AGAIN_MS: u64 = 5_000;
 
-/// Something to be told.
+/// An order to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderStep {
-    /// Run the present placement of this pipeline.
+    /// Run the current placement of this pipeline.
     Install(PipelineKey),
-    /// Let go of it.
+    /// Stop and remove the pipeline.
     Remove {
         pipeline: PipelineKey,
-        /// The placement that it holds.
+        /// The epoch that the worker holds.
         epoch: EpochNumber,
     },
     /// Hand its state over.
-    Release {
-        pipeline: PipelineKey,
-        /// The migration that asks for it.
-        migration: Uuid,
-    },
+    Release { pipeline: PipelineKey, migration: Uuid },
 }
 
-/// What a worker's process holds, or was told.
+/// The placements that a worker instance holds or has been sent.
 #[derive(Clone, Debug, Default)]
 pub struct OrderSync {
     told: BTreeMap<PipelineKey, SentPlacement>,
-    /// By session, the last attempt at which its removal was asked for.
+    /// For each session, the last attempt in which its removal was requested.
     buried: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SentPlacement {
     epoch: EpochNumber,
-    /// The migration for which it was told to hand its state over.
+    /// The migration for which a release was sent.
     release: Option<Uuid>,
 }
 
-/// What the state wants of the worker for one pipeline.
+/// The desired state of one pipeline on the worker.
 enum WantedPlacement {
     Run(EpochNumber),
     Release(EpochNumber, Uuid),
-    /// It has let go of it and keeps the state until another placement takes records.
+    /// The worker has released the pipeline, and keeps its state until another placement runs.
     Rest,
 }
 
 impl OrderSync {
-    /// A worker holds this as its socket opens.
+    /// Starts from the placements that the worker holds on connecting.
     pub fn new(held: &[HeldPlacement]) -> OrderSync {
         let told = held.iter().map(|held| (held.pipeline.clone(), SentPlacement { epoch: held.epoch, release: None }));
         OrderSync { told: told.collect(), buried: BTreeMap::new() }
     }
 
-    /// What it is to be told now; taken for told.
+    /// Returns the orders to send now, and marks them as sent.
     pub fn steps(&mut self, state: &ClusterState, worker: &WorkerId, instance: Uuid) -> Vec<OrderStep> {
         let wanted_placements = wanted_placements(state, worker, instance);
         let mut steps = Vec::new();
@@ -99,7 +95,8 @@ impl OrderSync {
         steps
     }
 
-    /// Sessions whose removal this worker is to be asked for now; taken for asked. Each live worker in turn gets each of them.
+    /// Returns the session removals to send to this worker now, and marks them as sent. Each one rotates among the live
+    /// workers.
     pub fn due_cleanups(
         &mut self,
         state: &ClusterState,
@@ -131,7 +128,7 @@ impl OrderSync {
     }
 }
 
-/// The client ids of pipelines that do not take records now: nobody can tell whether they would come for a session.
+/// Returns the client IDs of pipelines that are not running, and so may yet claim a session.
 fn restless(state: &ClusterState) -> BTreeSet<&str> {
     if state.tombstones.values().all(|it| it.moved.is_empty()) {
         return BTreeSet::new();

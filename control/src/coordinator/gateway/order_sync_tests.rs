@@ -1,4 +1,4 @@
-//! Differences between a state and what a worker holds.
+//! Tests for deriving orders from the cluster state.
 
 use super::*;
 use crate::model::spec::{ConnectorSpec, GroupSpec};
@@ -49,12 +49,12 @@ fn state(pipelines: &[(&str, &str, EpochNumber)]) -> ClusterState {
 }
 
 fn pipeline<'a>(state: &'a mut ClusterState, name: &str) -> &'a mut PipelineState {
-    let group = Arc::make_mut(state.groups.get_mut(&Uuid::from_u128(9)).expect("it was made"));
-    group.pipelines.get_mut(&key(name)).expect("it was made")
+    let group = Arc::make_mut(state.groups.get_mut(&Uuid::from_u128(9)).expect("created above"));
+    group.pipelines.get_mut(&key(name)).expect("created above")
 }
 
 fn placement<'a>(state: &'a mut ClusterState, name: &str) -> &'a mut Placement {
-    pipeline(state, name).placement.as_mut().expect("it was made")
+    pipeline(state, name).placement.as_mut().expect("created above")
 }
 
 fn migrate(state: &mut ClusterState, name: &str, status: MigrationStatus) -> Uuid {
@@ -133,7 +133,7 @@ fn one_that_handed_its_state_over_rests_until_it_runs_elsewhere() {
     assert_eq!(steps(&mut sync, &state), [OrderStep::Remove { pipeline: key("a"), epoch: 1 }]);
 }
 
-/// With these live workers and sessions to remove.
+/// Adds live workers and session tombstones to the state.
 fn bury(state: &mut ClusterState, workers: &[&str], sessions: &[&str], moved: &[&str]) {
     for name in workers {
         let worker = WorkerRecord {
@@ -181,7 +181,7 @@ fn a_session_at_a_former_broker_is_removed_when_its_pipeline_runs_at_the_new_one
 fn sessions_to_be_removed_go_round_among_the_live_workers() {
     let mut state = ClusterState::default();
     bury(&mut state, &["u", "v", "w"], &["c1", "c2", "c3", "c4"], &[]);
-    state.workers.get_mut(&id("u")).expect("it was made").status = WorkerStatus::Unhealthy;
+    state.workers.get_mut(&id("u")).expect("created above").status = WorkerStatus::Unhealthy;
     let mut syncs = ["u", "v", "w"].map(|name| (id(name), OrderSync::default()));
     let mut asked = |now_ms| {
         let [_, v, w] = syncs

@@ -1,7 +1,7 @@
-//! What waits to be sent to a worker.
+//! The send queues of a worker connection.
 //!
-//! Two bounded queues. Invariant: nothing here grows without limit: answers to a worker that does not read them end its socket,
-//! orders are made only when there is room for them.
+//! Invariant: both queues are bounded. A full response queue closes the socket, and an order is built only when its
+//! queue has capacity.
 
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::SinkExt;
@@ -11,30 +11,30 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, OwnedPermit, Receiver, Sender};
 use tokio::time::timeout;
 
-/// Answers and pings that may wait.
+/// The capacity of the queue for responses and pings.
 const ANSWERS_LIMIT: usize = 1024;
 
-/// Orders that may wait.
+/// The capacity of the order queue.
 const ORDERS_LIMIT: usize = 16;
 
-/// Time in which the network has to take one frame, s.
+/// The timeout for sending a frame.
 const FRAME_S: u64 = 30;
 
-/// The end that is filled.
+/// The producer side.
 #[derive(Debug)]
 pub(super) struct Outbox {
     answers: Sender<Message>,
     orders: Sender<Message>,
 }
 
-/// The end that is sent.
+/// The consumer side, which writes to the socket.
 #[derive(Debug)]
 pub(super) struct OutboxReader {
     answers: Receiver<Message>,
     orders: Receiver<Message>,
 }
 
-/// A worker does not read what it is sent.
+/// The worker is not reading its responses.
 #[derive(Debug)]
 pub(super) struct OutboxFull;
 
@@ -45,12 +45,12 @@ pub(super) fn outbox() -> (Outbox, OutboxReader) {
 }
 
 impl Outbox {
-    /// Queues an answer.
+    /// Queues a response.
     pub(super) fn answer<T: Serialize>(&self, frame: &T) -> Result<(), OutboxFull> {
         self.answers.try_send(text(frame)).map_err(|_| OutboxFull)
     }
 
-    /// Waits for room for an order; `None`: nothing is sent any more.
+    /// Reserves a slot for an order. Returns `None` if the consumer has stopped.
     pub(super) fn room(&self) -> impl Future<Output = Option<OwnedPermit<Message>>> + use<> {
         let orders = self.orders.clone();
         async move { orders.reserve_owned().await.ok() }
@@ -58,7 +58,7 @@ impl Outbox {
 }
 
 impl OutboxReader {
-    /// Sends until an error or the end of the filling end, and says which.
+    /// Sends frames until an error occurs or the producer is dropped, and returns the reason.
     pub(super) async fn send(mut self, mut sink: SplitSink<WebSocket, Message>) -> String {
         loop {
             let next = tokio::select! {
@@ -80,7 +80,7 @@ impl OutboxReader {
     }
 }
 
-/// A frame as it is sent.
+/// Serializes a frame.
 pub(super) fn text<T: Serialize>(frame: &T) -> Message {
     Message::text(serde_json::to_string(frame).expect("frames hold nothing that cannot be written as JSON"))
 }

@@ -1,7 +1,7 @@
 //! The workers that are in contact with this coordinator: one entry for each socket, and for each worker that sends heartbeats over REST.
 //!
-//! Invariants: of one process of a worker at most one socket of a kind is here, the newest; everything that opens, closes, falls silent or
-//! comes back gets a higher revision.
+//! Invariants: only the newest socket of each kind is kept per worker instance. The revision increases whenever a
+//! socket opens, closes, falls silent or recovers.
 
 use crate::coordinator::liveness_report::{ContactKind, WorkerContact};
 use crate::coordinator::session_liveness::SessionLiveness;
@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Lines of REST heartbeats at the most; more are not recorded.
+/// The maximum number of workers whose REST heartbeats are tracked.
 const BEATS_LIMIT: usize = 10_000;
 
 /// Number of a socket within this process.
 pub type SocketId = u64;
 
-/// All workers that are in contact with this coordinator, and since when each was heard.
+/// The workers in contact with this coordinator, and when each was last seen.
 #[derive(Debug)]
 pub struct SocketRegistry {
     inner: Mutex<RegistryEntries>,
@@ -44,7 +44,7 @@ struct SocketEntry {
     replaced: Arc<Notify>,
 }
 
-/// A socket's entry; it is gone when this is dropped.
+/// A guard that removes a socket's entry when dropped.
 #[derive(Debug)]
 pub struct SocketRegistration {
     sockets: Arc<SocketRegistry>,
@@ -59,7 +59,7 @@ impl Default for SocketRegistry {
 }
 
 impl SocketRegistry {
-    /// A worker is here. An older socket of the same process is told that it was replaced.
+    /// Registers a socket, and notifies any older socket of the same instance that it was replaced.
     pub fn open(
         self: &Arc<SocketRegistry>,
         worker: WorkerId,
@@ -94,7 +94,7 @@ impl SocketRegistry {
         SocketRegistration { sockets: self.clone(), id, replaced }
     }
 
-    /// A heartbeat has come over REST.
+    /// Records a REST heartbeat.
     pub fn beat(&self, worker: &WorkerId, metrics: WorkerMetrics, deadline: Duration, now: Instant) {
         let mut inner = self.inner.lock();
         let has_room = inner.beats.len() < BEATS_LIMIT;
@@ -115,7 +115,7 @@ impl SocketRegistry {
         }
     }
 
-    /// Looks after the lines of heartbeats: those that were silent for long are forgotten.
+    /// Updates the liveness of REST workers, and evicts those that have long been silent.
     pub fn tick_beats(&self, deadline: Duration, now: Instant) {
         let mut inner = self.inner.lock();
         let mut changed = false;
@@ -129,7 +129,7 @@ impl SocketRegistry {
         }
     }
 
-    /// Everybody who is here.
+    /// Returns all workers in contact with this coordinator.
     pub fn contacts(&self, now: Instant) -> Vec<WorkerContact> {
         let inner = self.inner.lock();
         let sockets = inner.sockets.values().map(|entry| WorkerContact {
@@ -151,12 +151,12 @@ impl SocketRegistry {
         sockets.chain(beats).collect()
     }
 
-    /// Sockets whose workers are heard.
+    /// Returns the number of sockets with responsive workers.
     pub fn live(&self) -> usize {
         self.inner.lock().sockets.values().filter(|entry| !entry.liveness.is_silent()).count()
     }
 
-    /// The present revision, and a sign of every change.
+    /// Subscribes to the revision.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.revision.subscribe()
     }
@@ -167,14 +167,13 @@ impl SocketRegistry {
 }
 
 impl SocketRegistration {
-    /// Something was heard of the worker.
+    /// Records that a frame was received.
     pub fn heard(&self, now: Instant) {
         if self.with(|entry| entry.liveness.heard(now)) {
             self.sockets.changed();
         }
     }
 
-    /// What the worker does.
     pub fn does(&self, mut metrics: WorkerMetrics) {
         self.with(|entry| {
             metrics.complete(Some(&entry.metrics));
@@ -183,7 +182,7 @@ impl SocketRegistration {
         });
     }
 
-    /// Looks after it; see [`SessionLiveness::tick`].
+    /// Checks for a timeout; see [`SessionLiveness::tick`].
     pub fn tick(&self, now: Instant) {
         if self.with(|entry| entry.liveness.tick(now)) {
             self.sockets.changed();
@@ -195,13 +194,13 @@ impl SocketRegistration {
         self.sockets.inner.lock().sockets.get(&self.id)?.liveness.expiry()
     }
 
-    /// For how long nothing was heard.
+    /// Returns the time since the last frame.
     pub fn age(&self, now: Instant) -> Duration {
         let inner = self.sockets.inner.lock();
         inner.sockets.get(&self.id).map_or(Duration::ZERO, |entry| entry.liveness.age(now))
     }
 
-    /// Waits until a newer socket of the same process is here.
+    /// Waits until a newer socket of the same instance replaces this one.
     pub async fn replaced(&self) {
         self.replaced.notified().await;
     }

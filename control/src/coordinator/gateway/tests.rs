@@ -1,4 +1,4 @@
-//! Sockets of workers against a real server on loopback.
+//! Tests worker connections against a real server on loopback.
 
 use super::*;
 use crate::api::server::serve;
@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A coordinator that leads, and what tests look at.
+/// A test fixture with a leading coordinator.
 struct GatewayBench {
     gateway: Arc<WorkerGateway>,
     consensus: Arc<ConsensusOfOne>,
@@ -70,12 +70,12 @@ impl GatewayBench {
         self.connect_with(path, None).await.expect("it upgrades")
     }
 
-    /// With a key among the headers; `Err`: the status with which no socket is made.
+    /// Connects with an optional key header. Returns the HTTP status if the upgrade is refused.
     async fn connect_with(&self, path: &str, key: Option<&str>) -> Result<SocketClient, u16> {
         let stream = TcpStream::connect(&self.address).await.expect("it listens");
         let mut request = format!("ws://{}{path}", self.address).into_client_request().expect("it is a URL");
         if let Some(key) = key {
-            request.headers_mut().insert(KEY_HEADER, key.parse().expect("it is a value"));
+            request.headers_mut().insert(KEY_HEADER, key.parse().expect("a valid header value"));
         }
         match tokio_tungstenite::client_async(request, stream).await {
             Ok((socket, _)) => Ok(SocketClient(socket)),
@@ -90,11 +90,11 @@ impl GatewayBench {
         client
     }
 
-    /// Waits until it is so.
+    /// Waits until a condition holds.
     async fn until(&self, what: &str, is_so: impl Fn(&GatewayBench) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         while !is_so(self) {
-            assert!(Instant::now() < deadline, "in vain: {what}");
+            assert!(Instant::now() < deadline, "timed out: {what}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -105,14 +105,14 @@ struct SocketClient(WebSocketStream<TcpStream>);
 
 impl SocketClient {
     async fn send<T: serde::Serialize>(&mut self, frame: &T) {
-        let text = serde_json::to_string(frame).expect("it is a frame");
-        self.0.send(Message::text(text)).await.expect("the socket takes it");
+        let text = serde_json::to_string(frame).expect("a valid frame");
+        self.0.send(Message::text(text)).await.expect("the send succeeds");
     }
 
-    /// The next text; `None`: the socket has ended.
+    /// Returns the next text frame, or `None` if the socket has closed.
     async fn text(&mut self) -> Option<String> {
         loop {
-            match timeout(PATIENCE, self.0.next()).await.expect("something comes") {
+            match timeout(PATIENCE, self.0.next()).await.expect("a message arrives") {
                 Some(Ok(Message::Text(text))) => return Some(text.to_string()),
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return None,
                 Some(Ok(_)) => {}
@@ -120,10 +120,10 @@ impl SocketClient {
         }
     }
 
-    /// The next frame that is no ping and does not tell of other workers.
+    /// Returns the next frame other than a ping or peer list.
     async fn frame(&mut self) -> Option<ToAgent> {
         loop {
-            match serde_json::from_str(&self.text().await?).expect("it is a frame") {
+            match serde_json::from_str(&self.text().await?).expect("a valid frame") {
                 ToAgent::Ping { .. } | ToAgent::Peers { .. } => {}
                 frame => return Some(frame),
             }
@@ -134,7 +134,7 @@ impl SocketClient {
         Some(serde_json::from_str(&self.text().await?).expect("it is JSON"))
     }
 
-    /// The code with which it is refused; the socket is closed after it.
+    /// Returns the rejection code, and asserts that the socket then closes.
     async fn refusal(mut self) -> String {
         let frame = self.frame().await;
         let Some(ToAgent::Refused { code, .. }) = frame else { panic!("{frame:?} is no refusal") };
@@ -196,9 +196,9 @@ async fn a_worker_that_leaves_is_told_when_nobody_can_take_what_it_runs() {
     client.welcome().await;
     client.send(&ToCoordinator::Leaving).await;
     let leave = Change::Leave { worker: WorkerId::new("w"), instance: Uuid::from_u128(1) };
-    bench.until("it is written down", |bench| bench.consensus.submitted().contains(&leave)).await;
+    bench.until("the leave is submitted", |bench| bench.consensus.submitted().contains(&leave)).await;
     loop {
-        match client.frame().await.expect("it is told") {
+        match client.frame().await.expect("a frame arrives") {
             ToAgent::Alone => return,
             ToAgent::Install(_) => {}
             other => panic!("{other:?}"),
@@ -238,28 +238,28 @@ async fn a_key_is_looked_at_before_a_frame_and_strangers_may_send_little() {
     let bench = GatewayBench::new().await;
     let many = vec![held(3).remove(0); 2000];
     let large = Hello { held: many, cluster: Some(CLUSTER), ..hello(1) };
-    let size = serde_json::to_string(&large).expect("it is a frame").len();
+    let size = serde_json::to_string(&large).expect("a valid frame").len();
     assert!(size > STRANGER_LIMIT_BYTES && size < HELLO_LIMIT_BYTES, "{size}");
     for path in [AGENT_PATH, FRAMES_PATH] {
         assert_eq!(bench.connect_with(path, Some("wrong")).await.err(), Some(401), "{path}");
         assert_eq!(bench.connect_with(path, Some("")).await.err(), Some(401), "{path}");
         let mut stranger = bench.connect(path).await;
         let text = Message::text(" ".repeat(STRANGER_LIMIT_BYTES + 1));
-        // It may be cut off before it has sent all.
+        // The server may disconnect before the send completes.
         _ = stranger.0.send(text).await;
         assert!(!matches!(stranger.text().await, Some(text) if !text.contains("refused")), "{path}");
     }
-    let large = Message::text(serde_json::to_string(&ToCoordinator::Hello(large)).expect("it is a frame"));
+    let large = Message::text(serde_json::to_string(&ToCoordinator::Hello(large)).expect("a valid frame"));
     let mut stranger = bench.connect(AGENT_PATH).await;
     _ = stranger.0.send(large.clone()).await;
     let answer = stranger.frame().await;
     assert!(!matches!(answer, Some(ToAgent::Welcome { .. })), "the key in it comes too late: {answer:?}");
     let mut known = bench.connect_with(AGENT_PATH, Some("k")).await.expect("it upgrades");
-    known.0.send(large).await.expect("the socket takes it");
+    known.0.send(large).await.expect("the send succeeds");
     known.welcome().await;
     let mut earlier = bench.call(Hello { held: held(3), ..hello(1) }).await;
     earlier.welcome().await;
-    // Once it is in, it may send more than strangers.
+    // The read limit is lifted after admission.
     let reason = "x".repeat(2 * HELLO_LIMIT_BYTES);
     let report = HeldPlacement { phase: Phase::Degraded { reason }, ..held(3).remove(0) };
     earlier.send(&ToCoordinator::Report(report)).await;
@@ -295,7 +295,7 @@ async fn a_worker_that_is_removed_while_it_runs_registers_anew() {
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
     let removal = Change::Deregister { worker: WorkerId::new("w") };
-    bench.consensus.submit(removal, PATIENCE).await.expect("it is decided");
+    bench.consensus.submit(removal, PATIENCE).await.expect("the change is committed");
     let ended = async { while client.frame().await.is_some() {} };
     timeout(PATIENCE, ended).await.expect("its socket is closed");
     let mut client = bench.call(Hello { held: held(3), welcomed: true, ..hello(1) }).await;
@@ -313,10 +313,12 @@ async fn a_worker_that_was_drained_to_the_end_keeps_its_socket() {
     bench.consensus.change(|state| {
         state.workers.get_mut(&worker).expect("it is registered").status = WorkerStatus::Draining;
     });
-    bench.consensus.submit(Change::Deregister { worker }, PATIENCE).await.expect("it is decided");
+    bench.consensus.submit(Change::Deregister { worker }, PATIENCE).await.expect("the change is committed");
     for number in 1..=3 {
         client.send(&ToCoordinator::Ping { number }).await;
-        while !matches!(client.frame().await.expect("it stays"), ToAgent::Pong { number: of, .. } if of == number) {}
+        while !matches!(client.frame().await.expect("the connection stays open"), ToAgent::Pong { number: of, .. } if of == number)
+        {
+        }
     }
 }
 
@@ -352,10 +354,10 @@ async fn what_cannot_be_understood_ends_its_socket_alone() {
     for garbage in ["", "{", "[1]", "{\"type\":\"nonsense\"}", "\u{0}\u{fffd}"] {
         let mut client = bench.call(Hello { worker: WorkerId::new("v"), ..hello(5) }).await;
         client.welcome().await;
-        client.0.send(Message::text(garbage)).await.expect("the socket takes it");
+        client.0.send(Message::text(garbage)).await.expect("the send succeeds");
         assert_eq!(client.refusal().await, "invalid");
         let mut first = bench.connect(AGENT_PATH).await;
-        first.0.send(Message::text(garbage)).await.expect("the socket takes it");
+        first.0.send(Message::text(garbage)).await.expect("the send succeeds");
         assert_eq!(first.refusal().await, "invalid");
     }
     bench.until("one is left", |bench| bench.gateway.sockets.contacts(Instant::now()).len() == 1).await;
@@ -431,7 +433,7 @@ async fn heartbeat_frames_are_answered_as_ever() {
     let mut client = bench.connect(FRAMES_PATH).await;
     client.send(&json!({"type": "Heartbeat", "events_processed": 1, "pipelines_running": 0})).await;
     assert_eq!(client.json().await.expect("an answer")["type"], "Error", "Identify comes first");
-    client.0.send(Message::text("?")).await.expect("the socket takes it");
+    client.0.send(Message::text("?")).await.expect("the send succeeds");
     assert_eq!(client.json().await.expect("an answer")["type"], "Error");
     let identify = json!({"type": "Identify", "worker_id": "old", "api_key": "k"});
     client.send(&identify).await;
@@ -444,7 +446,7 @@ async fn heartbeat_frames_are_answered_as_ever() {
         protocol: 0,
         capacity: CAPACITY,
     };
-    bench.consensus.submit(registration, PATIENCE).await.expect("it is decided");
+    bench.consensus.submit(registration, PATIENCE).await.expect("the change is committed");
     client.send(&identify).await;
     assert_eq!(client.json().await, Some(json!({"type": "IdentifyAck", "heartbeat_interval_secs": 1})));
     let beat = json!({"type": "Heartbeat", "events_processed": 7, "pipelines_running": 2, "pipeline_metrics": []});
@@ -470,5 +472,5 @@ async fn a_hub_that_closes_lets_everybody_go() {
     bench.gateway.close();
     while client.frame().await.is_some() {}
     bench.until("nobody is left", |bench| bench.gateway.live_sockets() == 0).await;
-    assert!(bench.gateway.health().workers.contains_key(&WorkerId::new("w")), "the leader is told nothing of it");
+    assert!(bench.gateway.health().workers.contains_key(&WorkerId::new("w")), "the leader is not notified");
 }

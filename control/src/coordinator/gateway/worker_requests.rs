@@ -1,7 +1,7 @@
-//! What a worker asks and reports, on its way to consensus and back.
+//! Forwards a worker's requests and reports to consensus, and returns the responses.
 //!
-//! Invariants: reports of one pipeline are decided in the order in which they came, and of those that wait only the newest is kept; the
-//! question whether a worker still owns a pipeline is answered by a linearizable read that began after it came; what waits is bounded.
+//! Invariants: the reports of one pipeline are committed in arrival order, and only the newest queued one is kept. An
+//! ownership check uses a linearizable read that started after the request arrived. All queues are bounded.
 
 use crate::coordinator::replicated_state::ReplicatedState;
 use crate::model::command::{Change, CommandOutcome, NewCheckpoint};
@@ -18,28 +18,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Reports that are being decided at the same time.
 const REPORTS_AT_ONCE: usize = 64;
 
-/// Pipelines whose reports may wait.
+/// The maximum number of pipelines with a queued report.
 const REPORTS_LIMIT: usize = 65_536;
 
-/// Questions for the owner that may wait for one read.
+/// The maximum number of ownership checks queued for one read.
 const OWNER_LIMIT: usize = 16_384;
 
-/// Requests to record clients, and confirmations, at the same time.
+/// The maximum number of concurrent client records and confirmations.
 const REQUESTS_LIMIT: usize = 1_024;
 
-/// Time in which a read has to say who owns a pipeline, ms.
+/// The timeout of an ownership read.
 const OWNER_MS: u64 = 1_000;
 
-/// Time in which a change has to be decided, ms.
+/// The timeout for committing a change.
 const CHANGE_MS: u64 = 2_000;
 
-/// Time after which a report that was not decided is tried again, ms.
+/// The delay before a failed report is retried.
 const AGAIN_MS: u64 = 100;
 
-/// The reports and questions of one worker: those that wait, and those that are being decided.
+/// The queued and in-flight reports and requests of one worker.
 pub(super) struct WorkerRequests {
     consensus: Arc<dyn ReplicatedState>,
     worker: WorkerId,
@@ -52,21 +51,20 @@ pub(super) struct WorkerRequests {
     is_reading: bool,
 }
 
-/// Who asks for what.
 struct OwnershipQuery {
     request: u64,
     pipeline: PipelineKey,
     epoch: EpochNumber,
 }
 
-/// What has come back.
+/// The result of a completed request.
 enum RequestOutcome {
     Read(Vec<OwnershipQuery>, Option<Arc<ClusterState>>),
     Recorded(u64, Result<CommandOutcome, SubmitError>),
     Committed(u64, Result<CommandOutcome, SubmitError>),
     Looked(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>),
     Reported(HeldPlacement, Result<CommandOutcome, SubmitError>),
-    /// Nobody waits for an answer.
+    /// The worker expects no response.
     Noted,
 }
 
@@ -85,7 +83,7 @@ impl WorkerRequests {
         }
     }
 
-    /// A placement is in another phase.
+    /// Queues a placement's phase change.
     pub(super) fn report(&mut self, held: HeldPlacement) {
         if self.reports.len() < REPORTS_LIMIT || self.reports.contains_key(&held.pipeline) {
             self.reports.insert(held.pipeline.clone(), held);
@@ -95,7 +93,7 @@ impl WorkerRequests {
         }
     }
 
-    /// Is this placement the newest one? Gives the answer if it is known at once.
+    /// Queues an ownership check. Returns a response only if the queue is full.
     pub(super) fn owner(&mut self, request: u64, pipeline: PipelineKey, epoch: EpochNumber) -> Option<ToAgent> {
         if self.queries.len() >= OWNER_LIMIT {
             return Some(ToAgent::Owned { request, verdict: OwnershipVerdict::Unknown });
@@ -105,7 +103,7 @@ impl WorkerRequests {
         None
     }
 
-    /// Sessions are to be recorded. Gives the answer if it is known at once.
+    /// Submits broker sessions for recording. Returns a response only if too many requests are pending.
     pub(super) fn clients(
         &mut self,
         request: u64,
@@ -123,7 +121,7 @@ impl WorkerRequests {
         None
     }
 
-    /// Stored checkpoints are to count. Gives the answer if it is known at once.
+    /// Submits stored checkpoints for commit. Returns a response only if too many requests are pending.
     pub(super) fn checkpoints(&mut self, request: u64, checkpoints: Vec<NewCheckpoint>) -> Option<ToAgent> {
         if self.pending_count >= REQUESTS_LIMIT {
             return Some(ToAgent::Committed { request, overruled: None });
@@ -136,7 +134,7 @@ impl WorkerRequests {
         None
     }
 
-    /// Of which of these pipelines does the worker need no checkpoints any more? Gives the answer if it is known at once.
+    /// Looks up which checkpoints the worker may delete. Returns a response only if too many requests are pending.
     pub(super) fn copies(&mut self, request: u64, pipelines: Vec<PipelineKey>) -> Option<ToAgent> {
         if self.pending_count >= REQUESTS_LIMIT {
             return Some(ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new() });
@@ -156,7 +154,7 @@ impl WorkerRequests {
         None
     }
 
-    /// Sessions are gone. One that is not recorded is asked for again.
+    /// Records removed sessions. If that fails, their removal is ordered again.
     pub(super) fn buried(&mut self, sessions: Vec<String>) {
         if self.pending_count >= REQUESTS_LIMIT || sessions.is_empty() {
             return;
@@ -172,7 +170,7 @@ impl WorkerRequests {
         }));
     }
 
-    /// The worker's process is about to end. One that is not recorded is found gone when it has.
+    /// Records that the worker is shutting down. If that fails, the failure detector notices its exit.
     pub(super) fn leaving(&mut self) {
         self.pending_count += 1;
         let deciding = self.submit(Change::Leave { worker: self.worker.clone(), instance: self.instance });
@@ -182,12 +180,12 @@ impl WorkerRequests {
         }));
     }
 
-    /// Is something on its way?
+    /// Returns whether any request is in flight.
     pub(super) fn is_busy(&self) -> bool {
         !self.work.is_empty()
     }
 
-    /// Waits for the next thing that comes back, and gives what the worker is to be told of it.
+    /// Waits for the next request to complete, and returns the frames for the worker.
     pub(super) async fn next(&mut self) -> Vec<ToAgent> {
         let Some(done) = self.work.next().await else { return Vec::new() };
         match done {
@@ -223,7 +221,7 @@ impl WorkerRequests {
                         tracing::debug!(worker = %self.worker, pipeline = %held.pipeline, held.epoch, ?why, "a report was rejected");
                     }
                     Ok(_) => {}
-                    // A newer one that came meanwhile counts instead.
+                    // Requeue the report, unless a newer one has arrived.
                     Err(_) => {
                         self.reports.entry(held.pipeline.clone()).or_insert(held);
                     }
@@ -284,7 +282,7 @@ impl WorkerRequests {
     }
 }
 
-/// Why clients are not recorded.
+/// Returns the error if recording clients has failed.
 fn refusal(outcome: Result<CommandOutcome, SubmitError>) -> Option<String> {
     match outcome {
         Ok(CommandOutcome::Refused(why)) => Some(format!("{why:?}")),

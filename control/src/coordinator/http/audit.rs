@@ -24,7 +24,7 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const ACTION_CHARS: usize = 300;
 
-/// The ends of the routes that carry events or parts of a transfer, or that change nothing.
+/// The suffixes of routes that are not audited, because they carry events or transfer parts, or change nothing.
 const UNRECORDED: [&str; 9] = [
     "/trials",
     "/program/changes",
@@ -37,7 +37,7 @@ const UNRECORDED: [&str; 9] = [
     "/{transfer}",
 ];
 
-/// What a handler adds to its response for the audit log.
+/// Audit information that a handler attaches to its response.
 #[derive(Clone)]
 pub(super) enum AuditDetail {
     Subject(String),
@@ -89,7 +89,7 @@ impl AuditedRequest {
     }
 }
 
-/// Returns whether all coordinators are known to read audit entries. Those that do not report their version as 0.1.0.
+/// Returns whether all coordinators are known to support audit entries. Older builds report their version as 0.1.0.
 async fn is_understood(rest: &RestContext) -> bool {
     let is_new = async |url: &String| {
         let answer = rest.http.request(url, Method::GET, "/health", &[], Bytes::new(), PROBE_TIMEOUT).await;

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_secs(1);
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a coordinator's options say about the replicated policy. The leader's count.
+/// How a coordinator's options affect the replicated policy. Only the leader's options apply.
 #[derive(Clone, Debug, Default)]
 pub enum ScalingOptions {
     #[default]

@@ -1,7 +1,8 @@
-//! Connectors that programs may name without declaring them.
+//! Cluster connectors, which programs can use without declaring them.
 //!
-//! Storing the same again changes nothing; another one under the same name is refused, so that two scripts that disagree do not
-//! overwrite each other. Invariant: what is wrong is refused before anything is replicated, and secrets are never shown.
+//! Creating an identical connector is a no-op. A different one with the same name is rejected, so that conflicting
+//! scripts do not overwrite each other. Invariant: invalid connectors are rejected before replication, and secrets are
+//! never returned.
 
 use super::audit::AuditDetail;
 use super::worker_call::{WorkerCall, parse_response};
@@ -45,7 +46,7 @@ pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<St
     Ok(reading.answer(ConnectorView::of(&connector.spec)))
 }
 
-/// Asks all ready workers at once, because networks, secrets and access policies differ between them.
+/// Tests from all ready workers concurrently, because networks, secrets and access policies differ between them.
 pub(super) async fn test(
     State(rest): RestState,
     PathParams(name): PathParams<String>,
@@ -115,8 +116,8 @@ pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<
     Ok(answer(StatusCode::OK, Deleted { deleted: true }))
 }
 
-/// Whoever sends back what was shown does not know the secrets, and means those that are stored. They go to no other server: they
-/// may be unknown to whoever names it.
+/// Replaces redacted values with the stored secrets. Fails if the server address has changed, because a client that
+/// does not know the secrets could otherwise send them to its own server.
 fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), String> {
     let shown = stored.redacted();
     let mut kept = Vec::new();
@@ -129,7 +130,7 @@ fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), S
             kept.push(name.clone());
         }
     }
-    // Without TLS others can read along.
+    // Disabling TLS counts as a change, because it allows eavesdropping.
     let place = |of: &ConnectorSpec| {
         let params = PLACE.iter().chain(&URL_PARAMS).chain(&["tls"]).map(|name| of.params.get(*name).cloned());
         (of.connector_type.clone(), params.collect::<Vec<_>>())
@@ -142,7 +143,7 @@ fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), S
     }
 }
 
-/// Whoever uses the connector as it is must be able to use it as it is to be.
+/// Checks that the update breaks no pipeline that uses the connector.
 fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &ConnectorSpec) -> Result<(), String> {
     let mut changed = state.connectors.clone();
     changed.insert(spec.name.clone(), StoredConnector { spec: spec.clone(), revision: 0 });
@@ -160,7 +161,7 @@ fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &Connecto
     Ok(())
 }
 
-/// What is wrong with a connector.
+/// Validates a connector.
 fn check(spec: &ConnectorSpec, compiler: &ProgramCompiler) -> Result<(), String> {
     let is_name = spec.name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && spec.name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');

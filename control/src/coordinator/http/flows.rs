@@ -1,4 +1,4 @@
-//! What pipelines do where they run, as their workers count it: the operators and the latest results of one, and all of them, a line each.
+//! Live data fetched from workers: the operators and latest results of one pipeline, and the counters of all.
 
 use super::views::{label, newest, placement, placements};
 use super::worker_call::{WorkerCall, parse_response};
@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
-/// Where a pipeline, or one of its replicas, is.
+/// Returns the placement of a pipeline or replica.
 pub(super) fn place(
     rest: &RestContext,
     state: &ClusterState,
@@ -70,7 +70,7 @@ fn place_on_worker(
     placement.ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))
 }
 
-/// Hands on what the worker of a pipeline says of it.
+/// Forwards a request to the worker that runs the pipeline.
 async fn ask(
     rest: &RestContext,
     group: String,
@@ -86,7 +86,7 @@ async fn ask(
     Ok(reading.answer(answer))
 }
 
-/// Each worker is asked once. Of those that do not answer it is said why.
+/// Queries each worker once, and lists the errors of those that do not respond.
 pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Response {
     let reading = rest.read().await;
     let mut by_worker: BTreeMap<String, Vec<(String, PlacementView)>> = BTreeMap::new();
@@ -112,7 +112,7 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
     reading.answer(FlowList { pipelines, silent_workers: Some(silent) })
 }
 
-/// What a worker says of a placement, under the names that the cluster has for it.
+/// Returns a placement's counters from a worker's response, labelled with the cluster's names.
 fn named(worker: &str, group: &str, placement: &PlacementView, answer: &FlowList) -> Option<FlowCounters> {
     let flow = answer.pipelines.iter().find(|flow| flow.pipeline_id == placement.pipeline_id)?;
     Some(FlowCounters {

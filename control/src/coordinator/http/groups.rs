@@ -1,10 +1,10 @@
-//! Pipeline groups: what is to run.
+//! The endpoints that deploy and manage pipeline groups.
 //!
 //! ```text
-//!   spec ──> limits ──> every program is compiled ──> is state lost? ──> is anybody ready? ──> Deploy ──> up to 5 s for placements ──> 201
+//!   spec ──> limits ──> every program is compiled ──> is state lost? ──> any worker ready? ──> Deploy ──> up to 5 s for placements ──> 201
 //!              400           400, all diagnostics          409                 503               409
 //! ```
-//! The same group again is the group that is there: a pipeline never runs twice.
+//! Deploying an identical group is idempotent, so a pipeline never runs twice.
 
 use super::audit::AuditDetail;
 use super::restore_times::RestoreTimes;
@@ -38,7 +38,7 @@ pub(super) fn find<'s>(state: &'s ClusterState, id: &str) -> Result<(Uuid, &'s P
     found.map(|(id, group)| (*id, &**group)).ok_or_else(|| ApiError::no_group(id))
 }
 
-/// The same for a group that is to take events.
+/// Like `find`, but fails if any pipeline of the group is paused.
 pub(super) fn find_unpaused<'s>(state: &'s ClusterState, id: &str) -> Result<&'s PipelineGroup, ApiError> {
     let (id, group) = find(state, id)?;
     let paused = group.spec.pipelines.iter().find(|spec| state.settings_of(id, &spec.name).is_paused);
@@ -188,7 +188,8 @@ struct GroupProposal {
     rescaled: BTreeSet<Arc<str>>,
 }
 
-/// What deploys a group, which had settings before and was `seen` in a revision. Those that can do without are known to all coordinators.
+/// Builds the change that deploys a group, given its previous settings and the `seen` revision. Where possible, uses
+/// the variants without settings, which all coordinator versions support.
 fn change(state: &ClusterState, before: &GroupSettings, proposal: GroupProposal) -> Change {
     let GroupProposal { id, seen, spec, facts, replace, settings, rescaled } = proposal;
     if spec.pipelines.iter().any(|pipeline| pipeline.effective_key().is_some()) {
@@ -209,8 +210,8 @@ fn change(state: &ClusterState, before: &GroupSettings, proposal: GroupProposal)
     }
 }
 
-/// The pipelines with state that get replicas in another number, or by another key, if all workers know how these go on with it.
-/// A state in memory has no checkpoint to resume from.
+/// Returns the stateful pipelines whose replica count or partition key changes, provided that all workers support
+/// rescaling. In-memory pipelines are excluded, because they have no checkpoint to resume from.
 fn rescaled(
     state: &ClusterState,
     spec: &GroupSpec,
@@ -234,7 +235,7 @@ fn rescaled(
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
 }
 
-/// What is known once the cluster has formed and this coordinator is in it; that is waited for as long as a write is.
+/// Waits up to the write timeout until this coordinator is part of a formed cluster, and returns the state.
 async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, ApiError> {
     if reading.state.cluster.is_some() {
         return Ok(reading);
@@ -247,7 +248,8 @@ async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, Api
     Ok(rest.read().await)
 }
 
-/// A pipeline that ran, and whose new program or new keyless replicas failed before taking a record: its name, and why.
+/// Returns the name and error of a previously running pipeline whose new program or new keyless replicas failed to
+/// start.
 fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Option<(Arc<str>, String)> {
     let old = before.groups.get(&group)?;
     let new = now.groups.get(&group)?;
@@ -268,8 +270,8 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
     })
 }
 
-/// Puts a group back to what it was, unless somebody has changed it meanwhile: its pipelines go on with their states. Gives what is said
-/// of it.
+/// Rolls a group back unless it was changed concurrently. Its pipelines keep their state. Returns the error for the
+/// client.
 async fn go_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &ClusterState, why: &str) -> ApiError {
     let failed = |what: &str| ApiError::new(StatusCode::CONFLICT, "start_failed", format!("{why}; {what}"));
     let (Some(old), Some(new)) = (before.groups.get(&id), now.groups.get(&id)) else {
@@ -279,7 +281,7 @@ async fn go_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &Clus
     let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
     let settings_before = settings(before);
     let settings_now = settings(now);
-    // Others of the group may have got replicas in another number, which have the state by now.
+    // Other pipelines of the group may have been rescaled, and their new replicas now hold the state.
     let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
     let proposal = GroupProposal {
         id,
@@ -307,10 +309,10 @@ async fn go_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &Clus
     failed("the group was changed concurrently, or could not be rolled back: deploy the previous programs")
 }
 
-/// Waits until every pipeline of a group has come to something, or [`DEPLOY_TIMEOUT`] has passed.
+/// Waits until every pipeline of a group has settled, or [`DEPLOY_TIMEOUT`] has passed.
 async fn settled(rest: &RestContext, id: Uuid) -> Arc<ClusterState> {
     let mut states = rest.consensus.watch();
-    // A group that is gone again was seen before: the change was applied here when it was answered.
+    // The change has already been applied locally, so a missing group was deleted since.
     let done = states.wait_for(|state| state.groups.get(&id).is_none_or(|group| is_settled(group)));
     match timeout(DEPLOY_TIMEOUT, done).await {
         Ok(Ok(state)) => state.clone(),
@@ -318,7 +320,7 @@ async fn settled(rest: &RestContext, id: Uuid) -> Arc<ClusterState> {
     }
 }
 
-/// Compiles every program of a group, or says everything that is wrong with them.
+/// Compiles every program of a group, or returns all diagnostics.
 async fn compile(
     rest: &RestContext,
     state: &ClusterState,
@@ -343,7 +345,7 @@ async fn compile(
             }
             Err(problems) => wrong.extend(problems.into_iter().map(|problem| (pipeline.name.to_string(), problem))),
         }
-        // Others are served between two programs.
+        // Yield to other requests between programs.
         tokio::task::yield_now().await;
     }
     if wrong.is_empty() { Ok(facts) } else { Err(ApiError::diagnostics(&wrong)) }

@@ -1,6 +1,6 @@
-//! Probes: is the process there, can it serve, and how is the cluster.
+//! Liveness, readiness and cluster health probes.
 //!
-//! Invariant: `/health`, `/health/live` and `/health/started` answer from memory, with or without a majority.
+//! Invariant: `/health`, `/health/live` and `/health/started` are served from memory, even without a quorum.
 
 use super::summary::{WorkerCount, events_processed, pipeline_count};
 use super::{RestState, answer};
@@ -69,7 +69,7 @@ fn status(workers: WorkerCount) -> HealthStatus {
     }
 }
 
-/// Can it serve writes? It can if the cluster has formed, and it reaches a leader that has a majority.
+/// Succeeds if this coordinator can serve writes: the cluster has formed, and a leader with a quorum is reachable.
 pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> {
     let message = match rest.consensus.read(READ_TIMEOUT).await {
         Some(state) if state.cluster.is_some() => {

@@ -1,8 +1,7 @@
-//! Events that are put in from outside, handed on to the worker whose pipeline they are for.
+//! Forwards injected events to the workers that run their target pipelines.
 //!
-//! Routes decide which pipeline that is: the first one that takes the event's type, else the group's first pipeline. Among replicas
-//! it is the one to which the value of the key belongs, or each in its turn. A row of a table goes to every replica of
-//! every pipeline that has the table.
+//! The first route that matches the event type selects the pipeline; the default is the group's first one. The replica
+//! is chosen by key, or else round-robin. A table row goes to every replica of every pipeline that has the table.
 
 use super::views::{newest, placement};
 use super::worker_call::WorkerCall;
@@ -39,7 +38,7 @@ pub(super) async fn inject(
     Ok(answer(StatusCode::OK, body))
 }
 
-/// Finds the pipelines of a group for events.
+/// Routes events to the pipelines of a group.
 pub(super) struct EventRouter<'a> {
     rest: &'a RestContext,
     group: &'a PipelineGroup,
@@ -60,7 +59,7 @@ impl<'a> EventRouter<'a> {
         EventRouter { rest, group, state, readers }
     }
 
-    /// The pipeline that answers for an event, and those that get it, too. All are to run.
+    /// Returns the primary target of an event, and the others that receive a copy. All must be running.
     pub(super) fn targets(&self, event: &InjectedEvent) -> Result<(PlacementView, Vec<PlacementView>), ApiError> {
         let readers = self.readers.get(event.event_type.as_str()).map_or(&[][..], Vec::as_slice);
         let replicas =
@@ -97,7 +96,7 @@ fn target(
     running(placement.ok_or_else(|| ApiError::routing(format!("pipeline {} has no replicas", spec.name)))?)
 }
 
-/// The same, if it takes events.
+/// Fails unless the placement accepts events.
 fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
     if matches!(placement.status, PipelineStatus::Running | PipelineStatus::Moving) {
         return Ok(placement);
@@ -108,7 +107,7 @@ fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
     Err(ApiError::routing(format!("pipeline {name} is {status}{reason}")))
 }
 
-/// The replicas of a pipeline that take records: the newest ones, unless these wait for others to end.
+/// Returns the replicas that process records: the newest ones, unless they are waiting for their predecessors.
 pub(super) fn taking<'s>(
     group: &'s PipelineGroup,
     state: &'s ClusterState,
@@ -119,7 +118,7 @@ pub(super) fn taking<'s>(
     waiting.map_or(newest.clone(), |(key, _)| state.predecessors(key))
 }
 
-/// Where events of a type go.
+/// Returns the pipeline that an event type is routed to.
 fn routed<'g>(spec: &'g GroupSpec, event_type: &str) -> Option<&'g PipelineSpec> {
     let takes = |pattern: &String| match pattern.strip_suffix('*') {
         Some(prefix) => event_type.starts_with(prefix),

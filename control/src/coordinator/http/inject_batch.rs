@@ -1,8 +1,8 @@
-//! Many events at once, as `.evt` lines.
+//! Injects a batch of events from `.evt` lines.
 //!
-//! Each pipeline's events go to its worker in the order of the lines, in calls of bounded size. Offsets (`@5s`, `BATCH`) are read and
-//! not waited for: injected events have the time at which they come in. A line that is no event, and events that a worker did not
-//! take, are counted and do not hold the others back.
+//! Each pipeline's events are sent to its worker in line order, in requests of bounded size. Offsets (`@5s`, `BATCH`)
+//! are parsed but ignored: injected events get their arrival time. Invalid lines and rejected events are counted and do
+//! not block the others.
 
 use super::inject::EventRouter;
 use super::worker_call::{WorkerCall, parse_response};
@@ -21,10 +21,10 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// Brackets inside of each other in one event.
+/// The maximum nesting depth of an event.
 const LEVELS: u32 = 64;
 
-/// Lines after which others are served.
+/// The number of lines after which the task yields.
 const LINES_AT_ONCE: usize = 256;
 
 impl BatchResult {
@@ -36,11 +36,11 @@ impl BatchResult {
     }
 }
 
-/// Events for one pipeline, written as JSON.
+/// The events for one pipeline, serialized as JSON.
 struct PipelineShare {
     placement: PlacementView,
     events: Vec<String>,
-    /// For each: is it a row that is counted as sent with another pipeline?
+    /// For each event, whether it is a copy of a table row that is counted for another pipeline.
     is_copy: Vec<bool>,
 }
 
@@ -138,7 +138,7 @@ async fn share_out(
     Ok(shares)
 }
 
-/// The event of a line, if it is one.
+/// Parses a line. Returns `None` for blank lines, comments and BATCH lines.
 fn read(line: &str) -> Result<Option<InjectedEvent>, &'static str> {
     let text = match content(line).ok_or("not an event, a BATCH or a comment")? {
         LineContent::Nothing | LineContent::Batch(_) => return Ok(None),
@@ -152,7 +152,7 @@ fn read(line: &str) -> Result<Option<InjectedEvent>, &'static str> {
     }
     let mut fields: Map<String, Value> = serde_json::from_str(&written).map_err(|_| "not a JSON object")?;
     let Some(Value::String(event_type)) = fields.remove("event_type") else { return Err("event_type is missing") };
-    // Fields stand beside the type, or below `data`.
+    // Fields are either at the top level or nested in `data`.
     if let Some(Value::Object(_)) = fields.get("data")
         && let Some(Value::Object(data)) = fields.remove("data")
     {
@@ -161,7 +161,7 @@ fn read(line: &str) -> Result<Option<InjectedEvent>, &'static str> {
     Ok(Some(InjectedEvent { event_type, fields }))
 }
 
-/// Cuts events into calls of at most [`BATCH_CALL_BYTES`], unless one event is longer.
+/// Splits events into requests of at most [`BATCH_CALL_BYTES`], unless one event is longer.
 fn calls(events: &[String]) -> Vec<&[String]> {
     let mut bytes = 0;
     let fits = |_: &String, next: &String| {

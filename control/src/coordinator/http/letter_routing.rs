@@ -10,7 +10,7 @@ use rarog_lang::value::Type;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// Divides the letters that replica `writer` wrote among `replicas`, and returns them by index into those.
+/// Assigns the dead letters of replica `writer` to `replicas`, and returns them by replica index.
 pub(super) fn divide(
     rest: &RestContext,
     state: &ClusterState,
@@ -42,7 +42,7 @@ pub(super) fn divide(
     divided
 }
 
-/// Returns the subscriptions whose topic matches the letter's.
+/// Returns the subscriptions that match the dead letter's topic.
 fn subscriptions<'p>(plan: &'p Plan, letter: &'p Letter) -> impl Iterator<Item = &'p Subscription> {
     plan.subscriptions.iter().filter(move |of| {
         let connector = plan.connectors.get(of.connector as usize).map(|connector| &*connector.name);
@@ -51,7 +51,7 @@ fn subscriptions<'p>(plan: &'p Plan, letter: &'p Letter) -> impl Iterator<Item =
     })
 }
 
-/// Returns the fields of the letter's record, if the key is among them or in its topic.
+/// Returns the fields of a dead letter's record, if the key is among them or in its topic.
 fn with_key(plan: &Plan, letter: &Letter, key: &str) -> Option<Map<String, Value>> {
     let patterns = subscriptions(plan, letter).filter_map(|of| of.topic.as_ref());
     let mut levels = patterns.flat_map(|pattern| pattern.fields(letter.topic.as_deref().unwrap_or_default()));

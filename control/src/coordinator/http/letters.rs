@@ -1,7 +1,7 @@
-//! The dead letters of a pipeline, wherever it has run: each worker keeps those that it met, by replica.
+//! Aggregates a pipeline's dead letters from all workers. Each worker stores those that it produced, by replica.
 //!
-//! A name without a replica number covers all replicas, including removed ones. Workers that cannot be asked are named in
-//! every answer: what they keep is missing there.
+//! A name without a replica number covers all replicas, including removed ones. Every response lists the unreachable
+//! workers, whose dead letters it omits.
 
 use super::inject::taking;
 use super::views::{newest, placement};
@@ -28,7 +28,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use std::sync::Arc;
 
-/// The pipeline of a path; without a name the group has to have one alone.
+/// The pipeline in a request path. The name may be omitted if the group has only one pipeline.
 #[derive(Deserialize)]
 pub(super) struct LetterPath {
     #[serde(alias = "id")]
@@ -39,18 +39,18 @@ pub(super) struct LetterPath {
 /// The number and the id of a replica.
 type ReplicaId = (u16, Uuid);
 
-/// What one worker has answered for each replica.
+/// One worker's response for each replica.
 type ReplicaAnswers<T> = Vec<(ReplicaId, T)>;
 
-/// A request about a pipeline, and what it is answered from.
+/// The context of a dead-letter request for one pipeline.
 struct LetterQuery {
     rest: Arc<RestContext>,
     state: Arc<ClusterState>,
     /// The first of its newest replicas, and its id.
     first: (PipelineKey, Uuid),
-    /// The replicas that every worker is asked about.
+    /// The replicas to query on every worker.
     named: Vec<ReplicaId>,
-    /// Those that it may have had before, which only the workers with letters of them are asked about.
+    /// Former replicas, which are queried only on workers that store their dead letters.
     removed: Vec<ReplicaId>,
     /// Whether it has or may have had several replicas.
     is_replicated: bool,
@@ -113,7 +113,7 @@ impl LetterQuery {
         replicas.iter().zip(answers).map(|(replica, answer)| Ok((*replica, answer?))).collect()
     }
 
-    /// Returns the removed replicas whose letters a worker stores. A worker of 0.2.0 cannot tell.
+    /// Returns the removed replicas whose dead letters a worker stores. Version 0.2.0 workers cannot report this.
     async fn removed_on(&self, worker: &str) -> Vec<ReplicaId> {
         if self.removed.is_empty() {
             return Vec::new();
@@ -122,7 +122,7 @@ impl LetterQuery {
         self.removed.iter().filter(|(_, id)| owners.pipeline_ids.contains(id)).copied().collect()
     }
 
-    /// Asks one worker about all replicas.
+    /// Queries one worker for all replicas.
     async fn ask_worker<T: DeserializeOwned>(
         &self,
         worker: &str,
@@ -134,7 +134,7 @@ impl LetterQuery {
         Ok(named?.into_iter().chain(removed?).collect())
     }
 
-    /// Replays the letters that one replica wrote to the replicas that own them now. Returns how many died again.
+    /// Replays one replica's dead letters to their current owners. Returns how many were dead-lettered again.
     async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
         let key = &self.first.0;
         let state = &*self.state;
@@ -166,7 +166,7 @@ impl LetterQuery {
         Ok(dead_again)
     }
 
-    /// Returns the worker of the first replica that is meant, or of the very first if that one was removed.
+    /// Returns the worker of the first selected replica, or of replica 0 if that one was removed.
     fn default_keeper(&self) -> String {
         let replicas = self.state.replicas(&self.first.0);
         let meant = replicas.get(usize::from(self.named[0].0)).or(replicas.first());
@@ -189,7 +189,7 @@ impl LetterQuery {
         (id.to_string(), answer)
     }
 
-    /// Asks every worker that is there. What each has answered, and why others have not.
+    /// Queries all available workers. Returns their responses, and the errors of the others.
     async fn ask_all<T: DeserializeOwned>(
         &self,
         method: &Method,
@@ -209,7 +209,7 @@ impl LetterQuery {
     }
 }
 
-/// The pipeline of a group that has one.
+/// Returns the name of a group's only pipeline.
 fn only(state: &ClusterState, group: &str) -> Result<String, ApiError> {
     let (_, found) = groups::find(state, group)?;
     let names: Vec<String> = found.spec.pipelines.iter().map(|spec| spec.name.to_string()).collect();
@@ -274,7 +274,7 @@ pub(super) struct CoordinatorReplayBody {
     request: ReplayRequest,
 }
 
-/// Takes letters from who keeps them to who runs the pipeline, and clears them when everything is through.
+/// Fetches dead letters from the worker that stores them, replays them to the pipeline, and then deletes them.
 pub(super) async fn replay(
     State(rest): RestState,
     PathParams(path): PathParams<LetterPath>,
@@ -304,7 +304,8 @@ pub(super) async fn replay(
     Ok(answer(StatusCode::OK, all))
 }
 
-/// Returns the highest id up to which the pages of all replicas are complete and hold about `limit` letters together.
+/// Returns the highest ID up to which the pages of all replicas are complete and hold about `limit` dead letters in
+/// total.
 fn end_of_page(pages: &[(ReplicaId, LetterList)], limit: usize) -> Option<u64> {
     let mut ids: Vec<u64> = pages.iter().flat_map(|(_, page)| &page.entries).map(|letter| letter.id).collect();
     ids.sort_unstable();

@@ -1,4 +1,4 @@
-//! What a pipeline puts out, and records as they pass it, as its worker shows them: handed on as they come.
+//! Proxies a pipeline's output, tap and recording streams from its worker.
 
 use super::flows::place;
 use super::{RestContext, RestState};
@@ -57,7 +57,7 @@ async fn follow(rest: &RestContext, group: String, name: String, what: &str) -> 
             _ => ApiError::routing(format!("worker {id} responded with {}", status.as_u16())),
         });
     }
-    // An error is the end of the stream: the client asks again and learns where the pipeline is.
+    // An error ends the stream. The client reconnects and is routed to the pipeline's current worker.
     let body = unfold(following, |mut following| async move {
         let chunk = following.chunk().await.ok()??;
         Some((Ok::<_, std::convert::Infallible>(chunk), following))

@@ -1,6 +1,6 @@
-//! What was done and how things are, for Prometheus.
+//! The coordinator's Prometheus metrics.
 //!
-//! Names that existing dashboards use have the prefix `varpulis_cluster_`; what only we have has `rarog_`.
+//! Metrics that existing dashboards use have the prefix `varpulis_cluster_`; rarog's own have `rarog_`.
 
 use super::restore_times::RestoreTimes;
 use super::summary::{WorkerCount, events_processed, pipeline_count};
@@ -19,7 +19,7 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What was done since the process started.
+/// Operation counts since the process started.
 #[derive(Debug, Default)]
 pub struct OperationCounters {
     deployments: DurationSum,
@@ -31,7 +31,7 @@ pub struct OperationCounters {
     ended: Mutex<BTreeSet<Uuid>>,
 }
 
-/// How often something was done, and how long it took.
+/// The count and total duration of an operation.
 #[derive(Debug, Default)]
 struct DurationSum {
     count: AtomicU64,
@@ -54,7 +54,7 @@ impl DurationSum {
 }
 
 impl OperationCounters {
-    /// A deployment was decided.
+    /// Records an accepted or rejected deployment.
     pub fn deployed(&self, done: bool, pipelines: usize, took: Duration) {
         if done {
             self.deployments.add(took);
@@ -64,7 +64,7 @@ impl OperationCounters {
         }
     }
 
-    /// The state has changed: counts migrations that have ended since.
+    /// Counts the migrations that have ended since the last call.
     pub fn observe(&self, state: &ClusterState) {
         let mut ended = self.ended.lock();
         ended.retain(|id| state.migrations.contains_key(id));
@@ -83,7 +83,7 @@ impl OperationCounters {
     }
 }
 
-/// A text in the exposition format that is being written.
+/// A writer for the Prometheus exposition format.
 #[derive(Default)]
 struct Exposition(String);
 
@@ -198,7 +198,7 @@ fn statuses(state: &ClusterState, now_ms: u64, out: &mut Exposition) {
     out.metric("rarog_pipeline_status", "gauge", "1 for the current status of a pipeline, 0 for the others.", samples);
 }
 
-/// What pipelines would go on from.
+/// Writes the checkpoint metrics.
 fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &mut Exposition) {
     let labels = |key: &PipelineKey| labels_of(state, key, "");
     let age = state.checkpoints.iter();
@@ -213,7 +213,7 @@ fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &
     out.metric("rarog_restore_seconds", "gauge", help, restores);
 }
 
-/// What dashboards made for other coordinators do not know.
+/// Writes the `rarog_` metrics.
 fn ours(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
     let raft = rest.consensus.raft_metrics();
     out.one(

@@ -1,4 +1,4 @@
-//! Moves of pipelines from worker to worker, and asking for them.
+//! The endpoints that list and start migrations.
 
 use super::views::label;
 use super::{RestState, answer, groups};

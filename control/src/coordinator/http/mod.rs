@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!   request ──> key, rate, no-forward ──> resource ──┬──> ConsensusMonitor (changes, linearizable reads)
-//!                                                   ├──> WorkerMonitor (what is seen of workers)
+//!                                                   ├──> WorkerMonitor (worker health)
 //!                                                   └──> a worker's REST interface (injected events, graphs)
 //! ```
-//! Every coordinator does everything. Invariant: `/health` and `/metrics` wait for nobody.
+//! Any coordinator serves any request. Invariant: `/health` and `/metrics` never wait for another server.
 
 mod audit;
 pub mod autoscaler;
@@ -65,40 +65,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
 
-/// What the document is called.
+/// The title of the OpenAPI document.
 const TITLE: &str = "rarog coordinator";
 
-/// Says how old the state is from which a read was answered, ms, when no leader could be asked.
+/// The response header with the age of a stale read in ms, set when no leader was reachable.
 pub const STALE_HEADER: &str = "x-rarog-stale";
 
-/// All that handlers need.
+/// The shared context of the handlers.
 pub struct RestContext {
-    /// What all coordinators agree on.
+    /// The replicated state.
     pub consensus: Arc<dyn ConsensusMonitor>,
-    /// What is seen of workers.
+    /// The observed worker health.
     pub monitor: Arc<dyn WorkerMonitor>,
-    /// Compiles programs, and keeps their plans.
     pub compiler: Arc<ProgramCompiler>,
-    /// Who may do what.
     pub keys: ApiKeys,
     pub rate: RateLimit,
-    /// Whose pages may call.
+    /// The allowed CORS origins.
     pub origins: PageOrigins,
-    /// What workers without our pings are told, s.
+    /// The interval for workers that send heartbeats instead of responding to pings.
     pub heartbeat_interval_s: u64,
     /// The URLs of the configured peers.
     pub other_coordinators: Vec<String>,
-    /// To workers.
+    /// The client for requests to workers.
     pub http: HttpClient,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// For ids.
+    /// Generates IDs.
     pub entropy: Arc<dyn Entropy>,
-    /// What was done.
     pub counters: Arc<OperationCounters>,
-    /// When a read was last answered by way of the leader.
+    /// The time of the last linearizable read.
     pub last_read: Mutex<Instant>,
-    /// For replicas without a key: whose turn it is.
+    /// The round-robin counter for replicas without a partition key.
     pub turn: AtomicU64,
     /// The advice of the scaling policy, if there is one.
     pub scaling: Mutex<Option<ScalingAdvice>>,
@@ -107,20 +104,20 @@ pub struct RestContext {
 /// The handlers' state.
 pub type RestState = axum::extract::State<Arc<RestContext>>;
 
-/// A state to answer from.
+/// A state snapshot from which a request is served.
 pub struct StateRead {
     pub state: Arc<ClusterState>,
-    /// Its age if no leader could be asked, ms.
+    /// The age in ms, if no leader was reachable.
     stale_ms: Option<u64>,
 }
 
 impl StateRead {
-    /// An answer made from it.
+    /// Builds a JSON response, marked as stale if necessary.
     pub fn answer(&self, body: impl Serialize) -> Response {
         self.mark(Json(body).into_response())
     }
 
-    /// Marks an answer that was made from it.
+    /// Adds the staleness header if the snapshot is stale.
     pub fn mark(&self, mut response: Response) -> Response {
         if let Some(age) = self.stale_ms {
             response.headers_mut().insert(STALE_HEADER, HeaderValue::from(age));
@@ -130,12 +127,12 @@ impl StateRead {
 }
 
 impl RestContext {
-    /// The state as this coordinator knows it.
+    /// Returns the local, possibly stale, state.
     pub fn state(&self) -> Arc<ClusterState> {
         self.consensus.watch().borrow().clone()
     }
 
-    /// The newest state, or within [`READ_TIMEOUT`] the one that this coordinator has.
+    /// Performs a linearizable read, falling back to the local state after [`READ_TIMEOUT`].
     pub async fn read(&self) -> StateRead {
         let asked = Instant::now();
         let answer = self.consensus.read(READ_TIMEOUT).await;
@@ -152,7 +149,7 @@ impl RestContext {
         }
     }
 
-    /// Has a change made, within [`WRITE_TIMEOUT`].
+    /// Commits a change, waiting up to [`WRITE_TIMEOUT`].
     pub async fn submit(&self, change: Change) -> Result<CommandOutcome, ApiError> {
         match self.consensus.submit(change, WRITE_TIMEOUT).await? {
             CommandOutcome::Refused(refusal) => Err(refusal.into()),
@@ -166,13 +163,13 @@ impl RestContext {
         uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
     }
 
-    /// A number that grows by one with every call.
+    /// Returns and increments the round-robin counter.
     pub fn next_turn(&self) -> u64 {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// The whole interface; `others` are sockets, consensus and the overview.
+/// Builds the full router. `others` holds the WebSocket, consensus and overview routes.
 pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
     let routes = RouteTable::new(routes::routes(), rest.clone()).and(others).described(TITLE);
     let guard = request_guard::RequestGuard { rest, rules: routes.rules() };
@@ -180,7 +177,7 @@ pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
     router.layer(middleware::from_fn_with_state(Arc::new(guard), request_guard::guard))
 }
 
-/// What coordinators offer, as an OpenAPI document.
+/// Returns the OpenAPI document of the coordinator API.
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     api::openapi(
@@ -189,7 +186,6 @@ pub fn openapi() -> Value {
     )
 }
 
-/// An answer with a status.
 fn answer(status: StatusCode, body: impl Serialize) -> Response {
     (status, Json(body)).into_response()
 }

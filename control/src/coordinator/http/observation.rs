@@ -16,10 +16,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A leader that has not reached a majority for so long leads nobody.
+/// A leader without quorum contact for this long is no longer shown as leader.
 const QUORUM: Duration = Duration::from_secs(2);
 
-/// A coordinator whose reports the leader misses for so long is away, ms.
+/// A coordinator counts as down if the leader has had no report from it for this long.
 const SILENCE_MS: u64 = 2_000;
 
 impl OverviewSource for RestContext {
@@ -28,7 +28,7 @@ impl OverviewSource for RestContext {
         let health = self.monitor.health();
         let mut raft = self.consensus.raft_metrics();
         raft.current_leader = raft.current_leader.filter(|_| self.consensus.has_quorum_within(QUORUM));
-        // Without a leader nobody renews it.
+        // Health data is not refreshed without a leader.
         let health = if raft.current_leader.is_some() { health } else { Arc::default() };
         let coordinator = |member: &ClusterMember| CoordinatorSummary {
             id: member.node,

@@ -1,4 +1,4 @@
-//! What the front end says of a program that is not deployed: diagnostics, its graph and its changes. Deploys one.
+//! The endpoints that validate, graph, diff and deploy a single program.
 
 use super::RestState;
 use super::groups::deploy;
@@ -49,7 +49,7 @@ pub(super) async fn graph(
     Ok(Json(drawn(&plan)))
 }
 
-/// The group with the new program, and its revision and the pipeline before.
+/// Returns the group with the new program, its current revision, and the previous pipeline definition.
 fn updated(
     state: &ClusterState,
     group: String,

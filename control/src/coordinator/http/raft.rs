@@ -1,4 +1,4 @@
-//! Who decides, for people.
+//! The endpoint that lists the coordinators and their Raft roles.
 
 use super::{RestContext, RestState};
 use crate::api::error::ApiError;
@@ -14,10 +14,10 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long another coordinator may take to say that it is there.
+/// The timeout for probing another coordinator.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// By node, whether it answers; this one does.
+/// Returns whether each node is reachable. The local node always is.
 async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorId) -> BTreeMap<CoordinatorId, bool> {
     let probe = async |member: &ClusterMember| {
         let asked = rest.http.request(&member.url, Method::GET, "/health/live", &[], Bytes::new(), PROBE_TIMEOUT);

@@ -1,4 +1,4 @@
-//! What every request passes first: pages of other origins, keys, the rate of changes, and whether the leader itself is wanted.
+//! Middleware for every request: CORS, authorization, write rate limits and the leader-only check.
 
 use super::RestContext;
 use super::audit::AuditedRequest;
@@ -14,18 +14,17 @@ use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A client that wants to talk to the leader itself sets it to 1.
+/// A client sets this header to 1 to require that the leader itself serves the request.
 const NO_FORWARD_HEADER: &str = "x-rarog-no-forward";
 
-/// What the guard goes by.
+/// The state of the middleware.
 pub struct RequestGuard {
-    /// Keys and rates.
+    /// Provides the API keys and the rate limiter.
     pub rest: Arc<RestContext>,
-    /// Who may call what.
     pub rules: AccessRules,
 }
 
-/// Lets a request through to its handler, or answers why not.
+/// Passes a request to its handler, or rejects it.
 pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, next: Next) -> Response {
     cors::around(&guard.rest.origins, request, async |request| {
         let method = request.method().clone();
@@ -54,7 +53,7 @@ fn check(RequestGuard { rest, rules }: &RequestGuard, request: &Request) -> Resu
     let access = rules.access(request);
     rest.origins.check_name(access, &rest.keys, headers)?;
     rest.keys.admit(access, headers)?;
-    // Coordinators and workers among themselves are not limited: their load does not depend on strangers.
+    // Server-to-server traffic is not rate-limited, because external clients do not control its volume.
     let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
     let among_ourselves = access == Access::Servers || path.ends_with("/heartbeat");
     if changes && !among_ourselves {

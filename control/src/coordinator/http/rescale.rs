@@ -1,4 +1,4 @@
-//! Another number of workers, threads or replicas for one pipeline of a group; the rest of the group stays as it is.
+//! Changes the number of workers, threads or replicas of one pipeline, leaving the rest of its group unchanged.
 
 use super::RestState;
 use super::groups::{deploy, find};

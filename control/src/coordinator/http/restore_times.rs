@@ -1,4 +1,4 @@
-//! How long it takes until a pipeline goes on with its state when its worker dies: as it was measured, or estimated from its size.
+//! The time that a pipeline needs to restore its state after a failover, measured or estimated from its size.
 
 use super::views::newest;
 use crate::api::types::{PlacementView, RestoreTime};
@@ -8,13 +8,13 @@ use crate::model::state::PipelineGroup;
 use crate::wire::RestoredState;
 use std::collections::BTreeMap;
 
-/// What is read in a second, as far as an estimate goes.
+/// The assumed restore throughput.
 const BYTES_PER_SECOND: f64 = 100e6;
 
-/// What an estimate says at the least, s: connections have to be made, whatever is read.
+/// The minimum estimate, which accounts for connection setup.
 const LEAST_S: f64 = 0.1;
 
-/// What was measured counts until the state has so many times the size.
+/// A measurement stays valid until the state has grown by this factor.
 const GROWTH: u64 = 2;
 
 impl RestoreTime {
@@ -26,11 +26,11 @@ impl RestoreTime {
     }
 }
 
-/// Those of all pipelines that workers tell of.
+/// The restore times of all pipelines that workers report.
 pub struct RestoreTimes<'h>(BTreeMap<&'h PipelineKey, (u64, RestoreTime)>);
 
 impl RestoreTimes<'_> {
-    /// Of what was heard last of each pipeline, also from a worker that is gone.
+    /// Uses the latest report for each pipeline, even from a worker that has failed.
     pub fn of(health: &ClusterHealth) -> RestoreTimes<'_> {
         let mut times: BTreeMap<&PipelineKey, (u64, RestoreTime)> = BTreeMap::new();
         for worker in health.workers.values() {
@@ -44,12 +44,11 @@ impl RestoreTimes<'_> {
         RestoreTimes(times)
     }
 
-    /// That of one.
     pub fn get(&self, pipeline: &PipelineKey) -> Option<RestoreTime> {
         self.0.get(pipeline).map(|(_, time)| *time)
     }
 
-    /// Adds them to the checkpoints of a group's placements, which are in the order of [`newest`].
+    /// Adds restore times to the checkpoints of a group's placements, which must be in the order of [`newest`].
     pub fn add(&self, group: &PipelineGroup, placements: &mut [PlacementView]) {
         for ((key, _), placement) in newest(group).zip(placements) {
             if let Some(checkpoint) = &mut placement.checkpoint {

@@ -1,6 +1,6 @@
-//! All that a coordinator offers to people, scripts and workers that call over REST, and which role each call needs.
+//! The coordinator's REST routes and their required roles.
 //!
-//! Whoever looks is a viewer, whoever changes what runs an operator, whoever removes something an admin.
+//! Reading requires the viewer role, changing what runs the operator role, and deleting the admin role.
 
 use super::RestContext;
 use super::{audit, history, raft, rescale, states, summary, tables, topology, workers};
@@ -263,7 +263,7 @@ fn of_pipelines() -> Routes {
     ]
 }
 
-/// Of a pipeline, or of the only one of a group.
+/// The dead-letter routes, for a pipeline or for a group with a single pipeline.
 fn of_letters() -> Routes {
     let of = |path: &str| {
         [
@@ -354,7 +354,7 @@ fn of_the_cluster() -> Routes {
     ]
 }
 
-/// What other coordinators of this kind have below the same path.
+/// Unsupported routes that compatible coordinators offer under the cluster prefix.
 fn others() -> Routes {
     let paths = [
         "/pipeline/generate",
@@ -370,7 +370,7 @@ fn others() -> Routes {
     paths.into_iter().map(not_offered).collect()
 }
 
-/// What they have elsewhere.
+/// Unsupported paths outside the cluster prefix.
 const OTHERS: [&str; 9] = [
     "/ws",
     "/api/v1/internal/output-events",

@@ -1,4 +1,4 @@
-//! Refuses a deployment whose settings contradict its programs, or that would take state away which is `required`.
+//! Rejects a deployment whose settings conflict with its programs, or that would discard `required` state.
 
 use super::RestContext;
 use crate::api::error::ApiError;
@@ -15,7 +15,7 @@ use rarog_lang::plan::{MessageForm, Plan};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Do the settings of each pipeline fit its program? All programs compile.
+/// Checks each pipeline's settings against its program. All programs must compile.
 pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupRequest) -> Result<(), ApiError> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let name = &spec.name;
@@ -70,8 +70,8 @@ pub(super) fn paused(pipeline: &str) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "paused", format!("pipeline {pipeline} is paused: resume its group first"))
 }
 
-/// Would an operator lose what it holds, of a pipeline that has `required` or is to have it? New replicas of those that are `rescaled` go on
-/// with the state of the others.
+/// Fails if an operator would lose state in a pipeline whose state is or becomes `required`. The new replicas of
+/// `rescaled` pipelines inherit the previous replicas' state.
 pub(super) fn check_losses(
     rest: &RestContext,
     state: &ClusterState,
@@ -84,7 +84,7 @@ pub(super) fn check_losses(
     let mut lost = String::new();
     for old in &group.spec.pipelines {
         let new = request.pipelines.iter().find(|new| new.spec.name == old.name);
-        // Who says nothing of the state does not mean to give it up.
+        // Omitting the state setting keeps the previous protection.
         let wanted = new.and_then(|new| new.settings.state);
         if wanted.unwrap_or(state.settings_of(id, &old.name).state) != StateSetting::Required {
             continue;
@@ -116,7 +116,7 @@ pub(super) fn check_losses(
     Err(ApiError::new(StatusCode::CONFLICT, "state_required", message))
 }
 
-/// The program of a pipeline; `None`: it does not compile any more.
+/// Returns a pipeline's compiled program, or `None` if it no longer compiles.
 fn program(rest: &RestContext, state: &ClusterState, spec: &PipelineSpec) -> Option<Arc<CompiledProgram>> {
     rest.compiler.compile(&spec.source, &state.connectors).ok()
 }

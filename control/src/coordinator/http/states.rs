@@ -1,4 +1,4 @@
-//! Copies of what the operators of a pipeline hold, from and for the worker that runs it.
+//! Exports and restores of a pipeline's operator state, relayed to the worker that runs it.
 //!
 //! A coordinator only relays them, so it holds at most one part of a transfer per request.
 
@@ -91,7 +91,7 @@ async fn hand_on(
 ) -> Result<Bytes, ApiError> {
     let state = rest.read().await.state;
     let placement = place(rest, &state, &group, &name)?;
-    // Its placement is named: workers change nothing of the cluster for whoever else asks.
+    // Pass the epoch, because workers refuse to modify a cluster pipeline without it.
     let separator = if call.path.contains('?') { '&' } else { '?' };
     let path = format!("/api/v1/pipelines/{}/{}{separator}epoch={}", placement.pipeline_id, call.path, placement.epoch);
     WorkerCall { path: &path, ..call }.relay(rest, &state, &placement.worker_id, timeout).await

@@ -1,4 +1,4 @@
-//! The cluster at a glance: sums, and what pipelines do.
+//! Cluster totals and per-pipeline counters.
 
 use super::views::{newest, placements};
 use super::{RestContext, RestState};
@@ -8,7 +8,7 @@ use crate::model::state::{ClusterState, WorkerStatus};
 use axum::extract::State;
 use axum::response::Response;
 
-/// How many workers there are, and of what kind.
+/// The number of workers by status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WorkerCount {
     pub total: usize,
@@ -33,12 +33,12 @@ impl WorkerCount {
     }
 }
 
-/// Records taken in by all workers that are seen.
+/// Returns the total records received by all reporting workers.
 pub(super) fn events_processed(rest: &RestContext) -> u64 {
     rest.monitor.health().workers.values().map(|seen| seen.metrics.events_processed).sum()
 }
 
-/// Pipelines that are to run, replicas counted.
+/// Returns the number of deployed pipelines, counting each replica.
 pub(super) fn pipeline_count(state: &ClusterState) -> usize {
     state.groups.values().map(|group| newest(group).count()).sum()
 }
@@ -59,7 +59,7 @@ pub(super) async fn summary(State(rest): RestState) -> Response {
     })
 }
 
-/// What each pipeline does at the worker that has it now.
+/// Returns each pipeline's counters on its current worker.
 pub(super) async fn metrics(State(rest): RestState) -> Response {
     let reading = rest.read().await;
     let health = rest.monitor.health();

@@ -1,4 +1,4 @@
-//! The tables and views of a group. Rows are asked of the worker of a pipeline that has the table.
+//! The tables and views of a group. Rows are fetched from the worker of a pipeline that has the table.
 
 use super::inject::taking;
 use super::views::placement;
@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde_json::json;
 
-/// Those of all pipelines, in the order of these.
+/// Returns the tables of all pipelines, in pipeline order.
 fn tables(rest: &RestContext, state: &ClusterState, group: &PipelineGroup) -> Vec<TableView> {
     let of = |spec: &PipelineSpec| {
         Some(TableView::all(&rest.compiler.compile(&spec.source, &state.connectors).ok()?.plan, Some(&spec.name)))
@@ -50,7 +50,7 @@ pub(super) async fn rows(
         .flat_map(|pipeline| taking(group, state, pipeline))
         .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()))
         .filter(|of| replica.is_none_or(|name| of.pipeline_name == name));
-    // One that waits for a connection has its rows all the same.
+    // A pipeline that is waiting for a connection can still serve its rows.
     let asked = placements.min_by_key(|of| (!matches!(of.status, PipelineStatus::Running), of.worker_id.is_empty()));
     let asked = asked.ok_or_else(|| {
         replica

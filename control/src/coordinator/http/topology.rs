@@ -1,4 +1,4 @@
-//! Where everything runs, and the operators of a running group.
+//! The cluster topology, and the operator graph of a running group.
 
 use super::restore_times::RestoreTimes;
 use super::views::placements;
@@ -63,7 +63,7 @@ fn entry(placement: PlacementView) -> TopologyPipeline {
     TopologyPipeline { name, worker_id, worker_address, status, reason, checkpoint }
 }
 
-/// A route, for each pair of replicas.
+/// Expands a route into one entry per pair of replicas.
 fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<ReplicaRoute> {
     let named = |name: &str| {
         let is = move |it: &&PlacementView| it.pipeline_name.split('#').next() == Some(name);
@@ -83,7 +83,7 @@ fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<ReplicaRou
         .collect()
 }
 
-/// The operators of the first pipeline that runs, as its worker shows them.
+/// Fetches the operator graph of the first running pipeline from its worker.
 pub(super) async fn operators(
     State(rest): RestState,
     PathParams(id): PathParams<String>,

@@ -1,4 +1,4 @@
-//! What is shown of workers and pipelines: computed from the state, never stored.
+//! API views of workers and pipelines. They are derived from the state and never stored.
 //!
 //! Invariant: every pipeline of a group has exactly one entry per replica, and the entry always names a worker, if there ever was
 //! one. While a pipeline moves the entry names the worker that had it.
@@ -16,14 +16,14 @@ use crate::model::state::{
 };
 use crate::overview::Moment;
 
-/// For so long a pipeline that gets a new worker counts as moving; then it is degraded, ms.
+/// How long a pipeline may take to start on a new worker before it counts as degraded.
 const PATIENCE_MS: u64 = 5_000;
 
-/// Replicas that hand their state over for longer than this are probably hindered, ms.
+/// A state handover between replicas that takes longer than this is probably stuck.
 const TAKEOVER_PATIENCE_MS: u64 = 15_000;
 
 impl GroupView {
-    /// Of a group, at a Unix time.
+    /// Builds the view at the Unix time `now_ms`.
     pub(super) fn of(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
         let placements = placements(group, state, now_ms);
         let settings = |spec: &PipelineSpec| state.settings_of(id, &spec.name);
@@ -47,7 +47,7 @@ impl GroupView {
         }
     }
 
-    /// Adds what workers report of its pipelines.
+    /// Adds the restore times, spread and problems that workers report.
     pub(super) fn with_reports(
         mut self,
         group: &PipelineGroup,
@@ -61,7 +61,7 @@ impl GroupView {
         GroupView { problems: problems(group, health), ..self }
     }
 
-    /// Its programs as those may see them who may not deploy.
+    /// Redacts the programs, for clients that may not deploy.
     pub(super) fn without_secrets(mut self) -> GroupView {
         for source in self.sources.values_mut() {
             *source = redaction::program(source);
@@ -89,7 +89,6 @@ impl PipelineSpecView {
 }
 
 impl WorkerView {
-    /// Of a worker.
     pub(super) fn of(id: &WorkerId, worker: &WorkerRecord, state: &ClusterState, health: &ClusterHealth) -> WorkerView {
         let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
         let assigned_pipelines = assigned(state, id);
@@ -166,14 +165,14 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
     }
 }
 
-/// Since when a pipeline has this status, Unix time; `None`: it never ran.
+/// Returns the Unix time at which a pipeline entered this status, or `None` if it never ran.
 pub fn since_ms(pipeline: &PipelineState, status: PipelineStatus, state: &ClusterState) -> Option<u64> {
     let placement = pipeline.placement.as_ref()?;
     let of_worker = state.workers.get(&placement.worker).filter(|_| status == PipelineStatus::Degraded);
     Some(of_worker.map_or(0, |worker| worker.since_ms).max(placement.since_ms))
 }
 
-/// Where a pipeline runs or ran until now, what it is doing, and why if it does not run.
+/// Returns a pipeline's current or previous worker, its status, and the reason if it is not running.
 pub fn standing<'s>(
     key: &PipelineKey,
     pipeline: &'s PipelineState,
@@ -213,7 +212,7 @@ pub fn standing<'s>(
         return (here, PipelineStatus::Failed, Some(message));
     }
     let is_late = now_ms.saturating_sub(placement.since_ms) > PATIENCE_MS;
-    // One that is only watched runs nothing of ours, also if it has the name of one that did.
+    // A monitoring-only worker runs no cluster pipelines, even if it reuses the name of one that did.
     let worker = state.workers.get(&placement.worker).filter(|worker| worker.protocol > 0);
     let status = worker.map(|worker| worker.status);
     let lost = || Some(format!("worker {} is unavailable, and no other worker can run it", placement.worker));
@@ -248,12 +247,11 @@ pub fn standing<'s>(
     }
 }
 
-/// Is its worker asked to hand it over?
 fn leaves(key: &PipelineKey, state: &ClusterState) -> bool {
     state.migrations.values().any(|it| it.status == MigrationStatus::Pending && it.pipeline == *key)
 }
 
-/// What a group is doing, by what its pipelines are.
+/// Derives a group's status from those of its placements.
 pub fn group_status(placements: &[PlacementView]) -> PipelineStatus {
     let any = |status| placements.iter().any(|placement| placement.status == status);
     let failed = placements.iter().filter(|placement| placement.status == PipelineStatus::Failed).count();
@@ -267,7 +265,7 @@ pub fn group_status(placements: &[PlacementView]) -> PipelineStatus {
     }
 }
 
-/// Has every pipeline of a group become something that waiting does not change soon?
+/// Returns whether every pipeline of a group is placed and no longer starting.
 pub fn is_settled(group: &PipelineGroup) -> bool {
     let open = |pipeline: &PipelineState| {
         pipeline.placement.as_ref().is_some_and(|it| matches!(it.phase, Phase::Deploying | Phase::Standby))

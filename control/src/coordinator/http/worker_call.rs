@@ -1,4 +1,4 @@
-//! Hands requests on to workers, with the keys that they ask for.
+//! Forwards requests to workers, with their API keys.
 
 use super::RestContext;
 use crate::api::auth::KEY_HEADER;
@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Says to which trace a request belongs.
+/// The W3C trace context header.
 const TRACE_HEADER: &str = "traceparent";
 
-/// What a worker refuses that is as it should be.
+/// Worker error statuses that are passed through to the client.
 const REFUSALS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::CONFLICT, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::GATEWAY_TIMEOUT];
 
@@ -25,35 +25,34 @@ pub struct WorkerCall<'r> {
     pub method: Method,
     /// Path and query.
     pub path: &'r str,
-    /// Those of the client's request.
+    /// The headers of the client's request.
     pub headers: &'r HeaderMap,
-    /// JSON, or nothing.
+    /// JSON, or empty.
     pub body: Bytes,
 }
 
 impl<'r> WorkerCall<'r> {
-    /// A question.
     pub fn get(path: &'r str, headers: &'r HeaderMap) -> WorkerCall<'r> {
         WorkerCall { method: Method::GET, path, headers, body: Bytes::new() }
     }
 
-    /// Something to do.
     pub fn post(path: &'r str, headers: &'r HeaderMap, body: impl Into<Bytes>) -> WorkerCall<'r> {
         WorkerCall { method: Method::POST, path, headers, body: body.into() }
     }
 
-    /// The worker's answer, or 502 with what it said.
+    /// Returns the worker's JSON response. Any error becomes a 502 with the worker's message.
     pub async fn ask(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
         let answered = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
         json(worker, &answered.map_err(|(status, said)| strange(worker, status, &said))?)
     }
 
-    /// The same for what depends on the state of a pipeline: what the worker refuses is refused, and no failure of the cluster.
+    /// Returns the worker's JSON response. Rejections that depend on the pipeline's state keep their status, because
+    /// they are not cluster failures.
     pub async fn order(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
         json(worker, &self.relay(rest, state, worker, WORKER_TIMEOUT).await?)
     }
 
-    /// Like [`WorkerCall::order`], but returns the response body unparsed.
+    /// Like [`WorkerCall::relay_json`], but returns the response body unparsed.
     pub async fn relay(
         self,
         rest: &RestContext,
@@ -71,7 +70,7 @@ impl<'r> WorkerCall<'r> {
         })
     }
 
-    /// What it answers; or with which status it refuses, and what it says.
+    /// Returns the response body, or the worker's error status and message.
     async fn send(
         self,
         rest: &RestContext,

@@ -1,7 +1,7 @@
-//! Workers: who they are, and those that register and send heartbeats over REST.
+//! The worker endpoints, including registration and heartbeats over REST.
 //!
-//! Workers that speak our own protocol register over their socket. One that registers here can be watched and gets no
-//! pipelines.
+//! Workers that use the agent protocol register over their socket. One that registers here is only monitored and gets
+//! no pipelines.
 
 use super::{RestState, answer};
 use crate::api::error::ApiError;
@@ -69,8 +69,8 @@ pub(super) async fn register(
     Ok(answer(StatusCode::CREATED, body))
 }
 
-/// Whoever registers here runs none of our pipelines, so it must not take the place of a worker that does. One that is unhealthy may
-/// only be paused: its place is free when its socket has ended, too.
+/// A REST registration runs no pipelines, so it must not replace an agent worker. An unhealthy worker may only be
+/// paused, so its name is free only once its socket has also closed.
 fn check_free(state: &ClusterState, health: &ClusterHealth, worker: &WorkerId) -> Result<(), ApiError> {
     let Some(known) = state.workers.get(worker).filter(|known| known.protocol > 0) else { return Ok(()) };
     let is_connected = health.connected.contains(&(worker.clone(), known.instance));
@@ -101,8 +101,8 @@ pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<
     Ok(answer(StatusCode::OK, Deleted { deleted: true }))
 }
 
-/// Moves everything away from a worker and lets it go. If that takes longer than the time given, it goes on, and the answer
-/// says how far it is.
+/// Migrates all pipelines off a worker and deregisters it. After the timeout, the drain continues and the response
+/// reports its progress.
 pub(super) async fn drain(
     State(rest): RestState,
     PathParams(name): PathParams<String>,
@@ -136,7 +136,7 @@ pub(super) async fn drain(
     };
     rest.submit(change).await?;
     let mut states = rest.consensus.watch();
-    // The leader moves what runs there, and forgets the worker when nothing is left.
+    // The leader migrates the pipelines, and deregisters the worker when none is left.
     let gone = states.wait_for(|state| !state.workers.contains_key(&id));
     if tokio::time::timeout(wait, gone).await.is_err() {
         let left = placed_on(&rest.state(), &id);
@@ -145,7 +145,7 @@ pub(super) async fn drain(
     Ok(answer_with(DrainStatus::Drained, before))
 }
 
-/// How many pipelines a worker has, or has to hand over still.
+/// Returns the number of pipelines that a worker runs or has yet to hand over.
 fn placed_on(state: &ClusterState, worker: &WorkerId) -> usize {
     let placements =
         state.groups.values().flat_map(|group| group.pipelines.values()).filter_map(|it| it.placement.as_ref());

@@ -44,14 +44,14 @@ fn overtake(state: &mut ClusterState, now_ms: u64, worker: &WorkerId, seen: &See
     let key = &seen.pipeline;
     let is_newer = |id: &CheckpointId| id.epoch >= known && state.checkpoints.get(key).is_none_or(|it| it.id < *id);
     if let Some(id) = seen.checkpoint.filter(is_newer).filter(|_| has_checkpoints(state, key)) {
-        // It is not known who was to store it, so all are asked.
+        // The checkpoint's holders are unknown, so list all workers.
         let others = state.workers.iter().filter(|(id, it)| *id != worker && it.protocol > 0);
         let copies = others.map(|(id, _)| id).chain([worker]).cloned().collect();
         state.checkpoints.insert(key.clone(), CommittedCheckpoint { id, copies, bytes: 0, at_ms: now_ms }.into());
     }
     placements::skip_lost_epochs(state, now_ms, key, seen.epoch);
     if seen.is_running && state.workers.contains_key(worker) {
-        // A state that is only in memory is there.
+        // Keep the pipeline on that worker, which holds any in-memory state.
         placements::put(state, now_ms, key, Some(worker), None);
     }
 }

@@ -1,7 +1,7 @@
-//! Checkpoints that count.
+//! Commits checkpoints.
 //!
-//! Invariants: what a pipeline goes on from is never an older checkpoint than before; nobody commits a checkpoint behind one with
-//! which another placement may have begun; a pipeline that is gone has none.
+//! Invariants: a pipeline's committed checkpoint never regresses. A placement cannot commit once another one may have
+//! started from an earlier checkpoint. A removed pipeline has no checkpoint.
 
 use crate::model::command::{CommandOutcome, NewCheckpoint};
 use crate::model::ids::{EpochNumber, Uuid, WorkerId};
@@ -27,13 +27,13 @@ pub(super) fn commit(
     CommandOutcome::Checkpoints { overruled }
 }
 
-/// Is it a newer checkpoint, or the same on other workers?
+/// Returns whether the checkpoint is newer, or the same one with different holders.
 fn is_news(known: &CommittedCheckpoint, id: CheckpointId, copies: &[WorkerId]) -> bool {
     known.id < id || (known.id == id && known.copies != copies)
 }
 
-/// Is it the last checkpoint of a placement whose successor is on the same worker, where it waits until that one has ended? Any other
-/// placement in between may have begun without it.
+/// Returns whether this is the final checkpoint of a placement whose direct successor waits for it on the same worker.
+/// Any placement in between might have started without it.
 fn is_last_of(pipeline: &PipelineState, epoch: EpochNumber, worker: &WorkerId, instance: Uuid) -> bool {
     let waits = pipeline.placement.as_ref().is_some_and(|successor| {
         let is_next = successor.epoch == epoch + 1 && successor.phase == Phase::Deploying;

@@ -1,7 +1,7 @@
-//! Connectors that programs may name.
+//! Applies changes to cluster connectors.
 //!
-//! Invariant: a connector that a group names is there; one that changes makes new placements of the pipelines that name it,
-//! so that their workers get its new parameters.
+//! Invariant: every connector that a group references exists. Changing one renews the placements of the pipelines that
+//! use it, so that their workers get the new parameters.
 
 use super::{applied_if, placements};
 use crate::model::command::{CommandOutcome, CommandRefusal};
@@ -45,7 +45,7 @@ pub(super) fn remove(state: &mut ClusterState, name: &str) -> Result<CommandOutc
     Ok(applied_if(state.connectors.remove(name).is_some()))
 }
 
-/// The pipelines that name a connector.
+/// Returns the pipelines that use a connector.
 fn users(state: &ClusterState, connector: &str) -> Vec<PipelineKey> {
     let keys = state.groups.values().flat_map(|group| group.pipelines.keys());
     let names = |key: &&PipelineKey| state.facts_of(key).is_some_and(|facts| facts.connectors.contains(connector));

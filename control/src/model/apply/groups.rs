@@ -1,13 +1,13 @@
-//! Groups are deployed, changed and deleted.
+//! Applies group deployments, updates and deletions.
 //!
 //! ```text
 //!   replace: same number of replicas ──> same incarnation, another program: a new epoch on the same worker
-//!            another number, or key ───> a new incarnation beside the old one, which retires when the new one takes records;
-//!                                        with the state of the old one, if that is asked for (model::rescaling)
-//!            not named any more ───────> gone, its sessions are tombstones
+//!            another number, or key ───> a new incarnation beside the old one, which retires when the new one is running;
+//!                                        with the state of the old one, if requested (model::rescaling)
+//!            no longer in the spec ────> removed, its sessions become tombstones
 //! ```
-//! Invariants: deploying the same again changes nothing, so a pipeline never runs twice; an incarnation is never given twice
-//! within a group; whatever a pipeline has made at brokers is a tombstone when the pipeline is gone.
+//! Invariants: deployment is idempotent, so a pipeline never runs twice. Incarnation numbers are never reused within a
+//! group. The broker sessions of a removed pipeline become tombstones.
 
 use super::{placements, reports};
 use crate::model::command::{CommandOutcome, CommandRefusal};
@@ -21,10 +21,10 @@ use crate::model::state::{ClusterState, PipelineGroup, PipelineState, ProgramFac
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Pipelines of a group at the most.
+/// The maximum number of pipelines per group.
 pub const PIPELINE_LIMIT_COUNT: usize = 256;
 
-/// Replicas of a pipeline at the most.
+/// The maximum number of replicas per pipeline.
 pub const REPLICA_LIMIT_COUNT: u16 = 64;
 
 /// The parameters shared by all changes that deploy a group.
@@ -101,7 +101,7 @@ pub(super) fn deploy(
     Ok(CommandOutcome::Group { id, existed: false })
 }
 
-/// Refuses what was compared with another revision of the group than the one that is there. The same again is not refused.
+/// Rejects a deployment that is based on an outdated revision of the group, unless it changes nothing.
 pub(super) fn is_as_seen(
     state: &ClusterState,
     spec: &GroupSpec,
@@ -115,7 +115,7 @@ pub(super) fn is_as_seen(
     Err(CommandRefusal::ChangedMeanwhile(spec.name.clone()))
 }
 
-/// Is the group there just like this?
+/// Returns whether the group is deployed with exactly this spec and these settings.
 fn is_deployed(state: &ClusterState, spec: &GroupSpec, settings: &GroupSettings) -> bool {
     let has_settings = |id| state.settings.get(&id).map_or(settings.is_empty(), |known| known == settings);
     state.group_named(&spec.name).is_some_and(|(id, group)| group.spec == *spec && has_settings(id))
@@ -155,7 +155,7 @@ fn check(
     Ok(())
 }
 
-/// Keys that get a pipeline, and the number of replicas that they are among.
+/// The keys of the replicas to create, each with its pipeline's replica count.
 type NewReplicas = Vec<(PipelineKey, u16)>;
 
 fn create(
@@ -199,7 +199,7 @@ fn change(
     let of = |settings: &GroupSettings, name: &str| PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
     let runs_alike = |name: &str| of(settings_before, name).runs_like(&of(settings, name));
     let is_distributed = |settings: &GroupSettings, name: &str| of(settings, name).parallelism.is_distributed();
-    // Only commands of version 0.3.0 ask for this.
+    // Only commands of version 0.3.0 request this.
     let needs_other_sessions =
         |name: &str| rescaled.contains(name) && is_distributed(settings_before, name) != is_distributed(settings, name);
     let Some(group) = state.groups.get_mut(&id).map(Arc::make_mut) else { return NewReplicas::new() };
@@ -228,7 +228,7 @@ fn change(
     let revision = group.revision;
     let named: BTreeSet<&str> = spec.pipelines.iter().map(|it| &*it.name).collect();
     let removed: Vec<_> = group.pipelines.keys().filter(|key| !named.contains(&*key.name)).cloned().collect();
-    // Those that have not begun go, and the ones before them go on as if nothing had been asked of them.
+    // Revert the pending rescale: remove the unstarted replicas, and let their predecessors continue.
     for (newest, _) in back.values() {
         for key in &replicas_of(state, newest) {
             remove(state, now_ms, key);
@@ -251,12 +251,12 @@ fn replicas(group: Uuid, spec: &PipelineSpec, incarnation: u64) -> NewReplicas {
     (0..spec.replicas).map(|replica| (key(replica), spec.replicas)).collect()
 }
 
-/// All replicas of an incarnation, by the first of them.
+/// Returns all replicas of an incarnation, given its first one.
 fn replicas_of(state: &ClusterState, first: &PipelineKey) -> Vec<PipelineKey> {
     state.replicas(first).into_iter().map(|(key, _)| key.clone()).collect()
 }
 
-/// What an incarnation waits to go on with, if none of its replicas has begun: the state is still with those before them.
+/// Returns an incarnation's rescale if none of its replicas has started, so that the predecessors still hold the state.
 fn rescaling_ahead<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&'s Rescaling> {
     let has_begun = |(key, pipeline): (&PipelineKey, &PipelineState)| {
         state.checkpoints.contains_key(key) || pipeline.last_run.is_some()
@@ -265,7 +265,7 @@ fn rescaling_ahead<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&
     state.rescalings.get(first).filter(|_| waits)
 }
 
-/// New replicas of a pipeline go on with the state of those before them, which are to end for it.
+/// Starts a state handover to a pipeline's new replicas, for which their predecessors must stop.
 fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newest: (u64, Option<String>)) {
     let partition_key = newest.1;
     let newest = first(&successor, newest.0);
@@ -283,7 +283,7 @@ fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newe
     }
 }
 
-/// Places the pipelines of a group that have no placement, as far as there are workers.
+/// Places a group's unplaced pipelines, as far as workers are available.
 fn place_first(state: &mut ClusterState, now_ms: u64, id: Uuid) {
     let Some(group) = state.groups.get(&id) else { return };
     let mut occupancy = Occupancy::of(state);
@@ -331,7 +331,7 @@ pub(super) fn delete(state: &mut ClusterState, now_ms: u64, id: Uuid) -> Result<
     Ok(CommandOutcome::Applied)
 }
 
-/// A pipeline is gone, and its sessions are to go.
+/// Removes a pipeline, and turns its sessions into tombstones.
 fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     placements::end_all_of(state, now_ms, key, "the pipeline was removed");
     let owner = reports::owner(state, key);

@@ -1,4 +1,4 @@
-//! What a command does to the state. The only place where the state changes.
+//! Applies commands to the cluster state. Nothing else mutates it.
 //!
 //! ```text
 //!   Command ──┬── workers      register, status, leave, deregister
@@ -9,8 +9,8 @@
 //!             ├── catch_up     overtake the epochs of workers
 //!             └── checkpoints  commit
 //! ```
-//! Invariants: same state and command, same result; a refused command changes nothing but [`ClusterState::version`]; every function
-//! below refuses before it changes anything.
+//! Invariants: applying is deterministic. A rejected command changes only [`ClusterState::version`], because every
+//! function validates before it mutates.
 
 mod catch_up;
 mod checkpoints;
@@ -30,13 +30,13 @@ use super::ids::{CoordinatorId, Uuid};
 use super::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Changes the state as a command says, if it fits.
+/// Applies a command, or rejects it.
 pub fn apply(state: &mut ClusterState, command: &ModelCommand) -> CommandOutcome {
     state.version += 1;
     change(state, command.at_ms, &command.change).unwrap_or_else(CommandOutcome::Refused)
 }
 
-/// The last changes of a state may be lost: gives every pipeline a placement that is newer than those in them.
+/// Gives every pipeline a placement that is newer than any in recently lost changes.
 pub fn renew_placements(state: &mut ClusterState, now_ms: u64) {
     placements::renew_all(state, now_ms);
 }

@@ -1,12 +1,12 @@
-//! Who runs what: placements and the migrations that make them.
+//! Applies changes to placements and migrations.
 //!
 //! ```text
 //!   place ─────────────────────────────> InProgress ──Running──> Completed
 //!   release ──> Pending ──Released──────────┘  └──────────────> Failed
 //!                  └────────────────────────────────────────────┘   (overruled, given up, target gone)
 //! ```
-//! Invariants: every new placement has a higher epoch than all before it; of a pipeline at most one migration is under way, and
-//! a newer decision ends it.
+//! Invariants: every new placement has a higher epoch than all earlier ones. A pipeline has at most one active
+//! migration, and a newer decision aborts it.
 
 use super::applied_if;
 use crate::model::command::{CommandOutcome, CommandRefusal, Relocation};
@@ -15,15 +15,15 @@ use crate::model::state::{
     ClusterState, Migration, MigrationReason, MigrationStatus, Phase, PipelineState, Placement, WorkerStatus,
 };
 
-/// Migrations that are remembered; over it those that ended first are forgotten.
+/// The maximum number of stored migrations. Beyond it, those that finished first are evicted.
 pub const MIGRATION_LIMIT_COUNT: usize = 4096;
 
-/// More placements than a pipeline has had in changes that can be lost.
+/// An upper bound on the number of placements that a pipeline can have had in lost changes.
 const LOST_EPOCHS: u64 = 1_000;
 
 const OVERRULED: &str = "a newer decision about the pipeline was made";
 
-/// Every move by itself; refused only if none of them fits.
+/// Applies each move independently. Fails only if all of them are rejected.
 pub(super) fn place(
     state: &mut ClusterState,
     now_ms: u64,
@@ -104,8 +104,8 @@ pub(super) fn release(
     Ok(CommandOutcome::Applied)
 }
 
-/// The worker that ran a pipeline has handed its state to the target of the pending migration: the target is to run it. If
-/// it cannot any more, the migration has failed and the pipeline is to go back.
+/// Places a pipeline on the target of its pending migration, after the source has handed over the state. If the target
+/// is no longer eligible, the migration fails and the pipeline returns to the source.
 pub(super) fn arrive(state: &mut ClusterState, now_ms: u64, id: Uuid) {
     let Some(migration) = state.migrations.get(&id) else { return };
     let key = migration.pipeline.clone();
@@ -145,14 +145,14 @@ pub(super) fn forget(state: &mut ClusterState, before_ms: u64) -> CommandOutcome
     applied_if(state.migrations.len() < before)
 }
 
-/// A migration ends, if it has not yet.
+/// Ends a migration if it is still active.
 pub(super) fn end(state: &mut ClusterState, now_ms: u64, id: Uuid, status: MigrationStatus) {
     if let Some(migration) = state.migrations.get_mut(&id).filter(|it| it.status.is_active()) {
         (migration.status, migration.ended_ms) = (status, Some(now_ms));
     }
 }
 
-/// Ends the migration of a pipeline that is under way.
+/// Fails the active migration of a pipeline.
 pub(super) fn end_all_of(state: &mut ClusterState, now_ms: u64, key: &PipelineKey, reason: &str) {
     let ids: Vec<_> = state.active_migrations().filter(|(_, it)| it.pipeline == *key).map(|(id, _)| id).collect();
     for id in ids {
@@ -160,7 +160,7 @@ pub(super) fn end_all_of(state: &mut ClusterState, now_ms: u64, key: &PipelineKe
     }
 }
 
-/// The worker of a pipeline is to run it anew, because what it is to run has changed.
+/// Restarts a pipeline on the same worker under a new epoch, because its definition has changed.
 pub(super) fn renew(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     let worker = state.pipeline(key).and_then(|it| it.placement.as_ref()).map(|it| it.worker.clone());
     if worker.is_some() {
@@ -169,7 +169,7 @@ pub(super) fn renew(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     }
 }
 
-/// Changes may be lost that others have seen: every pipeline is to run anew, under an epoch that none of its placements had.
+/// Restarts every pipeline under a previously unused epoch, after changes that workers have seen may have been lost.
 pub(super) fn renew_all(state: &mut ClusterState, now_ms: u64) {
     let keys: Vec<PipelineKey> = state.pipelines_in_order().into_iter().map(|(key, _)| key.clone()).collect();
     for key in keys {
@@ -185,7 +185,7 @@ pub(super) fn skip_lost_epochs(state: &mut ClusterState, now_ms: u64, key: &Pipe
     renew(state, now_ms, key);
 }
 
-/// A pipeline runs nowhere.
+/// Removes a pipeline's placement.
 pub(super) fn unplace(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     overrule(state, now_ms, key);
     put(state, now_ms, key, None, None);
@@ -195,7 +195,7 @@ fn overrule(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     end_all_of(state, now_ms, key, OVERRULED);
 }
 
-/// Makes the next placement of a pipeline. Migrations are the caller's.
+/// Creates the next placement of a pipeline. The caller must update migrations.
 pub(super) fn put(
     state: &mut ClusterState,
     now_ms: u64,
@@ -219,13 +219,13 @@ pub(super) fn put(
     });
 }
 
-/// The worker that took records last under a placement or before it.
+/// Returns the worker that last processed records, under this placement or an earlier one.
 fn ran_on(placement: Placement) -> Option<WorkerId> {
     let before = placement.from.filter(|_| placement.phase == Phase::Deploying);
     Some(before.unwrap_or(placement.worker))
 }
 
-/// Refuses what was decided by somebody who did not see the newest epoch.
+/// Rejects a command that is not based on the newest epoch.
 pub(super) fn newest<'s>(
     state: &'s ClusterState,
     key: &PipelineKey,
@@ -235,8 +235,8 @@ pub(super) fn newest<'s>(
     if pipeline.epoch == given { Ok(pipeline) } else { Err(CommandRefusal::OldEpoch { given, newest: pipeline.epoch }) }
 }
 
-/// Refuses a worker that is not fit for a pipeline. One that has it, or keeps its state, may have it also while it is being
-/// drained, and when it is full.
+/// Rejects a worker that is not eligible for a pipeline. One that runs it or holds its state stays eligible while
+/// draining or full.
 fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<(), CommandRefusal> {
     let worker = state.workers.get(id).ok_or_else(|| CommandRefusal::UnknownWorker(id.clone()))?;
     let pipelines = || state.groups.values().flat_map(|group| &group.pipelines);
@@ -255,7 +255,7 @@ fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<()
     }
 }
 
-/// Writes a migration down; an earlier one of the pipeline that is under way is overruled.
+/// Records a migration, and aborts the pipeline's active one.
 fn record(state: &mut ClusterState, now_ms: u64, id: Uuid, migration: Migration) -> Result<(), CommandRefusal> {
     if state.migrations.contains_key(&id) {
         return Err(CommandRefusal::Invalid(format!("migration {id} already exists")));

@@ -1,7 +1,7 @@
-//! What workers say of the pipelines that they run.
+//! Applies workers' reports about their pipelines.
 //!
-//! Invariants: only the worker of the newest placement is heard; a session that was recorded once is either recorded with a
-//! pipeline or among the tombstones until it is buried, never both.
+//! Invariants: only reports from the worker of the newest placement are accepted. Until it is removed at its broker, a
+//! recorded session either belongs to a pipeline or is a tombstone, never both.
 
 use super::{applied_if, placements};
 use crate::model::command::{CommandOutcome, CommandRefusal};
@@ -10,7 +10,7 @@ use crate::model::names;
 use crate::model::state::{ClientSession, ClusterState, LastRun, MigrationStatus, Phase, Tombstone};
 use std::collections::BTreeMap;
 
-/// Sessions of one pipeline at the most.
+/// The maximum number of sessions per pipeline.
 pub const CLIENT_LIMIT_COUNT: usize = 1024;
 
 pub(super) fn report(
@@ -60,7 +60,7 @@ pub(super) fn report(
         _ => {}
     }
     if *phase == Phase::Running && state.settings_of(key.group, &key.name).is_in_memory() {
-        // From now on it acknowledges what no checkpoint has: whoever went on from one would have a gap.
+        // The pipeline now acknowledges input that no checkpoint covers, so resuming from one would leave a gap.
         state.checkpoints.remove(key);
     }
     if let Some(placement) = state.pipeline_mut(key).and_then(|it| it.placement.as_mut()) {
@@ -75,7 +75,7 @@ pub(super) fn report(
     Ok(CommandOutcome::Applied)
 }
 
-/// The present placement of a pipeline takes records, or did until now and has let go.
+/// Records the current placement as the last run, and whether it has released its state.
 fn note_run(state: &mut ClusterState, key: &PipelineKey, has_let_go: bool) {
     let Some(pipeline) = state.pipeline_mut(key) else { return };
     pipeline.last_run = pipeline.placement.as_ref().map(|it| LastRun {
@@ -86,7 +86,7 @@ fn note_run(state: &mut ClusterState, key: &PipelineKey, has_let_go: bool) {
     });
 }
 
-/// A pipeline has failed on a worker: if that is the one that keeps its state, nobody is to wait for that any more.
+/// Stops waiting for a released state if the pipeline has failed on the worker that holds it.
 fn give_up_state(state: &mut ClusterState, key: &PipelineKey, worker: &WorkerId) {
     let run = state.pipeline_mut(key).and_then(|pipeline| pipeline.last_run.as_mut());
     if let Some(run) = run.filter(|run| run.worker == *worker) {
@@ -131,8 +131,8 @@ pub(super) fn buried(state: &mut ClusterState, sessions: &[String]) -> CommandOu
     applied_if(gone > 0)
 }
 
-/// The sessions of these clients are to be removed at their brokers. `still`: the client ids that live on. Where one of a sink
-/// is only at another broker now there is nothing to remove: such a session ends with its connection.
+/// Creates tombstones for the sessions of these clients. `still` holds the client IDs that remain in use. A sink that
+/// has only moved to another broker needs none, because its session ends with its connection.
 pub(super) fn bury(
     state: &mut ClusterState,
     now_ms: u64,
@@ -151,7 +151,7 @@ pub(super) fn bury(
     }
 }
 
-/// A pipeline as people know it.
+/// Returns a pipeline's display name.
 pub(super) fn owner(state: &ClusterState, key: &PipelineKey) -> String {
     let group = state.groups.get(&key.group).map_or("", |group| &group.spec.name);
     format!("{group}/{}#{}", key.name, key.replica)

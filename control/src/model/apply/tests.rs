@@ -39,7 +39,7 @@ fn release(fixture: &mut Fixture, key: &PipelineKey, to: u32) -> Uuid {
     migration
 }
 
-/// Changes the group of pipeline `a`, which keeps state, to these settings.
+/// Deploys the stateful pipeline `a` with these settings.
 fn deploy_with(fixture: &mut Fixture, settings: PipelineSettings, seen: u64) -> CommandOutcome {
     let stored = settings.stored();
     let settings = [(Arc::from("a"), stored)].into_iter().filter(|(_, stored)| !stored.is_empty()).collect();
@@ -69,7 +69,7 @@ fn placements_of_lost_changes_are_older_than_those_behind_them() {
     super::renew_placements(&mut fixture.state, 7);
     let placement = fixture.placement(&a);
     assert_eq!((&placement.phase, &placement.worker, placement.since_ms), (&Phase::Deploying, &worker(1), 7));
-    assert!(placement.epoch > complete.pipeline(&a).expect("it is there").epoch);
+    assert!(placement.epoch > complete.pipeline(&a).expect("the entry exists").epoch);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn settings_that_a_worker_has_to_know_make_a_new_placement() {
     assert_eq!(deploy_with(&mut fixture, again, 3), CommandOutcome::Group { id: id(1), existed: true });
     let late = deploy_with(&mut fixture, given(StateSetting::Memory), 3);
     assert_eq!(late, CommandOutcome::Refused(CommandRefusal::ChangedMeanwhile("g".into())));
-    // A deployment without settings gives them up.
+    // A deployment without settings clears them.
     replace(&mut fixture, group("g", vec![pipeline("a")]));
     assert_eq!((fixture.placement(&a).epoch, fixture.state.settings.len()), (4, 0));
     deploy_with(&mut fixture, given(StateSetting::Required), 5);
@@ -128,9 +128,9 @@ fn a_last_checkpoint_counts_only_if_no_other_placement_may_have_begun() {
         let a = key(1, "a", 0);
         fixture.report(&a, Phase::Running);
         match through[..] {
-            // Its worker is to run it anew.
+            // Restart on the same worker.
             [] => super::placements::renew(&mut fixture.state, 0, &a),
-            // Another one was to, and then it again.
+            // Move to another worker and back.
             _ => {
                 for number in &through {
                     let to = fixture.move_to(&a, *number, None);
@@ -148,7 +148,7 @@ fn a_last_checkpoint_counts_only_if_no_other_placement_may_have_begun() {
     }
 }
 
-/// The process of the first worker.
+/// Returns the instance ID of the first worker.
 fn id_of_first(fixture: &Fixture) -> Uuid {
     fixture.state.workers[&worker(1)].instance
 }
@@ -211,7 +211,7 @@ fn another_program_keeps_the_incarnation_and_the_worker() {
     assert_eq!(fixture.where_are(&[a.clone(), b.clone()]), ["worker-1", "worker-2"]);
     let phases = [fixture.placement(&a), fixture.placement(&b)].map(|it| (it.epoch, it.phase.clone()));
     assert_eq!(phases, [(2, Phase::Deploying), (1, Phase::Running)]);
-    let revisions = [&a, &b].map(|key| fixture.state.pipeline(key).expect("it is there").revision);
+    let revisions = [&a, &b].map(|key| fixture.state.pipeline(key).expect("the entry exists").revision);
     assert_eq!(revisions, [2, 1]);
 }
 
@@ -298,7 +298,7 @@ fn a_session_stays_a_tombstone_at_the_broker_that_its_pipeline_has_left() {
     record(&mut fixture, "old");
     record(&mut fixture, "new");
     let name = session("src", &at("old").connector);
-    assert_eq!(tombstones(&fixture), [name.as_str()], "one of a sink ends with its connection");
+    assert_eq!(tombstones(&fixture), [name.as_str()], "a sink's session ends with its connection");
     assert_eq!(
         (&fixture.state.tombstones[&name].moved, &fixture.state.tombstones[&name].connector.params["host"]),
         (&vec!["in".to_string()], &"old".to_string())

@@ -1,7 +1,6 @@
-//! Workers come, change and go.
+//! Applies worker registrations, status changes and removals.
 //!
-//! Invariant: what a new process of a worker finds placed there keeps the instance of the old one, which tells that nobody has
-//! it yet.
+//! Invariant: after a worker restarts, its placements keep the old instance ID, which marks them as not running.
 
 use super::{applied_if, placements};
 use crate::model::command::{CommandOutcome, CommandRefusal, Relocation};
@@ -9,10 +8,10 @@ use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::secret::Secret;
 use crate::model::state::{Capacity, ClusterState, MigrationStatus, WorkerRecord, WorkerStatus};
 
-/// Drained processes that are remembered; over it the first by name is forgotten.
+/// The maximum number of drained instances to track. Beyond it, the first by name is evicted.
 pub const DRAINED_LIMIT_COUNT: usize = 1024;
 
-/// What a worker says of itself.
+/// The details that a worker sends when it registers.
 pub(super) struct WorkerDetails<'a> {
     pub address: &'a str,
     pub api_key: &'a Option<Secret>,
@@ -47,7 +46,7 @@ pub(super) fn register(
     Ok(CommandOutcome::Applied)
 }
 
-/// The worker after its call. One that speaks our protocol calls over the socket that it is to live on, so it is ready.
+/// Builds the record for a registration. An agent registers over its live socket, so it is ready immediately.
 fn called(known: Option<&WorkerRecord>, now_ms: u64, call: WorkerDetails<'_>) -> WorkerRecord {
     let status = match known.map(|known| known.status) {
         Some(WorkerStatus::Draining) => WorkerStatus::Draining,

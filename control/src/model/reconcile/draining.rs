@@ -1,6 +1,7 @@
-//! Workers that are being emptied: what runs there goes elsewhere, and then they are deregistered.
+//! Migrates pipelines off draining workers, and then deregisters the workers.
 //!
-//! What no other worker can take stays, and so does the worker. One that leaves by itself is found gone when its process ends.
+//! A pipeline that no other worker can take stays, and so does its worker. A worker that is shutting down is not
+//! deregistered; the failure detector notices its exit.
 
 use super::ReconcilePass;
 use crate::model::command::Change;
@@ -8,11 +9,11 @@ use crate::model::ids::{PipelineKey, WorkerId};
 use crate::model::placement::Occupancy;
 use crate::model::state::{MigrationReason, MigrationStatus, Phase, Placement, WorkerStatus};
 
-/// For so long a drained worker waits for its successors to take records, ms. For one that goes on with a state that is kept
-/// here it waits until it does, or lives there.
+/// How long a drained worker waits for its successors to run. If it holds a successor's state, it waits until that
+/// successor is running or degraded.
 const SUCCESSOR_PATIENCE_MS: u64 = 5_000;
 
-/// For so long a pipeline that could not leave stays where it is, ms: each attempt stops it for a moment.
+/// The delay before a failed drain migration is retried, because each attempt briefly stops the pipeline.
 pub const AGAIN_AFTER_MS: u64 = 10_000;
 
 pub(super) fn drain(pass: &mut ReconcilePass<'_>) {
@@ -45,7 +46,7 @@ fn plan(pass: &ReconcilePass<'_>, id: &WorkerId) -> Vec<(PipelineKey, WorkerId)>
     plan
 }
 
-/// One that keeps state is asked for it once it runs; without state there is nothing to wait for.
+/// Returns whether a pipeline can migrate now. A stateful one must have started first.
 fn can_go(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> bool {
     let is_stopping = pass.state.workers.get(&placement.worker).is_some_and(|worker| worker.leaves);
     if is_stopping && placement.phase.danger().is_some() {
@@ -55,7 +56,7 @@ fn can_go(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) ->
     pass.state.pending(key).is_none() && (has_come || !pass.state.is_stateful(key)) && !has_just_failed(pass, key)
 }
 
-/// Was it asked for its state a moment ago, and did not get to a worker that is fit all the same?
+/// Returns whether a drain migration to a still eligible worker has recently failed.
 fn has_just_failed(pass: &ReconcilePass<'_>, key: &PipelineKey) -> bool {
     pass.state.migrations.values().any(|it| {
         let is_new = it.ended_ms.is_some_and(|ended| pass.now_ms < ended + AGAIN_AFTER_MS);
@@ -64,7 +65,7 @@ fn has_just_failed(pass: &ReconcilePass<'_>, key: &PipelineKey) -> bool {
     })
 }
 
-/// Does a pipeline that ran there not take records elsewhere so far?
+/// Returns whether a former pipeline of this worker is not yet running elsewhere.
 fn is_waited_for(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
     let pipelines = pass.state.groups.values().flat_map(|group| &group.pipelines);
     let placed = pipelines.filter_map(|(key, pipeline)| Some((key, pipeline.placement.as_ref()?)));

@@ -1,24 +1,24 @@
-//! Planned moves that do not get to their end, and those that ended long ago.
+//! Aborts stuck migrations, and prunes old finished ones.
 //!
 //! ```text
-//!   Pending      target or source gone, or no state in time ──> Failed; a living source goes on
-//!   InProgress   no life at the target within its limit ─────> Failed; back to the source, under a higher epoch
-//!   Released, and nobody takes it ───────────────────────────> the source runs it again, under a higher epoch
+//!   Pending      target or source gone, or no state in time ──> Failed; a live source keeps running
+//!   InProgress   no report from the target in time ──────────> Failed; back to the source, under a higher epoch
+//!   Released, but with no target  ───────────────────────────> the source runs it again, under a higher epoch
 //! ```
-//! A target that dies takes its pipelines back to where they came from by the rule for workers that are gone.
+//! If a target dies, the rule for lost workers returns its pipelines to their sources.
 
 use super::ReconcilePass;
 use crate::model::command::Change;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, Phase, Placement};
 
-/// For so long the source of a planned move may take to stop and to hand its state over, ms.
+/// How long the source of a planned migration may take to stop and hand over its state.
 pub const RELEASE_LIMIT_MS: u64 = 30_000;
 
-/// For so long the target of a planned move may be silent about it, ms.
+/// How long the target of a planned migration may take to report on it.
 pub const ARRIVAL_LIMIT_MS: u64 = 30_000;
 
-/// For so long migrations that have ended are remembered, ms.
+/// How long finished migrations are retained.
 pub const MEMORY_MS: u64 = 60 * 60 * 1_000;
 
 pub(super) fn settle(pass: &mut ReconcilePass<'_>) {
@@ -37,7 +37,7 @@ pub(super) fn settle(pass: &mut ReconcilePass<'_>) {
     }
 }
 
-/// Why a migration is to be given up, if that is so.
+/// Returns the reason if a migration must be aborted.
 fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<String> {
     let target = &migration.target;
     let age_ms = pass.now_ms.saturating_sub(migration.started_ms);
@@ -61,7 +61,7 @@ fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<
         .then(|| format!("worker {target} did not report on it for {} s", ARRIVAL_LIMIT_MS / 1_000))
 }
 
-/// The worker that a pipeline is to go back to, if its move has failed.
+/// Returns the worker that a pipeline returns to after a failed migration.
 fn way_back(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> Option<WorkerId> {
     if placement.phase == Phase::Released {
         let is_free = pass.state.pending(key).is_none() && !pass.state.has_handed_over(key);
@@ -78,12 +78,12 @@ fn way_back(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) 
     (was_given_up && !has_come(placement)).then(|| source.clone())
 }
 
-/// Does it live where it was placed?
+/// Returns whether the placement has started successfully.
 fn has_come(placement: &Placement) -> bool {
     !matches!(placement.phase, Phase::Deploying | Phase::Failed { .. })
 }
 
-/// Was it a planned move that has failed?
+/// Returns whether a migration was planned, rather than a failover, and has failed.
 fn has_failed(state: &ClusterState, migration: Uuid) -> bool {
     state
         .migrations

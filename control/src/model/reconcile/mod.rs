@@ -1,17 +1,17 @@
-//! What the leader is to do next: the commands that bring the state in line with what is seen.
+//! Reconciliation: computes the commands that bring the state in line with the leader's observations.
 //!
 //! ```text
 //!   workers     gone: unhealthy, and its pipelines moved, in one command; back: ready
-//!   retiring    old incarnations end when the new ones take records
-//!   migrations  given up when the target is gone or the state does not come; back to the source
+//!   retiring    old incarnations end when the new ones are running
+//!   migrations  aborted if the target is lost or the handover times out; back to the source
 //!   orphans     pipelines without a living worker get one, as soon as there is one
 //!   draining    moved away; the worker is deregistered when nothing is left
 //!   rebalance   to newcomers, once
 //! ```
-//! Each rule sees what those before it decided, because every command is applied to a copy of the state when it is issued, and
-//! dropped if it is refused there: so a pass never contradicts itself. The rules go round until none has anything to add, for
-//! one may make room for another. Invariants: pure, the same input gives the same
-//! commands; once they are applied, the same observation gives no more.
+//! Each command is applied to a copy of the state when it is issued, and dropped if it is rejected. Later rules
+//! therefore see earlier decisions, and a pass never contradicts itself. The rules repeat until a fixed point, because
+//! one may free capacity for another. Invariants: the same input yields the same commands, and once they are applied,
+//! the same observations yield no more.
 
 mod draining;
 mod migrations;
@@ -35,10 +35,10 @@ pub use migrations::{ARRIVAL_LIMIT_MS, MEMORY_MS, RELEASE_LIMIT_MS};
 pub use rebalance::{REBALANCE_DELAY_MS, REBALANCE_LIMIT_MS};
 pub use retiring::RETIRE_AFTER_MS;
 
-/// Rounds of the rules in one pass at the most.
+/// The maximum number of rounds per pass.
 const ROUND_LIMIT_COUNT: usize = 16;
 
-/// The leader's next commands, in order. `draw` gives ids for migrations.
+/// Returns the leader's next commands, in order. `draw` generates migration IDs.
 pub fn reconcile(
     state: &ClusterState,
     observed: &Observations,
@@ -63,7 +63,7 @@ pub fn reconcile(
     pass.changes
 }
 
-/// The commands that spread the load over the workers that are ready, for somebody who asks.
+/// Returns the commands for a user-requested rebalance across the ready workers.
 pub fn rebalance(
     state: &ClusterState,
     rates: BTreeMap<PipelineKey, f64>,
@@ -76,7 +76,7 @@ pub fn rebalance(
     pass.changes
 }
 
-/// One pass: what is seen, what was decided so far, and the state as it will be then.
+/// One pass: the observations, the changes issued so far, and the resulting state.
 struct ReconcilePass<'a> {
     state: Cow<'a, ClusterState>,
     observed: &'a Observations,
@@ -95,7 +95,7 @@ impl<'a> ReconcilePass<'a> {
         ReconcilePass { state: Cow::Borrowed(state), observed, now_ms, draw, changes: vec![] }
     }
 
-    /// Decides something, unless it would be refused or change nothing (but the version, which no rule looks at).
+    /// Issues a change, unless it is rejected or a no-op. Those only bump the version, which no rule reads.
     fn issue(&mut self, change: Change) {
         let command = ModelCommand { at_ms: self.now_ms, change };
         if apply(self.state.to_mut(), &command) == CommandOutcome::Applied {
@@ -103,19 +103,19 @@ impl<'a> ReconcilePass<'a> {
         }
     }
 
-    /// Is a worker fit for pipelines and known to live?
+    /// Returns whether a worker accepts pipelines and is known to be alive.
     fn is_fit(&self, worker: &WorkerId) -> bool {
         self.state.workers.get(worker).is_some_and(|it| it.takes_pipelines()) && self.observed.is_alive(worker)
     }
 
-    /// A new placement of a pipeline; a migration if there is a reason for one.
+    /// Builds a move, which is recorded as a migration if `reason` is given.
     fn step(&mut self, key: &PipelineKey, to: &WorkerId, reason: Option<MigrationReason>) -> Relocation {
         let seen = self.state.pipeline(key).map_or(0, |pipeline| pipeline.epoch);
         let migration = reason.map(|reason| ((self.draw)(), reason));
         Relocation { pipeline: key.clone(), seen, to: Some(to.clone()), migration }
     }
 
-    /// Planned moves: with their state, if they keep some and have not failed.
+    /// Issues planned migrations, with a state handover for stateful pipelines that have not failed.
     fn hand_over(&mut self, plan: &[(PipelineKey, WorkerId)], reason: MigrationReason) {
         let mut moves = Vec::new();
         for (key, to) in plan {

@@ -1,5 +1,6 @@
-//! Pipelines that no living worker has: they get one. While there is none they keep their placement, for it counts again should
-//! its process come back. One that has [killed its worker](crate::model::fatal_failure) gets none.
+//! Places pipelines that have no live worker. Until a worker is available they keep their old placement, which becomes
+//! valid again if its instance returns. A pipeline that has [killed its worker](crate::model::fatal_failure) is not
+//! placed.
 
 use super::ReconcilePass;
 use crate::model::command::{Change, Relocation};
@@ -27,7 +28,7 @@ fn is_orphan(state: &ClusterState, pipeline: &PipelineState) -> bool {
     })
 }
 
-/// New placements for pipelines that lose theirs, as far as workers can take them.
+/// Returns new placements for orphaned pipelines, as far as workers have capacity.
 pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<Relocation> {
     if keys.is_empty() {
         return vec![];
@@ -66,14 +67,15 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
     targets.into_iter().map(|(key, to, is_migration)| pass.step(&key, &to, reason(is_migration))).collect()
 }
 
-/// Has its new process registered, which was not seen so far? It will be, or be found gone, within a deadline.
+/// Returns whether a worker's new instance has registered but has no liveness verdict yet. It gets one within a
+/// deadline.
 fn is_about_to_be_fit(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
     let is_ready = pass.state.workers.get(id).is_some_and(|it| it.takes_pipelines());
     is_ready && !pass.observed.is_alive(id) && pass.observed.why_gone(id).is_none()
 }
 
-/// The worker that should have a pipeline rather than any other if nobody keeps its state: the next process of the same worker;
-/// or the source of a planned move that did not get to its end.
+/// Returns the preferred worker if none holds the pipeline's state: a new instance of the same worker, or the source of
+/// an unfinished planned migration.
 fn keeper<'s>(state: &'s ClusterState, placement: &'s Placement) -> Option<&'s WorkerId> {
     let worker = state.workers.get(&placement.worker)?;
     if worker.instance != placement.instance {

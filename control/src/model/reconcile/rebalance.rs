@@ -1,7 +1,8 @@
-//! Spreading pipelines over workers that have joined: the fewest moves after which no move would lower the higher of two loads.
+//! Rebalances pipelines after workers join, with the fewest moves after which no move would lower the higher of two
+//! loads.
 //!
-//! Only pipelines that run and are not on the move go. Those with an affinity for where they are stay; those with an affinity
-//! for a worker that can take them now go there. Of the rest the hottest go first.
+//! Only running pipelines that are not migrating are moved. A pipeline with an affinity stays on that worker, or moves
+//! there once it is eligible. Of the others, those with the highest input rate move first.
 
 use super::ReconcilePass;
 use crate::model::command::Change;
@@ -11,10 +12,10 @@ use crate::model::state::{MigrationReason, Phase, PipelineState, Placement};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From a join until pipelines are moved, ms: several workers that start together are waited for.
+/// The delay between a join and the rebalance, so that workers that start together are handled together.
 pub const REBALANCE_DELAY_MS: u64 = 500;
 
-/// From a join until what could not be moved stays where it is, ms.
+/// The time after a join at which the rebalance gives up on pipelines that cannot move yet.
 pub const REBALANCE_LIMIT_MS: u64 = 2_500;
 
 pub(super) fn after_join(pass: &mut ReconcilePass<'_>) {
@@ -28,7 +29,7 @@ pub(super) fn after_join(pass: &mut ReconcilePass<'_>) {
     }
 }
 
-/// Moves what can be moved now.
+/// Issues the moves that are currently possible.
 pub(super) fn spread(pass: &mut ReconcilePass<'_>) {
     let plan = plan(pass);
     pass.hand_over(&plan, MigrationReason::Rebalance);
@@ -44,7 +45,7 @@ fn plan(pass: &ReconcilePass<'_>) -> Vec<(PipelineKey, WorkerId)> {
     plan
 }
 
-/// Are there pipelines that would go if they were not on the move?
+/// Returns whether an overloaded worker has pipelines that cannot move yet because they are in transition.
 fn waits(pass: &ReconcilePass<'_>) -> bool {
     let floor = BalancedWorkers::of(pass);
     let on_the_move = |key: &PipelineKey| !floor.free.contains_key(key) && !floor.is_pinned(key);
@@ -53,12 +54,12 @@ fn waits(pass: &ReconcilePass<'_>) -> bool {
     loads.iter().filter(|(load, _)| is_high(load)).any(|(_, id)| floor.occupancy.on(id).any(on_the_move))
 }
 
-/// The workers among which is spread, and what is on them.
+/// The eligible workers and their pipelines.
 struct BalancedWorkers<'p, 's> {
     pass: &'p ReconcilePass<'s>,
     fit: BTreeSet<WorkerId>,
     occupancy: Occupancy<'p>,
-    /// What may go: it runs on one of the workers, and nothing else is decided for it. With its place in the order of deployment.
+    /// The movable pipelines, which run on an eligible worker and have no pending move, with their deployment order.
     free: BTreeMap<PipelineKey, usize>,
 }
 
@@ -75,7 +76,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         BalancedWorkers { pass, fit, occupancy: Occupancy::of(&pass.state), free }
     }
 
-    /// Pipelines that go to the worker they have an affinity for.
+    /// Plans moves to the workers that pipelines have an affinity for.
     fn homecomings(&mut self) -> Vec<(PipelineKey, WorkerId)> {
         let mut away: Vec<(usize, PipelineKey, WorkerId)> = self
             .free
@@ -95,7 +96,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         plan
     }
 
-    /// From the most to the least loaded worker for which it helps.
+    /// Returns the next useful move, preferring the most loaded source and the least loaded target.
     fn next_move(&self) -> Option<(PipelineKey, WorkerId, WorkerId)> {
         let mut least_first = self.loads();
         least_first.sort();
@@ -110,8 +111,8 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         self.fit.iter().map(|id| (self.occupancy.load(id), id)).collect()
     }
 
-    /// The pipeline that goes: the hottest, the first deployed among equals; none that would come together with a replica of
-    /// itself that it is apart from now.
+    /// Picks the pipeline with the highest input rate, breaking ties by deployment order. Skips those that would end up
+    /// with more replicas of the same pipeline than they have now.
     fn candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
         let can_go = |key: &PipelineKey| {
             self.pass.state.supports_routing(to, key)
@@ -125,7 +126,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         hottest.map(|(key, _)| key.clone())
     }
 
-    /// A pipeline goes, once.
+    /// Records a move. Each pipeline moves at most once.
     fn shift(&mut self, key: &PipelineKey, from: &WorkerId, to: &WorkerId) {
         self.occupancy.take(key, from);
         self.occupancy.put(key, to);
@@ -147,7 +148,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     }
 }
 
-/// Does it take records where it is, or try to?
+/// Returns whether the placement is running or degraded, and is not migrating.
 fn runs(placement: &Placement) -> bool {
     matches!(placement.phase, Phase::Running | Phase::Degraded { .. }) && placement.from.is_none()
 }

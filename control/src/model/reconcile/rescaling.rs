@@ -1,4 +1,4 @@
-//! New replicas that stand by begin when the ones before them have ended.
+//! Starts standby replicas once their predecessors have stopped.
 
 use super::ReconcilePass;
 use crate::model::command::Change;

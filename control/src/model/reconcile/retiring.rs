@@ -1,7 +1,8 @@
-//! Old incarnations of pipelines end when the new ones take records.
+//! Retires old incarnations of pipelines once the new ones are running.
 //!
-//! Both get what is published meanwhile, so records may be repeated; what the old sessions still hold has [`RETIRE_AFTER_MS`]
-//! to be worked off. That is not so if the new ones go on with the state of the old ones, which have ended then.
+//! Both receive the messages published in the meantime, so records may be duplicated. The old sessions have
+//! [`RETIRE_AFTER_MS`] to drain. This does not apply to a state handover, in which the old replicas have already
+//! stopped.
 
 use super::ReconcilePass;
 use crate::model::command::Change;
@@ -10,7 +11,7 @@ use crate::model::rescaling::first;
 use crate::model::state::{Phase, PipelineGroup, PipelineState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For so long all replicas of a new incarnation have to take records before the old one ends, ms.
+/// How long all replicas of a new incarnation must run before the old one is retired.
 pub const RETIRE_AFTER_MS: u64 = 5_000;
 
 pub(super) fn retire(pass: &mut ReconcilePass<'_>) {
@@ -25,7 +26,7 @@ fn ended(pass: &ReconcilePass<'_>, group: &PipelineGroup) -> Vec<PipelineKey> {
     if group.incarnation == 1 {
         return vec![];
     }
-    // Incarnations of a name follow each other in the map, so what stays is the newest.
+    // The keys of a name are sorted by incarnation, so the newest one wins.
     let newest: BTreeMap<&str, u64> = group.pipelines.keys().map(|key| (&*key.name, key.incarnation)).collect();
     let is_newest = |key: &PipelineKey| newest.get(&*key.name) == Some(&key.incarnation);
     let pipelines = group.pipelines.iter();
@@ -35,7 +36,7 @@ fn ended(pass: &ReconcilePass<'_>, group: &PipelineGroup) -> Vec<PipelineKey> {
     keys.filter(|key| !is_newest(key) && !late.contains(&*key.name)).cloned().collect()
 }
 
-/// Has it taken records for long enough, and does it still? One with the state of those before it has what they had.
+/// Returns whether a replica is running and has done so for long enough. No delay is needed after a state handover.
 fn has_run(pass: &ReconcilePass<'_>, key: &PipelineKey, pipeline: &PipelineState) -> bool {
     let retire_after_ms =
         if pass.state.rescalings.contains_key(&first(key, key.incarnation)) { 0 } else { RETIRE_AFTER_MS };

@@ -1,4 +1,4 @@
-//! One test per rule of `reconcile`. After each pass it is looked that the same observation gives no more.
+//! One test per rule of `reconcile`. Each pass also asserts that a repeated pass changes nothing.
 
 use super::*;
 use crate::model::fixture::{Fixture, group, id, key, pipeline, worker};
@@ -6,14 +6,14 @@ use crate::model::observations::Liveness;
 use crate::model::spec::PipelineSpec;
 use crate::model::state::{MigrationStatus, Phase, ProgramFacts, WorkerStatus};
 
-/// A fixture and what is seen of it.
+/// A fixture with its observations.
 struct Cluster {
     fixture: Fixture,
     observed: Observations,
 }
 
 impl Cluster {
-    /// Workers that live, and `groups` groups of one pipeline that run.
+    /// Creates live workers and `groups` running single-pipeline groups.
     fn of(workers: u32, groups: u128) -> Cluster {
         let mut fixture = Fixture::with_workers(workers);
         fixture.deploy_filters(groups);
@@ -49,14 +49,14 @@ impl Cluster {
         self.see(number, Liveness::Alive);
     }
 
-    /// One pass, applied.
+    /// Runs and applies one pass.
     #[track_caller]
     fn pass(&mut self) -> Vec<Change> {
         let changes = self.decide();
         for change in &changes {
             self.fixture.done(change.clone());
         }
-        assert_eq!(self.decide(), [], "the same observation gives more");
+        assert_eq!(self.decide(), [], "reconcile is not idempotent");
         changes
     }
 
@@ -294,7 +294,7 @@ fn a_planned_move_is_given_up_when_its_target_dies_before_the_state_has_come() {
     cluster.lose(2);
     let changes = cluster.pass();
     assert!(matches!(&changes[..], [Change::WorkerStatus { .. }, Change::FailMigration { .. }]), "{changes:?}");
-    assert_eq!(cluster.fixture.placement(&a).epoch, 1, "its source goes on");
+    assert_eq!(cluster.fixture.placement(&a).epoch, 1, "the source keeps running");
     cluster.fixture.report(&a, Phase::Released);
     cluster.pass();
     let placement = cluster.fixture.placement(&a);
@@ -337,7 +337,7 @@ fn a_state_that_its_target_loses_goes_on_at_its_source_also_while_that_is_draine
         cluster.pass();
         let placement = cluster.fixture.placement(&a);
         assert_eq!((&placement.worker, placement.epoch), (&worker(1), 3));
-        // From there it leaves again, to a worker that is fit.
+        // The drain then retries with an eligible worker.
         cluster.fixture.now_ms += draining::AGAIN_AFTER_MS;
         cluster.fixture.report(&a, Phase::Running);
         assert!(matches!(&cluster.pass()[..], [Change::Release { .. }]));
@@ -441,7 +441,7 @@ fn an_old_incarnation_ends_when_the_new_one_has_run_for_a_while() {
     assert_eq!(cluster.pass(), [Change::Retire { pipelines: vec![key(1, "a", 0)] }]);
 }
 
-/// Asks for other replicas of `a`, which go on with its state.
+/// Rescales `a` with a state handover.
 fn rescale(cluster: &mut Cluster, replicas: u16) {
     let spec = group("g", vec![PipelineSpec { replicas, partition_key: Some("k".into()), ..pipeline("a") }]);
     let facts = [("a".into(), ProgramFacts { stateful: true, ..ProgramFacts::default() })].into();
@@ -458,7 +458,7 @@ fn new_replicas_begin_when_the_old_ones_have_ended_behind_their_subscriptions() 
     rescale(&mut cluster, 2);
     let [first, second] = [0, 1].map(|replica| of_incarnation(2, replica));
     assert_eq!(cluster.fixture.placement(&old).epoch, 2, "it is to subscribe to the marker");
-    assert_eq!(cluster.pass(), [], "nobody is placed before it has");
+    assert_eq!(cluster.pass(), [], "no new replica is placed before that");
     cluster.fixture.report(&old, Phase::Running);
     cluster.pass();
     let is_placed =
@@ -483,7 +483,7 @@ fn a_replica_that_fails_with_messages_waiting_is_waited_for() {
     rescale(&mut cluster, 2);
     let new = of_incarnation(2, 1);
     let failed = || Phase::Failed { reason: "it needs too much memory".into() };
-    // It may not have heard of the marker.
+    // It may not have subscribed to the marker.
     cluster.fixture.report(&old, failed());
     assert_eq!(cluster.pass(), []);
     assert_eq!(cluster.fixture.state.failed_predecessor(&new), Some((&old, "it needs too much memory")));
@@ -557,7 +557,7 @@ fn replicas_that_have_not_begun_hand_nothing_over() {
     assert_eq!(
         (incarnations(&cluster), cluster.fixture.placement(&old).epoch),
         (vec![1], 4),
-        "as if nothing had been asked"
+        "the rescale is reverted"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Workers that are gone, and workers that are back.
+//! Updates the status of lost and recovered workers.
 
 use super::{ReconcilePass, orphans};
 use crate::model::command::Change;
@@ -7,7 +7,7 @@ use crate::model::observations::Liveness;
 use crate::model::state::WorkerStatus;
 
 pub(super) fn judge(pass: &mut ReconcilePass<'_>) {
-    // Those that are back come first, so that they can take what others leave.
+    // Handle recovered workers first, so that they can be failover targets.
     let ids: Vec<WorkerId> = pass.state.workers.keys().cloned().collect();
     for id in &ids {
         if pass.observed.workers.get(id) == Some(&Liveness::Alive) {
@@ -33,7 +33,7 @@ fn welcome(pass: &mut ReconcilePass<'_>, id: &WorkerId) {
 fn lose(pass: &mut ReconcilePass<'_>, id: &WorkerId, why: String) {
     let Some(worker) = pass.state.workers.get(id) else { return };
     let keys: Vec<PipelineKey> = pass.state.placed_on(id).into_iter().map(|(key, _)| key.clone()).collect();
-    // One that is drained to the end is deregistered instead.
+    // A fully drained worker is deregistered instead.
     let is_drained = worker.status == WorkerStatus::Draining && !worker.leaves && keys.is_empty();
     if worker.status == WorkerStatus::Unhealthy || is_drained {
         return;

@@ -1,4 +1,4 @@
-//! Random histories of a log, cut off by a crash after every write: what was reported as durable is there afterwards.
+//! Runs random log histories with a crash injected at every write, and checks that acknowledged writes survive.
 
 use super::*;
 use crate::model::command::{Change, ModelCommand};
@@ -9,22 +9,22 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorageExt;
 use proptest::prelude::*;
 
-/// What is done to a log.
+/// An operation on the log.
 #[derive(Clone, Debug)]
 enum Step {
     /// Adds entries.
     Append(usize),
     /// Votes in the next term.
     Vote,
-    /// Notes that this part of the entries is committed, in percent.
+    /// Commits this percentage of the entries.
     Commit(usize),
-    /// Drops this part of the entries behind the committed ones, in percent, and goes on in the next term.
+    /// Truncates the uncommitted entries at this percentage and starts the next term.
     Truncate(usize),
-    /// Drops this part of the committed entries, in percent.
+    /// Purges this percentage of the committed entries.
     Purge(usize),
 }
 
-/// What a log is to hold.
+/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Content {
     vote: Option<Vote>,
@@ -32,7 +32,7 @@ struct Content {
     entries: Vec<RaftLogEntry>,
 }
 
-/// A log and what it is to hold.
+/// A log and its expected contents.
 struct LogHistory {
     log: RaftLog,
     term: u64,
@@ -74,7 +74,7 @@ impl LogHistory {
         self.content.entries.last().map(|entry| entry.log_id).or(self.content.purged)
     }
 
-    /// The position of a part of the entries.
+    /// Returns the position `percent` of the way from `from` to `to`.
     fn position(&self, from: Option<LogId>, to: Option<LogId>, percent: usize) -> Option<LogId> {
         let within = |entry: &&RaftLogEntry| Some(entry.log_id) > from && Some(entry.log_id) <= to;
         let positions: Vec<LogId> = self.content.entries.iter().filter(within).map(|entry| entry.log_id).collect();
@@ -82,7 +82,7 @@ impl LogHistory {
         if count == 0 { from } else { Some(positions[count - 1]) }
     }
 
-    /// What the log is to hold after a step.
+    /// Returns the expected contents after `step`.
     fn after(&mut self, step: &Step) -> Content {
         let mut content = self.content.clone();
         match step {
@@ -109,7 +109,7 @@ impl LogHistory {
         content
     }
 
-    /// Does a step; fails with the disk.
+    /// Applies a step. Fails if the disk does.
     async fn take(&mut self, step: &Step, after: &Content) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let last_after = after.entries.last().map(|entry| entry.log_id).or(after.purged);
@@ -136,7 +136,8 @@ impl LogHistory {
     }
 }
 
-/// Takes the steps until the disk fails; gives what is to be there then, in one of two ways, and what was committed.
+/// Applies steps until the disk fails. Returns the expected contents before and after the failed step, and the commit
+/// position.
 async fn take_until_failure(disk: &Arc<MemoryDisk>, steps: &[Step]) -> (Content, Content, Option<LogId>) {
     let Ok(mut history) = LogHistory::new(disk) else { return Default::default() };
     for step in steps {
@@ -166,7 +167,7 @@ proptest! {
             prop_assert!(found == before || found == after, "{found:?}, not {before:?} or {after:?}");
             let found = runtime.block_on(log.read_committed()).expect("it is in memory");
             prop_assert!(found <= committed);
-            // It can be written on, and read once more.
+            // The recovered log can be appended to and reopened.
             let last = log.memory().last().map_or(0, |last| last.index + 1);
             runtime.block_on(log.blocking_append([entry(99, last)])).expect("the disk works again");
             let written = content(&log);

@@ -1,8 +1,8 @@
-//! What a worker knows of the objects of its pipelines: it decides what is missing, what can go, and who comes too late. Pure, but for the
-//! time.
+//! A worker's index of its pipelines' objects. It determines which segments are missing, which objects are garbage, and
+//! which writes are fenced. It is pure, except that it reads the clock.
 //!
-//! Invariants: a checkpoint that others may go on from keeps everything that it names; only the placement that was the newest one when
-//! its last checkpoint was stored removes anything.
+//! Invariants: a checkpoint that others may resume from keeps all its segments. A placement deletes objects only if it
+//! was the newest when its last checkpoint was stored.
 
 use super::super::checkpoint_copy::{CheckpointCopy, SegmentId};
 use super::names::{self, SegmentUpload};
@@ -12,70 +12,70 @@ use crate::model::state::CheckpointId;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
-/// By pipeline, what its newest placement that this worker knows has stored or read.
+/// For each pipeline, the objects that its newest known placement has stored or read.
 #[derive(Default)]
 pub struct ObjectIndex(BTreeMap<PipelineKey, PlacementObjects>);
 
 #[derive(Default)]
 struct PlacementObjects {
     epoch: EpochNumber,
-    /// Is it certain that older placements are refused?
+    /// Whether older placements are known to be fenced.
     is_fenced: bool,
-    /// What checkpoints name that are stored, or that were begun.
+    /// The segments referenced by each stored or in-progress checkpoint.
     named: BTreeMap<CheckpointId, Vec<SegmentId>>,
     stored: BTreeSet<CheckpointId>,
     segments: BTreeMap<SegmentId, KnownSegment>,
-    /// Is what earlier placements have left removed?
+    /// Whether the leftovers of earlier placements have been deleted.
     is_swept: bool,
 }
 
 struct KnownSegment {
     upload: SegmentUpload,
-    /// Since when it waits for a checkpoint that names it.
+    /// The upload time, until a checkpoint references the segment.
     waits_since: Option<Instant>,
 }
 
-/// What is to be done with a checkpoint.
+/// The next step in storing a checkpoint.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NextWrite {
-    /// It can be written: where its segments are.
+    /// The checkpoint can be written. Holds the locations of its segments.
     Write(Vec<SegmentUpload>),
-    /// These have to be stored first.
+    /// These segments must be stored first.
     Lacks(Vec<SegmentId>),
-    /// It comes too late.
+    /// A newer placement has superseded the writer.
     Overruled,
 }
 
 impl ObjectIndex {
-    /// What is known for a placement; `None`: there is a newer one.
+    /// Returns the entry for a placement, or `None` if a newer one exists.
     fn placement(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) -> Option<&mut PlacementObjects> {
         let known = self.0.entry(pipeline.clone()).or_default();
         if known.epoch < epoch {
-            // What an earlier one has stored may be gone meanwhile.
+            // The objects of an earlier placement may have been deleted since.
             *known = PlacementObjects { epoch, ..PlacementObjects::default() };
         }
         (known.epoch == epoch).then_some(known)
     }
 
-    /// Is a fence for this placement missing?
+    /// Returns whether this placement has yet to write its fence.
     pub fn needs_fence(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) -> bool {
         self.placement(pipeline, epoch).is_some_and(|known| !known.is_fenced)
     }
 
-    /// It is there.
+    /// Records that the fence was written.
     pub fn fenced(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) {
         if let Some(known) = self.placement(pipeline, epoch) {
             known.is_fenced = true;
         }
     }
 
-    /// A checkpoint was read, and its segments are there. The next ones share them.
+    /// Records the segments of a checkpoint that was read, so that later checkpoints can share them.
     pub fn read(&mut self, copy: &CheckpointCopy, uploads: &[SegmentUpload]) {
         let known = self.0.entry(copy.pipeline.clone()).or_default();
         for (id, upload) in copy.segments.iter().zip(uploads) {
             let segment = KnownSegment { upload: *upload, waits_since: None };
             if known.stored.is_empty() {
-                // The one that was read before was damaged.
+                // Overwrite, because any checkpoint that was read earlier was corrupt.
                 _ = known.segments.insert(*id, segment);
             } else {
                 _ = known.segments.entry(*id).or_insert(segment);
@@ -83,18 +83,18 @@ impl ObjectIndex {
         }
     }
 
-    /// Where a segment is.
+    /// Returns the location of a segment.
     pub fn upload_of(&self, pipeline: &PipelineKey, id: SegmentId) -> Option<SegmentUpload> {
         Some(self.0.get(pipeline)?.segments.get(&id)?.upload)
     }
 
-    /// Does a checkpoint have segments that are known?
+    /// Returns whether a checkpoint is known to have segments.
     pub fn has_segments(&self, pipeline: &PipelineKey, id: CheckpointId) -> bool {
         let named = self.0.get(pipeline).and_then(|known| known.named.get(&id));
         named.is_some_and(|segments| !segments.is_empty())
     }
 
-    /// A segment is stored. One that was there already is to go again.
+    /// Records a segment upload. Returns the object's name if it is redundant and must be deleted.
     pub fn uploaded(&mut self, pipeline: &PipelineKey, id: SegmentId, upload: SegmentUpload) -> Option<String> {
         let Some(known) = self.placement(pipeline, upload.epoch) else {
             return Some(names::segment(pipeline, id, upload));
@@ -106,7 +106,7 @@ impl ObjectIndex {
         None
     }
 
-    /// A checkpoint is to be written. From now on what it names stays.
+    /// Starts a checkpoint write, and protects its segments from deletion.
     pub fn begin(&mut self, copy: &CheckpointCopy) -> NextWrite {
         let Some(known) = self.placement(&copy.pipeline, copy.id.epoch) else { return NextWrite::Overruled };
         known.named.insert(copy.id, copy.segments.clone());
@@ -123,14 +123,14 @@ impl ObjectIndex {
         NextWrite::Write(copy.segments.iter().filter_map(&mut upload).collect())
     }
 
-    /// A newer placement has asked for the newest checkpoint.
+    /// Drops the entry of a placement that a newer one has fenced.
     pub fn overruled(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) {
         if self.0.get(pipeline).is_some_and(|known| known.epoch == epoch) {
             self.0.remove(pipeline);
         }
     }
 
-    /// A checkpoint is stored, and there was no newer placement; `None`: there is one by now. Otherwise what nobody needs any more.
+    /// Records a stored checkpoint and returns the objects that became garbage, or `None` if a newer placement exists.
     pub fn stored(&mut self, pipeline: &PipelineKey, id: CheckpointId) -> Option<Vec<String>> {
         let known = self.placement(pipeline, id.epoch)?;
         known.stored.insert(id);
@@ -153,20 +153,20 @@ impl ObjectIndex {
         Some(garbage)
     }
 
-    /// Placements that have stored enough themselves, so that nobody needs what earlier ones have left.
+    /// Returns the placements with enough checkpoints of their own that their predecessors' objects can be deleted.
     pub fn unswept(&self) -> Vec<(PipelineKey, EpochNumber)> {
         let is_due = |known: &PlacementObjects| !known.is_swept && known.oldest_kept().is_some();
         self.0.iter().filter(|(_, known)| is_due(known)).map(|(key, known)| (key.clone(), known.epoch)).collect()
     }
 
-    /// What earlier placements had left is removed.
+    /// Records that the leftovers of earlier placements were deleted.
     pub fn swept(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) {
         if let Some(known) = self.placement(pipeline, epoch) {
             known.is_swept = true;
         }
     }
 
-    /// Which of these objects are left by placements before this one, and needed by nobody.
+    /// Returns the unreferenced `objects` that earlier placements have left.
     pub fn left(&mut self, pipeline: &PipelineKey, epoch: EpochNumber, objects: Vec<String>) -> Vec<String> {
         let Some(known) = self.placement(pipeline, epoch) else { return Vec::new() };
         let Some(oldest) = known.oldest_kept() else { return Vec::new() };
@@ -175,7 +175,7 @@ impl ObjectIndex {
         let is_left = |object: &String| match object.split('/').next() {
             Some(names::FENCES) => names::fence_epoch(object).is_some_and(|of| of < epoch),
             Some(names::CHECKPOINTS) => names::checkpoint_id(object).is_some_and(|id| id < oldest),
-            // Those of its own may just have come.
+            // This placement's own segments may have just been uploaded.
             Some(names::SEGMENTS) => {
                 names::segment_epoch(object).is_some_and(|of| of < epoch) && !needed.contains(object)
             }
@@ -184,14 +184,14 @@ impl ObjectIndex {
         objects.into_iter().filter(is_left).collect()
     }
 
-    /// Pipelines are gone for good.
+    /// Drops the entry of a permanently removed pipeline.
     pub fn forget(&mut self, pipeline: &PipelineKey) {
         self.0.remove(pipeline);
     }
 }
 
 impl PlacementObjects {
-    /// The oldest checkpoint that is kept, once there are more than enough.
+    /// Returns the oldest checkpoint to keep, once at least `KEPT` are stored.
     fn oldest_kept(&self) -> Option<CheckpointId> {
         self.stored.iter().rev().nth(KEPT - 1).copied()
     }

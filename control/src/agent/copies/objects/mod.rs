@@ -1,15 +1,16 @@
-//! The copies of checkpoints in an object store that all workers of a cluster share. It has one copy of each, and looks after it itself.
+//! Checkpoint storage in an object store that all workers share. It holds one copy of each checkpoint and provides its
+//! own redundancy.
 //!
-//! Nobody there decides whether a write comes too late, so those who write do:
+//! The store cannot reject stale writes, so the workers implement fencing:
 //!
 //! ```text
-//!   who looks for the newest checkpoint:  puts its fence ───────> lists checkpoints
-//!   who stores one:                       puts its checkpoint ──> lists fences: a newer one? Then it does not count
+//!   reader:  puts its fence ───────> lists checkpoints
+//!   writer:  puts its checkpoint ──> lists fences; a newer one invalidates the write
 //! ```
-//! Each does the one before the other, so at least one of the two sees what the other has put.
+//! Both write before they list, so at least one sees the other's write.
 //!
-//! Invariants: a checkpoint that was reported as stored is found by every later placement; once somebody has looked for checkpoints on
-//! behalf of a placement, none of an older one is reported as stored.
+//! Invariants: every later placement finds a checkpoint that was reported as stored. Once a placement has listed the
+//! checkpoints, no checkpoint of an older placement is reported as stored.
 
 mod index;
 mod names;
@@ -34,16 +35,15 @@ use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"RAROGCO1";
 
-/// Checkpoints that are written at a time.
 const WRITES_AT_ONCE: usize = 8;
 
-/// Objects that are to be removed and remembered, at the most. Others are found by the next placement.
+/// The maximum number of objects queued for deletion. The next placement sweeps the rest.
 const GARBAGE: usize = 100_000;
 
-/// So many are removed by one call, which some stores do one by one.
+/// The number of objects per delete call. Some stores delete them one by one.
 const REMOVED_AT_ONCE: usize = 200;
 
-/// Clones are the same.
+/// Clones share state.
 #[derive(Clone)]
 pub struct ObjectCopies(Arc<SharedObjects>);
 
@@ -56,28 +56,28 @@ struct SharedObjects {
 
 #[derive(Default)]
 struct ObjectsState {
-    /// Clusters that use the same store have folders of their own.
+    /// Clusters that share a store use separate prefixes.
     cluster: Option<Uuid>,
     index: ObjectIndex,
-    /// Objects that nobody needs any more.
+    /// Objects queued for deletion.
     garbage: Vec<String>,
-    /// Is some of it being removed?
+    /// Whether a cleanup task is running.
     is_cleaning: bool,
-    /// Could none of it be removed the last time? That was said then.
+    /// Whether the last cleanup failed, in which case the error is already logged.
     is_stuck: bool,
 }
 
-/// A checkpoint as it is in an object.
+/// The object format of a checkpoint.
 #[derive(Serialize, Deserialize)]
 struct StoredObject {
-    /// Where its segments are.
+    /// The locations of its segments.
     uploads: Vec<SegmentUpload>,
-    /// As workers have it.
+    /// The encoded checkpoint, as workers store it on disk.
     copy: Bytes,
 }
 
 impl ObjectCopies {
-    /// The copies in this store, which is called `name` where there are names of workers with copies.
+    /// `name` identifies the store in lists of copy holders.
     pub fn new(name: WorkerId, store: Arc<dyn ObjectStore>, entropy: Arc<dyn Entropy>) -> ObjectCopies {
         ObjectCopies(Arc::new(SharedObjects { name, store, entropy, state: Mutex::default() }))
     }
@@ -86,7 +86,7 @@ impl ObjectCopies {
         &self.0.name
     }
 
-    /// This worker is in that cluster.
+    /// Sets the cluster ID.
     pub fn join(&self, cluster: Uuid) {
         let mut state = self.0.state.lock();
         if state.cluster != Some(cluster) {
@@ -94,7 +94,7 @@ impl ObjectCopies {
         }
     }
 
-    /// The place of an object or folder in the store.
+    /// Returns the full path of an object or folder in the store.
     fn place(&self, name: &str) -> io::Result<String> {
         let cluster = self.0.state.lock().cluster;
         let cluster = cluster.ok_or_else(|| io::Error::other("this worker has not joined a cluster yet"))?;
@@ -109,7 +109,7 @@ impl ObjectCopies {
         Ok(found.into_iter().filter_map(|name| name.get(root..).map(str::to_owned)).collect())
     }
 
-    /// Stores copies; each is durable if it is reported so.
+    /// Stores copies. Those reported as stored are durable.
     pub async fn store(&self, copies: Vec<Bytes>) -> io::Result<Vec<CopyVerdict>> {
         let decoded = copies.iter().map(|bytes| CheckpointCopy::decode(bytes).map_err(io::Error::other));
         let decoded = decoded.collect::<io::Result<Vec<CheckpointCopy>>>()?;
@@ -127,7 +127,7 @@ impl ObjectCopies {
                 written.push(&copy.pipeline);
             }
         }
-        // One that fails holds up no others.
+        // A failed write does not fail the rest of the batch.
         let mut outcomes: BTreeMap<usize, io::Result<()>> =
             stream::iter(writes).buffer_unordered(WRITES_AT_ONCE).collect().await;
         if outcomes.values().all(Result::is_err)
@@ -152,7 +152,7 @@ impl ObjectCopies {
         let objects = match pipelines {
             [] => Vec::new(),
             [one] => self.list(&names::folder_of(names::FENCES, one)).await?,
-            // One call tells it of a thousand pipelines.
+            // One list request covers up to a thousand pipelines.
             _ => self.list(names::FENCES).await?,
         };
         let mut newest = BTreeMap::new();
@@ -165,13 +165,13 @@ impl ObjectCopies {
         Ok(newest)
     }
 
-    /// A checkpoint was written. Does it count?
+    /// Checks a written checkpoint against the newest fence.
     fn judge(&self, copy: &CheckpointCopy, fence: Option<EpochNumber>) -> CopyVerdict {
         let pipeline = &copy.pipeline;
         let id = copy.id;
         let mut state = self.0.state.lock();
         if fence.is_some_and(|newest| newest > id.epoch) {
-            // It stays: whoever has asked may read it.
+            // Keep the object, because the newer placement may read it.
             state.index.overruled(pipeline, id.epoch);
             return CopyVerdict::Overruled;
         }
@@ -180,7 +180,7 @@ impl ObjectCopies {
         CopyVerdict::Stored
     }
 
-    /// Stores a segment, which a checkpoint of a placement is to name soon.
+    /// Stores a segment that a checkpoint of the placement will reference soon.
     pub async fn store_segment(
         &self,
         pipeline: &PipelineKey,
@@ -198,7 +198,7 @@ impl ObjectCopies {
         Ok(())
     }
 
-    /// The checkpoints of a pipeline, newest first. From now on none of placements before `epoch` is stored.
+    /// Lists the checkpoints of a pipeline, newest first, and fences placements older than `epoch`.
     pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
         let needs_fence = self.0.state.lock().index.needs_fence(pipeline, epoch);
         if needs_fence {
@@ -210,7 +210,7 @@ impl ObjectCopies {
         Ok(found.into_iter().rev().collect())
     }
 
-    /// A checkpoint as it was stored, if it is there; the error says what is wrong with it.
+    /// Reads and verifies an encoded checkpoint, if it exists.
     pub async fn read(&self, pipeline: &PipelineKey, id: CheckpointId) -> Result<Option<Bytes>, ReadFailure> {
         let object = self.get(&names::checkpoint(pipeline, id)).await?;
         let Some(object) = object else { return Ok(None) };
@@ -223,7 +223,7 @@ impl ObjectCopies {
         Ok(Some(encoded))
     }
 
-    /// A segment of a checkpoint that was read or stored here, if it is there.
+    /// Reads a segment of a checkpoint that this worker has read or stored, if it exists.
     pub async fn read_segment(&self, pipeline: &PipelineKey, id: SegmentId) -> Result<Option<Bytes>, ReadFailure> {
         let upload = self.0.state.lock().index.upload_of(pipeline, id);
         let Some(upload) = upload else { return Ok(None) };
@@ -235,12 +235,12 @@ impl ObjectCopies {
         self.0.store.get(self.place(name).map_err(away)?).await.map_err(away)
     }
 
-    /// Has a placement here stored a checkpoint that is so large that it has segments?
+    /// Returns whether this worker has stored the checkpoint and it is large enough to have segments.
     pub fn has_segments(&self, pipeline: &PipelineKey, id: CheckpointId) -> bool {
         self.0.state.lock().index.has_segments(pipeline, id)
     }
 
-    /// Pipelines of which something is there, whoever has stored it.
+    /// Returns all pipelines that have objects in the store, from any worker.
     pub async fn pipelines(&self) -> io::Result<Vec<PipelineKey>> {
         let mut objects = self.list(names::CHECKPOINTS).await?;
         objects.extend(self.list(names::FENCES).await?);
@@ -249,11 +249,11 @@ impl ObjectCopies {
         Ok(pipelines.into_iter().collect())
     }
 
-    /// Pipelines are gone for good: nothing of them is kept.
+    /// Deletes all objects of permanently removed pipelines.
     pub async fn forget(&self, pipelines: &[PipelineKey]) -> io::Result<()> {
         for pipeline in pipelines {
             self.0.state.lock().index.forget(pipeline);
-            // As long as one of the others is there, what is left is found again.
+            // Delete segments first, so that `pipelines` still lists the pipeline after an interruption.
             for kind in [names::SEGMENTS, names::CHECKPOINTS, names::FENCES] {
                 let objects = self.list(&names::folder_of(kind, pipeline)).await?;
                 self.remove(&objects).await?;
@@ -270,7 +270,7 @@ impl ObjectCopies {
         Ok(())
     }
 
-    /// Removes what nobody needs any more, without anybody waiting for it.
+    /// Deletes garbage in the background.
     fn clean(&self) {
         let (unswept, garbage) = {
             let mut state = self.0.state.lock();
@@ -302,7 +302,7 @@ impl ObjectCopies {
         });
     }
 
-    /// Removes what earlier placements have left.
+    /// Deletes the leftovers of earlier placements.
     async fn sweep(&self, placements: Vec<(PipelineKey, EpochNumber)>) -> io::Result<()> {
         for (pipeline, epoch) in placements {
             let mut objects = Vec::new();
@@ -318,7 +318,7 @@ impl ObjectCopies {
 }
 
 impl ObjectsState {
-    /// These are to go.
+    /// Queues objects for deletion.
     fn discard(&mut self, objects: impl IntoIterator<Item = String>) {
         let room = GARBAGE.saturating_sub(self.garbage.len());
         self.garbage.extend(objects.into_iter().take(room));

@@ -1,9 +1,9 @@
-//! What objects are called, below the folder of their cluster.
+//! Object names, relative to the cluster's prefix.
 //!
 //! ```text
 //!   fences/GROUP/INCARNATION-REPLICA-NAME/EPOCH                 placements before this one are refused
 //!   checkpoints/GROUP/INCARNATION-REPLICA-NAME/EPOCH-CHUNK
-//!   segments/GROUP/INCARNATION-REPLICA-NAME/HASH-EPOCH-NUMBER   what several checkpoints of the pipeline share
+//!   segments/GROUP/INCARNATION-REPLICA-NAME/HASH-EPOCH-NUMBER   a block that the pipeline's checkpoints share
 //! ```
 
 use super::super::checkpoint_copy::SegmentId;
@@ -11,25 +11,22 @@ use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::model::state::CheckpointId;
 use serde::{Deserialize, Serialize};
 
-/// Folder of fences.
 pub const FENCES: &str = "fences";
 
-/// Folder of checkpoints.
 pub const CHECKPOINTS: &str = "checkpoints";
 
-/// Folder of segments.
 pub const SEGMENTS: &str = "segments";
 
-/// One time that a segment was stored. Each has a name of its own, so nobody removes what somebody else has stored again.
+/// One upload of a segment. Each has a unique name, so that a deletion cannot affect another worker's re-upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentUpload {
-    /// The placement that has stored it.
+    /// The epoch of the uploading placement.
     pub epoch: EpochNumber,
-    /// Drawn for it.
+    /// A random number.
     pub number: u64,
 }
 
-/// What a pipeline has in one of the folders.
+/// Returns a pipeline's folder for one kind of object.
 pub fn folder_of(kind: &str, PipelineKey { group, name, incarnation, replica }: &PipelineKey) -> String {
     format!("{kind}/{group}/{incarnation}-{replica}-{name}")
 }
@@ -49,7 +46,7 @@ pub fn segment(pipeline: &PipelineKey, id: SegmentId, SegmentUpload { epoch, num
     format!("{}/{id}-{epoch}-{number:016x}", folder_of(SEGMENTS, pipeline))
 }
 
-/// Whose an object is, and its own name; `None`: it is none of ours.
+/// Splits an object name into its pipeline and base name. Returns `None` for foreign objects.
 pub fn owner(object: &str) -> Option<(PipelineKey, &str)> {
     let mut parts = object.splitn(4, '/').skip(1);
     let group = parts.next()?;
@@ -63,18 +60,18 @@ pub fn owner(object: &str) -> Option<(PipelineKey, &str)> {
     Some((PipelineKey { group, name, incarnation, replica }, own))
 }
 
-/// Which checkpoint an object is.
+/// Parses the ID from a checkpoint's object name.
 pub fn checkpoint_id(object: &str) -> Option<CheckpointId> {
     let (epoch, chunk) = owner(object)?.1.split_once('-')?;
     Some(CheckpointId { epoch: epoch.parse().ok()?, chunk: chunk.parse().ok()? })
 }
 
-/// The placement that an object with a segment is of.
+/// Parses the epoch from a segment's object name.
 pub fn segment_epoch(object: &str) -> Option<EpochNumber> {
     owner(object)?.1.split('-').nth(1)?.parse().ok()
 }
 
-/// The placement that a fence is of.
+/// Parses the epoch from a fence's object name.
 pub fn fence_epoch(object: &str) -> Option<EpochNumber> {
     owner(object)?.1.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Workers that share an object store, in a time that only passes when nothing else happens.
+//! Tests of workers that share an object store, on a paused clock.
 
 use super::*;
 use crate::seams::memory_objects::{MemoryObjects, StoreCondition};
@@ -6,7 +6,7 @@ use crate::seams::real::SystemEntropy;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// What a call takes, in halves: before the store does what it is told, and behind.
+/// Half the latency of a call, applied both before and after the operation takes effect.
 const HALF: Duration = Duration::from_millis(10);
 
 fn key() -> PipelineKey {
@@ -32,7 +32,7 @@ fn segment(bytes: &'static [u8]) -> Segment {
 
 async fn store(copies: &ObjectCopies, epoch: EpochNumber, chunk: u64, segments: &[&Segment]) -> CopyVerdict {
     let verdicts = copies.store(vec![copy(epoch, chunk, segments)]).await.expect("the store works");
-    // What it removes is removed.
+    // Wait for the background cleanup.
     sleep(HALF).await;
     verdicts.into_iter().next().expect("one for each")
 }
@@ -42,7 +42,7 @@ async fn find(copies: &ObjectCopies, epoch: EpochNumber) -> Vec<(EpochNumber, u6
     found.into_iter().map(|id| (id.epoch, id.chunk)).collect()
 }
 
-/// The names of the objects of a kind, without what is the same for all.
+/// Returns the base names of the objects of one kind.
 fn objects(store: &MemoryObjects, kind: &str) -> Vec<String> {
     let names = store.names();
     let own = names.iter().filter(|name| name.contains(&format!("/{kind}/")));
@@ -56,7 +56,7 @@ async fn two_checkpoints_are_kept_and_found_newest_first_by_every_worker() {
     for chunk in [5, 90, 100] {
         assert_eq!(store(&first, 1, chunk, &[]).await, CopyVerdict::Stored);
     }
-    // The removal is begun with the last one.
+    // The last write triggers the cleanup.
     assert_eq!(objects(&shared, names::CHECKPOINTS), ["1-100", "1-90"]);
     let second = worker(&shared, 1);
     assert_eq!(find(&second, 2).await, [(1, 100), (1, 90)]);
@@ -117,7 +117,7 @@ async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them(
     let [kept, dropped, lost] = [segment(b"kept"), segment(b"dropped"), segment(b"lost")];
     let named = [&kept, &dropped];
     assert_eq!(store(&old, 1, 1, &named).await, CopyVerdict::Lacks(vec![kept.id, dropped.id]));
-    // The last one has no checkpoint when its worker dies.
+    // The last segment is still unreferenced when its worker dies.
     for segment in [&kept, &dropped, &lost] {
         old.store_segment(&key(), 1, segment.clone()).await.expect("the store works");
     }
@@ -126,8 +126,8 @@ async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them(
     let newest = find(&new, 2).await[0];
     assert_eq!(new.read(&key(), CheckpointId { epoch: newest.0, chunk: newest.1 }).await, Ok(Some(copy(1, 1, &named))));
     assert_eq!(new.read_segment(&key(), dropped.id).await, Ok(Some(dropped.bytes.clone())));
-    assert_eq!(store(&new, 2, 1, &named).await, CopyVerdict::Stored, "it has nothing to bring again");
-    assert_eq!(objects(&shared, names::SEGMENTS).len(), 3, "others may go on from what the first has left");
+    assert_eq!(store(&new, 2, 1, &named).await, CopyVerdict::Stored, "no segment is uploaded again");
+    assert_eq!(objects(&shared, names::SEGMENTS).len(), 3, "the old checkpoint must stay restorable");
     for chunk in 2..5 {
         assert_eq!(store(&new, 2, chunk, &[&kept]).await, CopyVerdict::Stored);
     }
@@ -199,7 +199,7 @@ async fn a_damaged_object_is_found_out() {
     store(&copies, 1, 1, &[]).await;
     let names = shared.names();
     let id = CheckpointId { epoch: 1, chunk: 1 };
-    let whole = shared.get(names[0].clone()).await.expect("it is in memory").expect("it is there");
+    let whole = shared.get(names[0].clone()).await.expect("it is in memory").expect("the entry exists");
     for at in 0..whole.len() {
         let mut damaged = whole.to_vec();
         damaged[at] ^= 1;

@@ -1,4 +1,4 @@
-//! Connectors: what is stored, what is refused, what is shown.
+//! Tests for connector storage, validation and redaction.
 
 use super::*;
 use crate::model::spec::ConnectorSpec;
@@ -40,14 +40,14 @@ async fn hidden_secrets_that_come_back_are_kept() {
     ] {
         let mut other = shown.clone();
         other["params"][name] = value.clone();
-        other["params"].as_object_mut().expect("it is one").retain(|_, value| !value.is_null());
+        other["params"].as_object_mut().expect("an object").retain(|_, value| !value.is_null());
         let refused = cluster.call("PUT", "/connectors/mqtt_1", Some(other.clone())).await;
         assert_eq!((refused.status, &refused.body["code"]), (400, &json!("connector_validation")), "{name}: {value}");
         assert!(refused.text.contains("password is redacted"), "{}", refused.text);
         assert_eq!(params(&cluster), before);
         other["params"]["password"] = json!("hush-hush");
         let given = cluster.call("PUT", "/connectors/mqtt_1", Some(other)).await;
-        assert_eq!(given.status, 200, "whoever knows the password may send it anywhere: {given:?}");
+        assert_eq!(given.status, 200, "an explicit password allows a new server: {given:?}");
         assert_eq!(
             cluster
                 .call("PUT", "/connectors/mqtt_1", Some(json!({"connector_type": "mqtt", "params": before})))
@@ -75,11 +75,11 @@ fn headers_and_paths_of_webhooks_do_not_show() {
 #[tokio::test]
 async fn programs_show_their_secrets_to_those_who_may_deploy_alone() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
-    let keys = ApiKeys::none().with_json(keys).expect("it is right");
+    let keys = ApiKeys::none().with_json(keys).expect("the input is valid");
     let cluster = Cluster::new(1, |rest| rest.keys = keys);
     let ask = async |method: &str, path: &str, key: &str, body: Option<Value>| {
         let mut request = request(method, path, body);
-        request.headers_mut().insert("x-api-key", key.parse().expect("it is a value"));
+        request.headers_mut().insert("x-api-key", key.parse().expect("a valid header value"));
         cluster.send(request).await
     };
     let source =

@@ -1,10 +1,10 @@
-//! What every request passes: shapes of errors, keys, limits, origins.
+//! Tests for the request middleware: error format, API keys, limits and CORS.
 
 use super::*;
 use crate::model::state::WorkerStatus;
 use serde_json::json;
 
-/// Every error has the one shape.
+/// Asserts that a response is an error in the standard format.
 #[track_caller]
 fn shaped(answer: &Answer, status: u16, what: &str) {
     assert_eq!(answer.status, status, "{what}: {answer:?}");
@@ -45,7 +45,7 @@ async fn bodies_that_are_none_are_refused() {
         if let Some(content_type) = content_type {
             request = request.header("content-type", content_type);
         }
-        cluster.send(request.body(Body::from(body)).expect("it is possible"))
+        cluster.send(request.body(Body::from(body)).expect("a valid request"))
     };
     let json_type = Some("application/json");
     for (content_type, body, status) in [
@@ -69,11 +69,11 @@ async fn bodies_that_are_none_are_refused() {
         }
         assert!(status != 413 || answer.text.contains("1048576 bytes"), "{}", answer.text);
     }
-    // The length is not announced.
+    // A streamed body without `Content-Length`.
     let pieces = [(); 3].map(|()| Ok::<_, std::io::Error>(vec![b' '; 1 << 19]));
     let pieces = futures_util::stream::iter(pieces);
     let request = Request::post(format!("{CLUSTER_BASE}/connectors")).header("content-type", "application/json");
-    shaped(&cluster.send(request.body(Body::from_stream(pieces)).expect("it is possible")).await, 413, "a stream");
+    shaped(&cluster.send(request.body(Body::from_stream(pieces)).expect("a valid request")).await, 413, "a stream");
 }
 
 #[tokio::test]
@@ -93,8 +93,8 @@ async fn garbage_is_refused_everywhere() {
     ] {
         for garbage in ["\u{0}", "nul", "{]", "[[[[", "{\"a\":1e999}", "\"text\"", "{\"name\":{\"name\":{}}}", "[1]"] {
             let request = Request::post(format!("{CLUSTER_BASE}{path}")).header("content-type", "application/json");
-            let answer = cluster.send(request.body(Body::from(garbage)).expect("it is possible")).await;
-            // All fields of these may be missing.
+            let answer = cluster.send(request.body(Body::from(garbage)).expect("a valid request")).await;
+            // All fields of these requests are optional.
             let may_pass = path.ends_with("heartbeat") || path.ends_with("drain");
             let may_pass = may_pass && ["{\"a\":1e999}", "{\"name\":{\"name\":{}}}", "[1]"].contains(&garbage);
             if !may_pass {
@@ -107,7 +107,7 @@ async fn garbage_is_refused_everywhere() {
 fn keyed(method: &str, path: &str, key: Option<&str>, body: Option<Value>) -> Request<Body> {
     let mut request = request(method, path, body);
     if let Some(key) = key {
-        request.headers_mut().insert("x-api-key", key.parse().expect("it is a value"));
+        request.headers_mut().insert("x-api-key", key.parse().expect("a valid header value"));
     }
     request
 }
@@ -115,7 +115,7 @@ fn keyed(method: &str, path: &str, key: Option<&str>, body: Option<Value>) -> Re
 #[tokio::test]
 async fn keys_open_what_their_role_may() {
     let file = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"}]}"#;
-    let keys = ApiKeys::none().with_admin("a").and_then(|keys| keys.with_json(file)).expect("they are right");
+    let keys = ApiKeys::none().with_admin("a").and_then(|keys| keys.with_json(file)).expect("valid keys");
     let cluster = Cluster::new(1, |rest| rest.keys = keys);
     for (method, path, body, [none, viewer, operator, admin]) in [
         ("GET", "//health", None, [200, 200, 200, 200]),
@@ -138,8 +138,8 @@ async fn keys_open_what_their_role_may() {
         }
     }
     let mut bearer = request("GET", "/workers", None);
-    bearer.headers_mut().insert("authorization", "Bearer a".parse().expect("it is a value"));
-    assert_eq!(cluster.send(bearer).await.status, 401, "a key counts in its own header alone");
+    bearer.headers_mut().insert("authorization", "Bearer a".parse().expect("a valid header value"));
+    assert_eq!(cluster.send(bearer).await.status, 401, "keys are accepted only in x-api-key");
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,11 +154,11 @@ async fn changes_come_at_a_rate() {
         assert_eq!(cluster.send(from("10.0.0.1:1000")).await.status, status);
     }
     let limited = cluster.send(from("10.0.0.1:2000")).await;
-    shaped(&limited, 429, "the port is of no account");
+    shaped(&limited, 429, "the port is ignored");
     assert_eq!((&limited.body["code"], &limited.body["retry_after_seconds"]), (&json!("rate_limited"), &json!(1)));
     assert_eq!(limited.headers["retry-after"], "1");
     assert_eq!(cluster.send(from("10.0.0.2:1000")).await.status, 200);
-    assert_eq!(cluster.get("/workers").await.status, 200, "looking is free");
+    assert_eq!(cluster.get("/workers").await.status, 200, "reads are not limited");
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.send(from("10.0.0.1:1000")).await.status, 200);
 }
@@ -167,9 +167,9 @@ async fn changes_come_at_a_rate() {
 async fn pages_of_other_origins_are_kept_out_unless_they_are_named() {
     let from = |method: &str, origin: &str| {
         let mut request = request(method, "/workers", None);
-        request.headers_mut().insert("origin", origin.parse().expect("it is a value"));
+        request.headers_mut().insert("origin", origin.parse().expect("a valid header value"));
         if method == "OPTIONS" {
-            request.headers_mut().insert("access-control-request-method", "GET".parse().expect("it is a value"));
+            request.headers_mut().insert("access-control-request-method", "GET".parse().expect("a valid header value"));
         }
         request
     };
@@ -179,7 +179,7 @@ async fn pages_of_other_origins_are_kept_out_unless_they_are_named() {
         (vec!["http://a".to_owned()], "http://b", None),
         (vec!["*".to_owned()], "http://b", Some("*")),
     ] {
-        let keys = ApiKeys::none().with_admin("a").expect("it is a key");
+        let keys = ApiKeys::none().with_admin("a").expect("a valid key");
         let cluster = Cluster::new(0, |rest| (rest.origins.allowed, rest.keys) = (allowed.clone(), keys));
         let answer = cluster.send(from("GET", origin)).await;
         assert_eq!(answer.status, 401);
@@ -195,7 +195,7 @@ async fn who_wants_the_leader_itself_is_told_where_it_is() {
     let cluster = Cluster::with_workers(0);
     let direct = || {
         let mut request = request("GET", "/workers", None);
-        request.headers_mut().insert("x-rarog-no-forward", "1".parse().expect("it is a value"));
+        request.headers_mut().insert("x-rarog-no-forward", "1".parse().expect("a valid header value"));
         request
     };
     assert_eq!(cluster.send(direct()).await.status, 200);
@@ -214,7 +214,7 @@ async fn pages_of_others_change_nothing_and_read_nothing_that_only_lacks_a_key()
     let call = async |method: &str, path: &str, host: &str| {
         let mut request = request(method, path, None);
         for (name, value) in [("host", host), ("origin", "http://evil.example:9100")] {
-            request.headers_mut().insert(name, value.parse().expect("it is a value"));
+            request.headers_mut().insert(name, value.parse().expect("a valid header value"));
         }
         cluster.send(request).await
     };

@@ -1,4 +1,4 @@
-//! Groups: deploying, deploying again, changing, removing.
+//! Tests for deploying, redeploying, updating and deleting groups.
 
 use super::*;
 use crate::model::state::ClientSession;
@@ -55,7 +55,7 @@ async fn without_a_worker_nothing_is_stored() {
     let refused = cluster.post("/pipeline-groups", group("g")).await;
     assert_eq!((refused.status, &refused.body["code"]), (503, &json!("no_workers_available")));
     assert!(refused.headers.contains_key("retry-after") && cluster.state().groups.is_empty());
-    // One that does not speak our protocol cannot run anything.
+    // A worker without the agent protocol cannot run pipelines.
     let body = json!({"worker_id": "w", "address": "http://w:1", "capacity": {"cpu_cores": 1, "max_pipelines": 9}});
     assert_eq!(cluster.post("/workers/register", body).await.status, 201);
     assert_eq!(cluster.post("/pipeline-groups", group("g")).await.status, 503);
@@ -74,7 +74,7 @@ async fn everything_that_is_wrong_with_all_programs_is_said() {
     let pipelines = pipelines.map(|(name, source)| json!({"name": name, "source": source}));
     let answer = cluster.post("/pipeline-groups", json!({"name": "g", "pipelines": pipelines})).await;
     assert_eq!((answer.status, &answer.body["code"]), (400, &json!("compile_error")));
-    let diagnostics = answer.body["diagnostics"].as_array().expect("there are some");
+    let diagnostics = answer.body["diagnostics"].as_array().expect("the list is not empty");
     let errors = diagnostics.iter().filter(|it| it["severity"] == "error");
     let found: Vec<_> = errors.map(|it| (it["pipeline"].as_str(), it["line"].as_u64(), it["code"].as_str())).collect();
     let expected =
@@ -98,7 +98,7 @@ async fn replicas_of_what_keeps_state_need_a_key() {
     spec["pipelines"][0]["partition_key"] = json!("sensor_id");
     let made = cluster.post("/pipeline-groups", spec).await;
     assert_eq!(made.status, 201, "{made:?}");
-    let placements = made.body["placements"].as_array().expect("there are some");
+    let placements = made.body["placements"].as_array().expect("the list is not empty");
     let names: Vec<_> = placements.iter().map(|it| it["pipeline_name"].as_str()).collect();
     assert_eq!(names, [Some("p#0"), Some("p#1")]);
 }

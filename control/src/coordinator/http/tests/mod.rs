@@ -1,4 +1,4 @@
-//! The interface against a state that is changed by the same `apply`, without consensus and without sockets.
+//! Tests the REST API against the real state machine, without consensus or sockets.
 
 mod connectors;
 mod doors;
@@ -33,13 +33,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tower::ServiceExt;
 
-/// A program as deployment scripts write it.
+/// A program as deployment scripts generate it.
 pub(super) const PROGRAM: &str = "event SensorReading:\n    sensor_id: str\n    temperature: float\n\
     stream Input = SensorReading\n    .from(mqtt_1, topic: \"in\")\n\
     stream HighTemp = Input\n    .where(temperature > 50.0)\n\
     stream Output = HighTemp\n    .to(mqtt_1, topic: \"out\")\n";
 
-/// What becomes of changes and reads.
+/// The simulated outcome of writes and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Weather {
     Fair,
@@ -47,15 +47,15 @@ pub(super) enum Weather {
     OutcomeUnknown,
 }
 
-/// Consensus of one that keeps nothing.
+/// A single-node, in-memory consensus.
 pub(super) struct Fake {
     state: watch::Sender<Arc<ClusterState>>,
     weather: Mutex<Weather>,
-    /// Do workers do at once what they are told?
+    /// Whether placements immediately report that they are running.
     obedient: Mutex<bool>,
     leading: watch::Sender<Leadership>,
     beats: Mutex<Vec<WorkerId>>,
-    /// Processes of workers that hold a socket.
+    /// The worker instances with an open socket.
     connected: Mutex<BTreeSet<(WorkerId, Uuid)>>,
 }
 
@@ -68,7 +68,7 @@ impl Fake {
         outcome
     }
 
-    /// Workers report that they run what is placed.
+    /// Reports all deploying placements as running.
     pub fn run_all(&self) {
         let state = self.state.borrow().clone();
         for (key, pipeline) in state.pipelines_in_order() {
@@ -82,7 +82,7 @@ impl Fake {
     }
 }
 
-/// A broker's kind, as far as tests have brokers.
+/// Returns the connector kinds that the tests use.
 fn connector_rules() -> ConnectorRules {
     static KINDS: LazyLock<Vec<ConnectorKindInfo>> = LazyLock::new(|| {
         let text = |name| KindParameter { name, takes: ParameterType::Text, default: "" };
@@ -114,7 +114,7 @@ fn connector_rules() -> ConnectorRules {
     ConnectorRules { kinds: &KINDS, ..ConnectorRules::default() }
 }
 
-/// The time of day, which stands still.
+/// The fixed wall-clock time.
 pub(super) const NOW_MS: u64 = 1_000_000;
 
 impl Clock for Fake {
@@ -209,7 +209,7 @@ pub(super) struct Answer {
 }
 
 impl Cluster {
-    /// With these workers, `worker-1` and so on, which do at once what they are told.
+    /// Creates a cluster with `count` workers, `worker-1` and so on, which start pipelines immediately.
     pub fn with_workers(count: u32) -> Cluster {
         Cluster::new(count, |_| ())
     }
@@ -249,7 +249,7 @@ impl Cluster {
         cluster
     }
 
-    /// A worker that speaks our protocol registers.
+    /// Registers a worker that uses the agent protocol.
     pub fn worker(&self, name: &str, address: &str, instance: u128) {
         self.fake.apply(Change::Register {
             worker: WorkerId::new(name),
@@ -274,7 +274,7 @@ impl Cluster {
         self.fake.state.borrow().clone()
     }
 
-    /// The answer, which is one that the document allows.
+    /// Sends a request, and validates the response against the OpenAPI document.
     pub async fn send(&self, request: Request<Body>) -> Answer {
         static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi);
         let method = request.method().to_string();
@@ -282,7 +282,7 @@ impl Cluster {
         let response = self.app.clone().oneshot(request).await.expect("handlers do not fail");
         let (head, body) = response.into_parts();
         let body = body.collect().await.expect("it is in memory").to_bytes();
-        let text = String::from_utf8(body.to_vec()).expect("answers are texts");
+        let text = String::from_utf8(body.to_vec()).expect("responses are UTF-8");
         let status = head.status.as_u16();
         let body = serde_json::from_str(&text).unwrap_or(Value::Null);
         conformance::check(&DOCUMENT, &method, &path, status, &body);
@@ -302,7 +302,7 @@ impl Cluster {
         self.call("POST", path, Some(body)).await
     }
 
-    /// Registers the broker and deploys [`PROGRAM`] as a group of this name; its id.
+    /// Registers the broker, deploys [`PROGRAM`] as a group of this name, and returns its ID.
     pub async fn deploy(&self, name: &str) -> String {
         self.post("/connectors", broker()).await;
         let answer = self.post("/pipeline-groups", group(name)).await;
@@ -310,11 +310,11 @@ impl Cluster {
         answer.body["id"].as_str().expect("it has an id").to_owned()
     }
 
-    /// Where the only replica of a group's pipeline is placed.
+    /// Returns the worker of a group's only replica.
     pub fn worker_of(&self, group: &str) -> String {
         let id = group.parse().expect("it is an id");
         let state = self.state();
-        let pipeline = state.groups[&id].pipelines.values().next().expect("it has one");
+        let pipeline = state.groups[&id].pipelines.values().next().expect("the group has a pipeline");
         pipeline.placement.as_ref().expect("it is placed").worker.to_string()
     }
 }
@@ -327,7 +327,7 @@ pub(super) fn request(method: &str, path: &str, body: Option<Value>) -> Request<
         Some(body) => request.header("content-type", "application/json").body(Body::from(body.to_string())),
         None => request.body(Body::empty()),
     }
-    .expect("the test asks for something possible")
+    .expect("a valid request")
 }
 
 pub(super) fn broker() -> Value {

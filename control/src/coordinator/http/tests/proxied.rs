@@ -1,4 +1,4 @@
-//! What is handed on to workers: injected events and operator graphs.
+//! Tests for requests that are forwarded to workers: injected events and operator graphs.
 
 use super::*;
 use axum::routing::{get, post};
@@ -7,7 +7,7 @@ use serde_json::json;
 
 type SeenRequests = Arc<Mutex<Vec<(String, HeaderMap, Value)>>>;
 
-/// A worker's REST interface that notes what comes; it answers 500 to events of the type `Bad`.
+/// Starts a fake worker API that records requests, and returns 500 for events of type `Bad`.
 async fn worker(seen: SeenRequests) -> String {
     async fn events(
         Extension(seen): Extension<SeenRequests>,
@@ -61,7 +61,7 @@ async fn an_event_goes_to_the_worker_of_its_pipeline() {
     for (event_type, target) in [("SensorReading", 1), ("Sensor1", 1), ("Login", 2), ("Logins", 0), ("Other", 0)] {
         let event = json!({"event_type": event_type, "fields": {"a": 1}});
         let mut request = request("POST", "/pipeline-groups/g/inject", Some(event.clone()));
-        request.headers_mut().insert("traceparent", "00-1-2-01".parse().expect("it is a value"));
+        request.headers_mut().insert("traceparent", "00-1-2-01".parse().expect("a valid header value"));
         let answer = cluster.send(request).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         let placement = &made.body["placements"][target];
@@ -87,7 +87,7 @@ async fn what_the_worker_cannot_do_is_a_bad_gateway() {
     assert!(bad.text.contains("500: no such event"), "{}", bad.text);
     let unknown = cluster.post("/pipeline-groups/nobody/inject", json!({"event_type": "A"})).await;
     assert_eq!(unknown.status, 404);
-    // Nobody listens there any more.
+    // A closed port.
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("bound");
     cluster.worker("w", &format!("http://{closed}"), 1);
     let gone = cluster.post(&inject, json!({"event_type": "A"})).await;
@@ -185,7 +185,7 @@ async fn what_a_pipeline_puts_out_is_handed_on_piece_by_piece() {
     let seen = Arc::new(tokio::sync::Notify::new());
     let logs = {
         let seen = seen.clone();
-        // The second piece comes only when somebody has read the first.
+        // The second chunk is sent only after the client has read the first.
         move || {
             let pieces = futures_util::stream::unfold((0, seen.clone()), |(number, seen)| async move {
                 if number == 1 {
@@ -205,13 +205,13 @@ async fn what_a_pipeline_puts_out_is_handed_on_piece_by_piece() {
     cluster.deploy("g").await;
     let name = cluster.get("/pipeline-groups/g").await.body["placements"][0]["pipeline_name"].clone();
     let path = format!("/pipelines/g/{}/logs", name.as_str().expect("a name"));
-    let response = cluster.app.clone().oneshot(request("GET", &path, None)).await.expect("it answers");
+    let response = cluster.app.clone().oneshot(request("GET", &path, None)).await.expect("the request succeeds");
     assert_eq!(response.status().as_u16(), 200);
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     assert_eq!(response.headers()["x-accel-buffering"], "no");
     let mut body = response.into_body();
     let mut piece =
-        async || body.frame().await.expect("there is more").expect("it is whole").into_data().expect("data");
+        async || body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
     assert_eq!(piece().await, "data: 0\n\n");
     seen.notify_one();
     assert_eq!(piece().await, "data: 1\n\n");

@@ -1,4 +1,4 @@
-//! Settings of state: given, shown, kept, and refused.
+//! Tests for state settings.
 
 use super::*;
 use serde_json::json;
@@ -13,7 +13,7 @@ fn sums(window: &str) -> Value {
 }
 
 fn with(mut pipeline: Value, settings: Value) -> Value {
-    let settings = settings.as_object().expect("they have names").clone();
+    let settings = settings.as_object().expect("an object").clone();
     pipeline.as_object_mut().expect("it has fields").extend(settings);
     json!({"name": "g", "pipelines": [pipeline]})
 }
@@ -62,7 +62,7 @@ async fn required_state_is_taken_only_by_who_says_so() {
     let cluster = cluster().await;
     let replace = async |group: Value| cluster.post("/pipeline-groups?replace=true", group).await;
     assert_eq!(replace(with(sums("10s"), json!({"state": "required"}))).await.status, 201);
-    // Whoever says nothing of it leaves it as it is.
+    // Omitting the setting keeps it.
     let longer = json!({"checkpoint_interval": "5s"});
     assert_eq!(replace(with(sums("10s"), longer)).await.body["revision"], 2);
     let other = json!({"name": "g", "pipelines": [{"name": "other", "source": PROGRAM}]});
@@ -71,10 +71,10 @@ async fn required_state_is_taken_only_by_who_says_so() {
         assert_eq!((refused.status, &refused.body["code"]), (409, &json!("state_required")), "{refused:?}");
         assert!(refused.text.contains("g/sums: Sums: .window(10s)"), "{}", refused.text);
     }
-    assert_eq!(cluster.state().groups.values().next().expect("it is there").revision, 2);
+    assert_eq!(cluster.state().groups.values().next().expect("the entry exists").revision, 2);
     let given_up = replace(with(sums("20s"), json!({"state": "checkpointed"}))).await;
     assert_eq!((given_up.status, &given_up.body["revision"]), (200, &json!(3)), "{given_up:?}");
-    // Who wants it from now on wants it for this change, too.
+    // Setting `required` also applies to the same deployment.
     assert_eq!(replace(with(sums("30s"), json!({"state": "required"}))).await.status, 409);
     assert_eq!(replace(with(sums("20s"), json!({"state": "required"}))).await.status, 200);
 }

@@ -1,4 +1,4 @@
-//! Views: health, topology, migrations, sums, and reads without a leader.
+//! Tests for health, topology, migrations, totals, and reads without a leader.
 
 use super::*;
 use crate::model::command::Relocation;
@@ -193,8 +193,8 @@ async fn sums_fit() {
         let nodes = cluster.get(path).await.body["nodes"].take();
         [nodes[0]["answers"].clone(), nodes[1]["answers"].clone()]
     };
-    assert_eq!(answers("/raft?probe=true").await, [json!(true), json!(false)], "nobody is at the other's address");
-    assert_eq!(answers("/raft").await, [Value::Null, Value::Null], "nobody was asked");
+    assert_eq!(answers("/raft?probe=true").await, [json!(true), json!(false)], "the other node is unreachable");
+    assert_eq!(answers("/raft").await, [Value::Null, Value::Null], "no probe was requested");
     let text = cluster.get("//metrics").await.text;
     for line in [
         "varpulis_cluster_workers_total{status=\"ready\"} 2",

@@ -95,7 +95,7 @@ async fn a_registration_takes_no_place_of_a_connected_worker() {
         }
         assert_eq!(cluster.state(), before);
     }
-    // What is left is the socket of an earlier process.
+    // Only the socket of an earlier instance remains.
     *cluster.fake.connected.lock() = [(worker.clone(), Uuid::from_u128(7))].into();
     for start in ["the first", "after a restart"] {
         assert_eq!(cluster.post("/workers/register", registration("worker-1")).await.status, 201, "{start}");
@@ -123,7 +123,7 @@ async fn a_worker_is_drained() {
     let fake = cluster.fake.clone();
     let key = only_key(&cluster);
     tokio::spawn(async move {
-        // The leader's part.
+        // Simulate the leader.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let to = Some(WorkerId::new("worker-2"));
         fake.apply(Change::Place {
@@ -137,12 +137,12 @@ async fn a_worker_is_drained() {
     let answer = cluster.post(&format!("/workers/{source}/drain"), json!({"timeout_secs": 30})).await;
     assert_eq!(answer.body, json!({"worker_id": source, "pipelines_migrated": 1, "status": "drained"}));
     assert_eq!(start.elapsed().as_secs(), 2, "until the successor takes records");
-    assert!(!cluster.state().workers.contains_key(&WorkerId::new(&source)), "it is let go");
+    assert!(!cluster.state().workers.contains_key(&WorkerId::new(&source)), "the worker is deregistered");
     assert_eq!(cluster.get(&format!("/workers/{source}")).await.status, 404);
     // No body is needed.
     let answer = cluster.call("POST", "/workers/worker-2/drain", None).await;
-    assert_eq!(answer.body["status"], "draining", "nobody can take what it runs");
-    assert_eq!(start.elapsed().as_secs(), 62, "the time for a drain if nobody says");
+    assert_eq!(answer.body["status"], "draining", "no other worker can take over");
+    assert_eq!(start.elapsed().as_secs(), 62, "the default drain timeout");
     let again = cluster.call("POST", "/workers/worker-2/drain", None).await;
     assert_eq!((again.status, &again.body["pipelines_migrated"]), (200, &json!(0)));
     assert_eq!(cluster.state().workers[&WorkerId::new("worker-2")].status, WorkerStatus::Draining);
