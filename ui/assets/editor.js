@@ -1,4 +1,5 @@
-// Checks and tries the program of the editor after each change. The server renders all markup; live.js is loaded before.
+// Checks and test-runs the editor's program after each change. The server renders all markup. Requires live.js to be
+// loaded first.
 "use strict";
 
 const TRIAL_DELAY_MS = 300;

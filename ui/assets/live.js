@@ -1,7 +1,7 @@
-// Keeps the regions of a page up to date, and shows times in the zone of the browser. Pages can be read and used without it.
+// Updates a page's live regions and shows times in the browser's time zone. Pages also work without this script.
 "use strict";
 
-// Without a sign of life for so long the page is called old, and the connection is made anew.
+// Heartbeat timeout, after which the page is marked stale and reconnects.
 const SILENCE_MS = 6000;
 const RETRY_MS = 1000;
 
@@ -25,15 +25,15 @@ function showLocalTimes(root) {
 }
 
 function showTitle() {
-  // A hidden page is not kept up to date, so its tab claims nothing.
+  // A hidden page receives no updates, so its tab title shows no status.
   const trouble = !document.hidden && document.querySelector("[data-title]");
   document.title = trouble ? `${trouble.dataset.title} · ${title}` : title;
 }
 
-// Not the property: of a form that is its field of this name.
+// Read the attribute, because a form field named `id` shadows the form's property.
 const idOf = (node) => node.getAttribute?.("id");
 
-// Makes the children of `old` like those of `fresh`. Nodes stay where they can, and with them focus, selection and scrolling.
+// Patches the children of `old` to match `fresh`. Reusing nodes preserves focus, selection and scroll position.
 function morph(old, fresh) {
   const byId = new Map([...old.children].filter(idOf).map((child) => [idOf(child), child]));
   const wanted = new Set([...fresh.children].map(idOf));
@@ -62,7 +62,7 @@ function update(old, fresh) {
     if (old.data !== fresh.data) old.data = fresh.data;
     return;
   }
-  // Whether details are open is up to the visitor.
+  // Preserve the user's open or closed state of `<details>`.
   for (const { name } of [...old.attributes]) if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   morph(old, fresh);
@@ -111,7 +111,7 @@ function keepUpToDate() {
     timer = setTimeout(retry, SILENCE_MS);
   }
 
-  // Browsers have six connections to a server, so a page that nobody sees holds none.
+  // Browsers allow six connections per server, so hidden pages disconnect.
   function connect() {
     stop();
     showTitle();
@@ -150,7 +150,7 @@ function keepUpToDate() {
   connect();
 }
 
-// The answer to a second click would take the place of that to the first.
+// Prevent double submission: the second response would replace the first.
 let sentAt = 0;
 document.addEventListener("submit", (event) => {
   if (event.target.method !== "post") return;

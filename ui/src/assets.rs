@@ -1,4 +1,4 @@
-//! The style sheet, the scripts and the icon, from within the binary.
+//! The embedded style sheet, scripts and icon.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -14,11 +14,11 @@ const ASSETS: [(&str, &str, &str); 4] = [
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];
 
-/// Changes with any of them, so browsers may keep them for good.
+/// A hash of all assets, which lets browsers cache them indefinitely.
 pub static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{:08x}", crc32fast::hash(ASSETS.map(|(.., content)| content).concat().as_bytes())));
 
-/// Where one is.
+/// Returns an asset's versioned URL.
 pub fn url(name: &str) -> String {
     format!("/ui/assets/{name}?v={}", *VERSION)
 }

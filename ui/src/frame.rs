@@ -1,4 +1,4 @@
-//! What is around the content of every page: head, navigation, and who is logged in.
+//! The layout shared by all pages: head, navigation and login status.
 
 use crate::access::Visit;
 use crate::rest::PageError;
@@ -9,7 +9,7 @@ use maud::{DOCTYPE, Markup, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::StatusSummary;
 
-/// The parts of the navigation: address and name.
+/// The navigation entries: URL and label.
 const SECTIONS: [(&str, &str); 5] = [
     (urls::OVERVIEW, "Overview"),
     (urls::PIPELINES, "Pipelines"),
@@ -18,15 +18,15 @@ const SECTIONS: [(&str, &str); 5] = [
     (urls::EDITOR, "Editor"),
 ];
 
-/// What a page is called, and where it belongs.
+/// A page's title and navigation section.
 #[derive(Clone, Copy)]
 pub struct Heading<'t> {
     pub title: &'t str,
-    /// The address of its part of the navigation.
+    /// The URL of the active navigation entry.
     pub section: &'static str,
 }
 
-/// A page of a visitor.
+/// Renders a page with the full layout.
 pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, content: Markup) -> Response {
     let server = visit.rest.overview::<StatusSummary>("").await.ok();
     let body = html! {
@@ -70,12 +70,11 @@ fn visitor(visit: &Visit) -> Markup {
     }
 }
 
-/// A page for whoever comes.
+/// Renders a public page without navigation.
 pub fn plain(status: StatusCode, title: &str, content: Markup) -> Response {
     document(status, title, html! { header.top { (brand()) } main #content { (content) } })
 }
 
-/// The page in place of one that cannot be shown.
 pub fn error_page(error: &PageError) -> Response {
     let title = error.status.canonical_reason().unwrap_or("Error");
     let content = html! {

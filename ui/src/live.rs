@@ -1,8 +1,8 @@
 //! Regions of a page that are kept up to date.
 //!
-//! A page has one address. A browser gets its HTML there, with the first content of each region. Its script then asks there for
-//! server-sent events, and gets each region whenever that has changed. Invariant: each region goes at its own pace, so a worker
-//! that hangs holds up only those that ask it.
+//! A page's URL first serves its HTML, with the initial content of each region. The script then requests server-sent
+//! events from the same URL and receives each region when it changes. Invariant: regions update independently, so a
+//! hung worker delays only the regions that query it.
 
 use crate::access::Visit;
 use crate::frame::{self, Heading};
@@ -24,32 +24,32 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Pages that a server keeps up to date at a time.
+/// Maximum number of concurrent live pages per server.
 pub const STREAMS: usize = 256;
 
-/// The pace of what changes with every observation.
+/// The refresh interval for values that change with every observation.
 pub const FAST: Duration = Duration::from_secs(1);
 
-/// That of lists and charts.
+/// The refresh interval for lists and charts.
 pub const SLOW: Duration = Duration::from_secs(2);
 
-/// How long a page waits for the first content of its regions. What comes later is filled in by its script.
+/// How long a page waits for its regions' initial content. The script fills in slower regions.
 const FIRST: Duration = Duration::from_millis(500);
 
-/// Between two signs of life; a script that misses some says that its page is old.
+/// The heartbeat interval. After several missed heartbeats, the script marks the page as stale.
 const BEAT: Duration = Duration::from_secs(2);
 
-/// What a region shows, or why it cannot.
+/// A region's markup, or the error to display instead.
 pub type RegionContent = Result<Markup, PageError>;
 
-/// A part of a page, with all that it is going to show.
+/// A part of a page and the stream of its contents.
 pub struct Region {
     id: &'static str,
     contents: BoxStream<'static, RegionContent>,
 }
 
 impl Region {
-    /// One that is made anew so long after it was last made.
+    /// Creates a region that is re-rendered with a delay of `every` between renders.
     pub fn polled<C, F>(id: &'static str, every: Duration, context: &C, render: fn(C) -> F) -> Region
     where
         C: Clone + Send + 'static,
@@ -62,7 +62,7 @@ impl Region {
         Region::of(id, stream::unfold((context.clone(), Duration::ZERO), next).boxed())
     }
 
-    /// One that knows itself when there is something new.
+    /// Creates a region driven by a stream of contents.
     pub fn of(id: &'static str, contents: BoxStream<'static, RegionContent>) -> Region {
         Region { id, contents }
     }
@@ -85,8 +85,8 @@ impl Region {
     }
 }
 
-/// When a pause that begins now ends. One of a second or more ends at a whole second, up to one sooner: all regions of all pages are
-/// then made in one go, which costs a server much less than to wake for each.
+/// Returns the deadline of a pause that starts now. For pauses of a second or more it is rounded down to a whole
+/// second, so that all regions of all pages render in a single wakeup, which is much cheaper.
 pub fn end_of(pause: Duration) -> Instant {
     static FIRST_SECOND: LazyLock<Instant> = LazyLock::new(Instant::now);
     let first = *FIRST_SECOND;
@@ -94,7 +94,7 @@ pub fn end_of(pause: Duration) -> Instant {
     if pause < FAST { end } else { first + Duration::from_secs((end - first).as_secs()) }
 }
 
-/// Waits until then; not for a timer if there is no pause.
+/// Sleeps until the aligned deadline. Returns immediately if `pause` is zero.
 pub async fn pause_for(pause: Duration) {
     if !pause.is_zero() {
         sleep_until(end_of(pause)).await;
@@ -106,7 +106,7 @@ pub fn shown(content: RegionContent) -> Markup {
     content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
 }
 
-/// Answers a visit: with the page that `layout` makes of the regions, or with their changes.
+/// Responds with the page that `layout` builds from the regions, or with their update stream.
 pub async fn page<const N: usize>(
     visit: &Visit,
     heading: Heading<'_>,
@@ -127,7 +127,7 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
         );
         return only("refused", &message);
     };
-    // `None` ends all regions with the session.
+    // When the session ends, `None` terminates the stream for all regions.
     let beats = stream::unfold((visit, permit, Duration::ZERO), |(visit, permit, pause)| async move {
         pause_for(pause).await;
         let beat = visit.goes_on().then(|| Event::default().event("beat").data(&*assets::VERSION));
@@ -138,12 +138,12 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     ([UNBUFFERED], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
 }
 
-/// Is it the script of a page that asks?
+/// Returns whether this is the page script's request for live updates.
 pub fn is_for_changes(headers: &HeaderMap) -> bool {
     headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream")
 }
 
-/// Tells the script of a page to load it again: its visitor has to log in, or what it shows is gone.
+/// Makes the script reload the page, because a login is required or the displayed object no longer exists.
 pub fn reload() -> Response {
     only("reload", "the page has ended")
 }

@@ -1,4 +1,4 @@
-//! Calls the REST interface of this very server, without a socket, with the key of a visitor.
+//! An in-process client for this server's REST API, using the user's key.
 
 use axum::Router;
 use axum::body::Body;
@@ -17,20 +17,19 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tower::ServiceExt;
 
-/// How long a question may take. A worker that hangs would be waited for much longer.
+/// Timeout for GET requests. Without it, a hung worker would block the page much longer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why a page, or a region of it, cannot be shown.
 #[derive(Clone, Debug)]
 pub struct PageError {
-    /// As the REST interface would say it.
+    /// The status code that the REST API would return.
     pub status: StatusCode,
-    /// What is wrong, and the way out.
+    /// The error and how to fix it.
     pub message: String,
 }
 
 impl PageError {
-    /// Any.
     pub fn new(status: StatusCode, message: impl Into<String>) -> PageError {
         PageError { status, message: message.into() }
     }
@@ -48,26 +47,26 @@ impl From<ApiError> for PageError {
 
 #[derive(Clone)]
 pub struct RestClient {
-    /// The interface.
+    /// The REST API's router.
     pub router: Router,
-    /// What the visitor has shown.
+    /// The user's API key.
     pub key: Option<Secret>,
-    /// Where the visitor calls from: changes are limited by that.
+    /// The user's address, used to rate-limit writes.
     pub peer: Option<ClientAddress>,
 }
 
 impl RestClient {
-    /// What the overview says below its base.
+    /// Sends a GET request to a path under the overview API.
     pub async fn overview<T: DeserializeOwned>(&self, below: &str) -> Result<T, PageError> {
         self.get(&format!("{OVERVIEW_BASE}{below}")).await
     }
 
-    /// The answer to a question.
+    /// Sends a GET request and decodes the response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, PageError> {
         read(self.follow(path).await?).await
     }
 
-    /// The answer to an order, however long it takes.
+    /// Sends a POST request, without a timeout, and decodes the response.
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: impl Serialize) -> Result<T, PageError> {
         self.send(Method::POST, path, body).await
     }
@@ -78,11 +77,11 @@ impl RestClient {
         path: &str,
         body: impl Serialize,
     ) -> Result<T, PageError> {
-        let body = serde_json::to_vec(&body).expect("orders can be written as JSON");
+        let body = serde_json::to_vec(&body).expect("request bodies serialize to JSON");
         read(self.call(method, path, body.into()).await?).await
     }
 
-    /// An answer that may go on.
+    /// Sends a GET request and returns the streaming body.
     pub async fn follow(&self, path: &str) -> Result<Body, PageError> {
         let late =
             |_| PageError::new(StatusCode::GATEWAY_TIMEOUT, format!("no response within {} s", PATIENCE.as_secs()));

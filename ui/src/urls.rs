@@ -1,4 +1,4 @@
-//! Where the pages are.
+//! The URLs of the pages.
 
 use rarog_control::model::ids::Uuid;
 use serde::Serialize;
@@ -29,12 +29,12 @@ pub fn program(id: Uuid) -> String {
     format!("{PIPELINES}/{id}/program")
 }
 
-/// The rows of one of its tables, whose name is a word of the language.
+/// The page with a table's rows. The name is a VPL identifier and needs no escaping.
 pub fn rows(id: Uuid, table: &str) -> String {
     format!("{PIPELINES}/{id}/tables/{table}")
 }
 
-/// A path, which may have a query, with more of one.
+/// Appends query parameters to a path that may already have some.
 pub fn with_query(path: &str, query: impl Serialize) -> String {
     match serde_urlencoded::to_string(query).expect("queries have only texts and numbers") {
         query if query.is_empty() => path.into(),

@@ -1,6 +1,6 @@
-//! Forged requests: forms that a page of somebody else makes a browser send here.
+//! Protection against cross-site request forgery (CSRF).
 //!
-//! Two checks, each enough by itself: what the browser says of where a form comes from, and a token that only our pages have.
+//! There are two independent checks: the browser's origin headers and a CSRF token.
 
 use crate::rest::PageError;
 use axum::http::header::{HOST, ORIGIN};
@@ -9,13 +9,13 @@ use rarog_control::api::cors::PageOrigins;
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
 
-/// Refuses what a browser sends for a page of another origin. Another port of this host is one, although it gets our cookie.
+/// Rejects cross-origin requests. Another port on this host is a different origin, even though it shares the cookie.
 pub fn check_origin(origins: &PageOrigins, headers: &HeaderMap) -> Result<(), PageError> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let origin = text(ORIGIN.as_str());
     let is_own = match (text("sec-fetch-site"), origin) {
         (Some(site), _) => site == "same-origin",
-        // Browsers do not send the header above over plain HTTP, except to this machine.
+        // Over plain HTTP, browsers send `Sec-Fetch-Site` only to localhost.
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, host)| Some(host) == text(HOST.as_str())),
         (None, None) => true,
     };
@@ -27,7 +27,7 @@ pub fn check_origin(origins: &PageOrigins, headers: &HeaderMap) -> Result<(), Pa
     Err(PageError::new(StatusCode::FORBIDDEN, message))
 }
 
-/// Refuses a form without the token of its visitor.
+/// Rejects a form without the user's CSRF token.
 pub fn check_token(expected: &str, form: &[u8]) -> Result<(), PageError> {
     #[derive(Deserialize)]
     struct FormToken {

@@ -1,4 +1,4 @@
-//! Logging in with a key, and out.
+//! Login with an API key, and logout.
 
 use super::sessions::cookie_name;
 use super::{FORM_BYTES, Visit, forgery, read_form};
@@ -22,7 +22,7 @@ struct LoginForm {
     next: String,
 }
 
-/// The login, which leads on to a page.
+/// Renders the login form, which redirects to `next` on success.
 pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Response {
     let content = html! {
         form.card.login method="post" action="/ui/login" {
@@ -39,7 +39,7 @@ pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Respo
     frame::plain(status, "Log in", content)
 }
 
-/// For those who may look without a key, and want to do more.
+/// The login page, for anonymous viewers who need a higher role.
 pub async fn login_page(uri: Uri) -> Response {
     let asked: LoginForm = read_form(uri.query().unwrap_or_default().as_bytes()).unwrap_or_default();
     form(StatusCode::OK, &asked.next, None)
@@ -79,9 +79,10 @@ pub async fn log_out(
     Ok(([(SET_COOKIE, removed)], Redirect::to(urls::OVERVIEW)).into_response())
 }
 
-/// `Lax`, so that a link in an alert leads to its page and not to the login: only forms change something.
+/// Builds the session cookie. `SameSite=Lax` lets links in alerts open without a new login, and is safe because only
+/// forms change state.
 fn cookie(ui: &Ui, headers: &HeaderMap, value: &str) -> String {
-    // A proxy may speak TLS in place of this server.
+    // A proxy may terminate TLS.
     let is_secure =
         ui.settings.is_secure || headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     format!(
@@ -91,7 +92,7 @@ fn cookie(ui: &Ui, headers: &HeaderMap, value: &str) -> String {
     )
 }
 
-/// Where a login leads: nowhere but to one of our pages.
+/// Restricts the post-login redirect to this UI's pages.
 fn own_page(next: &str) -> &str {
     let is_plain = next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_plain && next.starts_with("/ui/") { next } else { urls::OVERVIEW }

@@ -1,4 +1,4 @@
-//! Who visits: a session for whoever has logged in with a key, and the check that a form was sent by one of our pages.
+//! Authentication, login sessions and CSRF protection.
 
 mod forgery;
 mod login;
@@ -21,21 +21,20 @@ use serde::de::DeserializeOwned;
 use sessions::Session;
 use std::sync::Arc;
 
-/// Bytes of a form.
+/// Maximum size of a form body.
 pub const FORM_BYTES: usize = 16 << 10;
 
-/// A request of somebody who may look. Whoever may not gets the login in place of the page.
+/// An authorized page request. Unauthorized requests get the login form instead.
 #[derive(Clone)]
 pub struct Visit {
-    /// What all pages share.
     pub ui: Arc<Ui>,
-    /// Asks with the visitor's key.
+    /// A REST client that uses the user's key.
     pub rest: RestClient,
-    /// What that key may do.
+    /// The role of that key.
     pub role: Role,
     /// Path and query.
     pub url: String,
-    /// Is it the page's script that asks, for changes?
+    /// Whether this is the page script's request for live updates.
     pub wants_changes: bool,
     session: Option<Session>,
 }
@@ -59,29 +58,29 @@ impl FromRequestParts<Arc<Ui>> for Visit {
 }
 
 impl Visit {
-    /// Has the visitor logged in?
+    /// Returns whether the user is logged in.
     pub fn has_session(&self) -> bool {
         self.session.is_some()
     }
 
-    /// May the visitor still look? Asking keeps a session alive.
+    /// Returns whether the user is still authorized, and keeps the session alive.
     pub fn goes_on(&self) -> bool {
         self.session.as_ref().is_none_or(|session| self.ui.sessions.get(&session.id).is_some())
     }
 
-    /// What a form has to send back, to show that it was read here.
+    /// Returns the CSRF token that forms must include.
     pub fn form_token(&self) -> &str {
         self.session.as_ref().map_or(&self.ui.sessions.anonymous_token, |session| &session.form_token)
     }
 
-    /// The query of the page.
+    /// Parses the query string.
     pub fn query<T: DeserializeOwned>(&self) -> Result<T, PageError> {
         let query = self.url.split_once('?').map_or("", |(_, query)| query);
         let wrong = |error| PageError::new(StatusCode::BAD_REQUEST, format!("invalid query string: {error}"));
         serde_urlencoded::from_str(query).map_err(wrong)
     }
 
-    /// A form that one of our pages has sent for this visitor.
+    /// Parses a form after the CSRF checks.
     pub fn form<T: DeserializeOwned>(&self, headers: &HeaderMap, body: &[u8]) -> Result<T, PageError> {
         forgery::check_origin(&self.ui.settings.origins, headers)?;
         forgery::check_token(self.form_token(), body)?;

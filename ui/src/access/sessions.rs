@@ -1,6 +1,6 @@
-//! Sessions of those who have logged in, in memory, and the cookie that names one.
+//! In-memory login sessions and their cookie.
 //!
-//! Invariants: a cookie holds a random number and never a key. The holder of a key can push out only sessions of that key.
+//! Invariants: a cookie contains a random id, never a key. A login can evict only sessions with the same key.
 
 use axum::http::HeaderMap;
 use axum::http::header::{COOKIE, HOST};
@@ -12,27 +12,27 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A session ends when no page of it was open for so long.
+/// A session expires after this long without an open page.
 const IDLE: Duration = Duration::from_secs(12 * 3600);
 
-/// Sessions of one key; the one that was not used for longest makes room.
+/// Maximum sessions per key. The least recently used one is evicted.
 const PER_KEY: usize = 100;
 
 /// One login.
 #[derive(Clone)]
 pub struct Session {
-    /// What the cookie has.
+    /// The cookie value.
     pub id: String,
-    /// With which it was begun.
+    /// The key used to log in.
     pub key: Secret,
-    /// What its forms have.
+    /// The CSRF token.
     pub form_token: String,
     used: Instant,
 }
 
 pub struct Sessions {
     open: Mutex<HashMap<String, Session>>,
-    /// What the forms of visitors without a session have.
+    /// The CSRF token for users without a session.
     pub anonymous_token: String,
 }
 
@@ -40,7 +40,8 @@ fn random() -> String {
     [(); 4].map(|()| format!("{:016x}", SystemEntropy.next_u64())).concat()
 }
 
-/// Browsers give the cookies of a host to all its ports: with the port in its name, one login does not end another.
+/// Returns the cookie name. Browsers share cookies across a host's ports, so it includes the port to keep logins
+/// separate.
 pub fn cookie_name(headers: &HeaderMap) -> String {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
@@ -48,12 +49,11 @@ pub fn cookie_name(headers: &HeaderMap) -> String {
 }
 
 impl Sessions {
-    /// None so far.
     pub fn new() -> Sessions {
         Sessions { open: Mutex::default(), anonymous_token: random() }
     }
 
-    /// Begins one with a key that was checked; its id.
+    /// Starts a session for a validated key and returns its id.
     pub fn begin(&self, key: Secret) -> String {
         let mut open = self.open.lock();
         open.retain(|_, session| session.used.elapsed() < IDLE);
@@ -67,7 +67,7 @@ impl Sessions {
         id
     }
 
-    /// The one that the cookie of a request names.
+    /// Returns the session for a request's cookie.
     pub fn of(&self, headers: &HeaderMap) -> Option<Session> {
         let name = cookie_name(headers);
         // Cookies of other programs on this host may have any bytes.
@@ -76,7 +76,7 @@ impl Sessions {
         lines.into_iter().find_map(|line| line.split(';').find_map(named))
     }
 
-    /// One that has not ended; this counts as a use.
+    /// Returns an unexpired session and resets its idle timer.
     pub fn get(&self, id: &str) -> Option<Session> {
         let mut open = self.open.lock();
         let session = open.get_mut(id).filter(|session| session.used.elapsed() < IDLE)?;
@@ -84,7 +84,6 @@ impl Sessions {
         Some(session.clone())
     }
 
-    /// Ends one.
     pub fn end(&self, id: &str) {
         self.open.lock().remove(id);
     }

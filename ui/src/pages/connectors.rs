@@ -1,4 +1,4 @@
-//! Connectors: how they are, what passes them, and what to do about their last error.
+//! The connectors page: state, throughput, and the last error with a suggested fix.
 
 use super::ListOffset;
 use crate::access::Visit;
@@ -32,7 +32,7 @@ async fn list(subject: (RestClient, ListOffset)) -> RegionContent {
     })
 }
 
-/// These connectors, with or without the pipelines that use them.
+/// Renders a table of connectors, optionally with the pipelines that use them.
 pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Markup {
     html! {
         table.cards {

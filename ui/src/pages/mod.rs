@@ -17,7 +17,7 @@ use axum::routing::{get, post};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Where in a list a page begins.
+/// The pagination offset of a list.
 #[derive(Clone, Copy, Deserialize)]
 struct ListOffset {
     #[serde(default)]

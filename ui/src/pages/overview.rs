@@ -1,4 +1,4 @@
-//! The first page: is all well, what flows, what runs where, and what has happened.
+//! The overview page: health, throughput, placements and recent events.
 
 use super::pipelines::{self, PipelineFilter};
 use crate::access::Visit;
@@ -14,10 +14,10 @@ use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::Problem;
 use rarog_control::units::{counted, percent, short, size};
 
-/// Pipelines that it lists.
+/// Number of pipelines listed.
 const BUSIEST: usize = 10;
 
-/// Problems that are shown at once; more can be opened.
+/// Number of problems shown initially. The rest are collapsed.
 const PROBLEMS: usize = 4;
 
 pub async fn page(visit: Visit) -> Response {

@@ -1,4 +1,4 @@
-//! All pipelines: sorted, filtered by name or worker, in pages.
+//! The pipeline list, with sorting, pagination and filtering by name or worker.
 
 use crate::access::Visit;
 use crate::frame::Heading;
@@ -13,7 +13,7 @@ use rarog_control::api::types::{Activity, PipelineList, PipelineOrder, PipelineS
 use rarog_control::units::{percent, short};
 use serde::{Deserialize, Serialize};
 
-/// Which pipelines are listed, as the query of the page and that of the REST interface both have it.
+/// The list's query parameters, shared by the page and the REST API.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PipelineFilter {
@@ -52,7 +52,7 @@ async fn list(subject: (RestClient, PipelineFilter)) -> RegionContent {
     Ok(html! { (table(&list, &asked)) (parts::paging(asked.offset.unwrap_or(0), list.total, url)) })
 }
 
-/// These pipelines, which were asked for like this.
+/// Renders the pipelines returned for `query`.
 pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
     if list.total == 0 {
         let is_filtered = !asked.filter.is_empty() || asked.worker.is_some();
@@ -81,7 +81,7 @@ pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
     }
 }
 
-/// What a pipeline reads and writes.
+/// Renders a pipeline's sources and sinks.
 pub fn ends(pipeline: &PipelineSummary) -> Markup {
     let list = |ends: &[String]| html! { @for (place, end) in ends.iter().enumerate() { @if place > 0 { ", " } code { (end) } } };
     html! {
@@ -91,7 +91,7 @@ pub fn ends(pipeline: &PipelineSummary) -> Markup {
     }
 }
 
-/// `most`: the highest rate of events in the list.
+/// `max_rate` is the highest input rate in the list.
 fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
     let shown = |of: fn(Activity) -> String| pipeline.activity.map_or_else(|| NOTHING.into(), of);
     let activity = pipeline.activity.unwrap_or_default();

@@ -25,10 +25,9 @@ use serde_json::{Map, Value};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Asking for rows sorts a table, and its pipeline waits meanwhile: that is to take no more than one part in so many of the time.
+/// A row query sorts the table and blocks its pipeline, so the poll interval is this multiple of the query time.
 const SHARE: u32 = 100;
 
-/// Between two questions at the most.
 const LONGEST: Duration = Duration::from_secs(60);
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {

@@ -1,18 +1,18 @@
-//! What flows at the moment, as tiles: a large number with what it means.
+//! Tiles that show current throughput as a large number with a caption.
 
 use maud::{Markup, html};
 use rarog_control::api::types::Activity;
 use rarog_control::units::{short, span};
 
-/// Stands for a number that is not known, or that there is not.
+/// The placeholder for an unknown or inapplicable value.
 pub const NOTHING: &str = "–";
 
-/// One tile, for a list of descriptions.
+/// Renders one tile of a `<dl>`.
 pub fn tile(name: &str, value: &str, meaning: Markup) -> Markup {
     html! { div.tile { dt { (name) } dd { span.value { (value) } span.meaning { (meaning) } } } }
 }
 
-/// Events in and out, with what their numbers mean, and lag.
+/// Renders the input rate, output rate and lag tiles.
 pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
     let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
     let lag_ms = activity.and_then(|activity| activity.lag_ms);
@@ -28,7 +28,7 @@ pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
     }
 }
 
-/// How far event time is behind.
+/// Formats an event-time lag.
 pub fn lag(lag_ms: Option<i64>) -> String {
     lag_ms.map_or_else(|| NOTHING.into(), |_| span(lag_ms))
 }

@@ -1,6 +1,7 @@
-//! Numbers over time as SVG, with marks for what has happened.
+//! SVG time-series charts with markers for timeline events.
 //!
-//! The picture takes the width that it gets: lines are stretched with it, and texts and marks, which stand at percentages, are not.
+//! A chart fills the available width. Lines are stretched, while labels and markers are positioned in percent and keep
+//! their size.
 
 use maud::{Markup, html};
 use rarog_control::api::types::{History, TimelineEntry, TimelineKind};
@@ -8,49 +9,48 @@ use rarog_control::overview::Moment;
 use rarog_control::units::span;
 use std::fmt::Write;
 
-/// The lengths of the time axis, minutes: the shortest that has room for the history is taken.
+/// Time axis lengths in minutes. The shortest one that fits the history is used.
 const SPANS: [u64; 6] = [2, 4, 10, 20, 30, 60];
 
-/// Marks at the most; the newest are drawn.
+/// Maximum number of markers. The newest are drawn.
 const MARKS: usize = 60;
 
-/// Above the plot and below it, for times.
+/// The margins above and below the plot. The lower one holds the time labels.
 const ABOVE: u32 = 10;
 const BELOW: u32 = 20;
 
-/// A row of marks. There are two, since a fault and its move come at one time.
+/// The height of a marker row. There are two rows, because a fault and its failover coincide.
 const ROW: u32 = 11;
 
-/// Values of the steps of a history.
+/// A series with one value per history step.
 pub struct ChartLine<'h> {
-    /// What they are.
+    /// The legend label.
     pub name: &'static str,
-    /// Their colour in the style sheet.
+    /// The CSS class that sets the colour.
     pub class: &'static str,
     /// `None` is a gap.
     pub values: &'h [Option<f32>],
 }
 
 pub struct Chart<'h> {
-    /// Its caption.
     pub title: &'h str,
-    /// Gives the times.
+    /// Provides the time axis.
     pub history: &'h History,
-    /// The first is filled.
+    /// The area under the first line is filled.
     pub lines: Vec<ChartLine<'h>>,
-    /// What is marked.
+    /// The timeline events to mark.
     pub marks: &'h [TimelineEntry],
-    /// Writes a value.
+    /// Formats a value.
     pub unit: fn(f64) -> String,
-    /// The axis goes at least so high.
+    /// The minimum upper bound of the y axis.
     pub least: f64,
-    /// Of the plot.
+    /// The height of the plot area.
     pub height: u32,
     /// The length of the time axis in minutes; by default, enough for the history.
     pub range: Option<u64>,
 }
 
-/// The sign, the colour and the name of a kind of entry.
+/// Returns the symbol, CSS class and label for a timeline entry kind.
 pub fn sign(kind: TimelineKind) -> (&'static str, &'static str, &'static str) {
     match kind {
         TimelineKind::Fault => ("▲", "fault", "fault"),
@@ -60,7 +60,7 @@ pub fn sign(kind: TimelineKind) -> (&'static str, &'static str, &'static str) {
     }
 }
 
-/// The next round number that is not below this one, and whose half is round, too.
+/// Rounds up to a round number whose half is also round.
 fn ceiling(value: f64) -> f64 {
     let power = 10_f64.powf(value.log10().floor());
     [1.0, 1.2, 1.6, 2.0, 3.0, 4.0, 6.0, 8.0]
@@ -93,13 +93,13 @@ impl Chart<'_> {
         html! { text x=(x) y=(y) text-anchor=(anchor) data-time=(at) { (at.get(11..19).unwrap_or_default()) } }
     }
 
-    /// Where a time is, from 0 to 1; `None`: before the axis begins.
+    /// Returns a time's position on the axis from 0 to 1, or `None` if it precedes the axis.
     fn place(&self, at: Moment) -> Option<f64> {
         let ago = self.history.until.0.saturating_sub(at.0);
         (ago <= self.span_ms()).then(|| 1.0 - ago as f64 / self.span_ms() as f64)
     }
 
-    /// A line and the area below it, in a square of 1000.
+    /// Returns the SVG paths of a line and of the area under it, in a 1000×1000 view box.
     fn paths(&self, values: &[Option<f32>], top: f64) -> (String, String) {
         let History { from, step_ms, .. } = self.history;
         let x = |ms: u64| (self.place(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
@@ -124,7 +124,7 @@ impl Chart<'_> {
         (line, area)
     }
 
-    /// What it shows, for those who do not see it.
+    /// Returns a description for screen readers.
     fn description(&self) -> String {
         let mut text = format!("{} over the last {}.", self.title, span(Some(self.span_ms() as i64)));
         for ChartLine { name, values, .. } in &self.lines {
@@ -136,7 +136,7 @@ impl Chart<'_> {
         text
     }
 
-    /// The picture with its caption.
+    /// Renders the chart with its caption.
     pub fn figure(&self) -> Markup {
         let highest =
             self.lines.iter().flat_map(|line| self.visible(line.values)).flatten().fold(0.0, |a: f32, b| a.max(*b));
@@ -174,7 +174,7 @@ impl Chart<'_> {
         }
     }
 
-    /// Where the plot begins.
+    /// The plot's top margin.
     fn above(&self) -> u32 {
         if self.marks.is_empty() { ABOVE } else { ABOVE + 2 * ROW }
     }

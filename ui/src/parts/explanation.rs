@@ -1,4 +1,4 @@
-//! The answer to a question about a key or a result.
+//! Renders the result of a `why` query for a key or a result.
 
 use crate::parts::records::shortened;
 use crate::parts::{self, Tone};

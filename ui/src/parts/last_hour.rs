@@ -1,4 +1,4 @@
-//! The last hour, of everything or of one pipeline: charts, and what has happened.
+//! Charts and the timeline of the last hour, for all pipelines or a single one.
 
 use super::chart::{Chart, ChartLine, sign};
 use crate::access::Visit;
@@ -11,16 +11,16 @@ use rarog_control::units::{percent, short, span};
 use serde::Deserialize;
 use std::time::Duration;
 
-/// Entries that are shown at once; older ones can be opened.
+/// Number of timeline entries shown initially. Older ones are collapsed.
 const NEWEST: usize = 8;
 
-/// Charts are drawn anew so often at least, also if their steps are longer.
+/// The chart refresh interval, even if the history's steps are longer.
 const CHARTS: Duration = Duration::from_secs(3);
 
 /// The ranges that are offered, in minutes.
 const RANGES: [u64; 3] = [2, 15, 60];
 
-/// Whose last hour.
+/// The request, and the pipeline to show or `None` for all.
 type HistorySubject = (Visit, Option<Uuid>);
 
 #[derive(Deserialize)]
@@ -28,13 +28,13 @@ struct ChartRange {
     minutes: Option<u64>,
 }
 
-/// The charts, and the timeline in words.
+/// Returns the chart and timeline regions.
 pub fn regions(visit: &Visit, pipeline: Option<Uuid>) -> [Region; 2] {
     let subject = (visit.clone(), pipeline);
     [Region::polled("charts", CHARTS, &subject, charts), Region::polled("timeline", SLOW, &subject, timeline)]
 }
 
-/// Both in a section.
+/// Renders the section that contains both regions.
 pub fn section(visit: &Visit, charts: Markup, timeline: Markup) -> Markup {
     let chosen = visit.query::<ChartRange>().ok().and_then(|range| range.minutes);
     let link = |minutes: Option<u64>| {
@@ -89,7 +89,7 @@ async fn charts((visit, pipeline): HistorySubject) -> RegionContent {
     })
 }
 
-/// Halves of a round number of seconds need their digit.
+/// Formats a lag, with a decimal below 10 s so that axis midpoints such as 1.5 s are exact.
 fn lag(ms: f64) -> String {
     if (1e3..1e4).contains(&ms) { format!("{:.1} s", ms / 1e3) } else { span(Some(ms as i64)) }
 }

@@ -1,4 +1,4 @@
-//! What several pages show in the same way.
+//! Components shared by several pages.
 
 pub mod activity;
 pub mod chart;
@@ -13,24 +13,24 @@ use rarog_control::api::types::{PipelineName, PipelineStatus};
 use rarog_control::overview::{Moment, Problem};
 use rarog_control::units::{short, span};
 
-/// Lines of a list on one page.
+/// Number of list rows per page.
 pub const PAGE_LINES: usize = 50;
 
-/// What a colour says. It is never the only thing that says it.
+/// A status colour. Colour is never the only indicator.
 #[derive(Clone, Copy)]
 pub enum Tone {
-    /// All is well.
+    /// Healthy.
     Good,
-    /// It passes, or is worth a look.
+    /// Transient, or worth attention.
     Notice,
-    /// Somebody has to act.
+    /// Action is required.
     Bad,
-    /// Nothing to judge.
+    /// Neutral.
     Plain,
 }
 
 impl Tone {
-    /// Its class in the style sheet.
+    /// The CSS class.
     pub fn class(self) -> &'static str {
         match self {
             Tone::Good => "good",
@@ -41,12 +41,12 @@ impl Tone {
     }
 }
 
-/// A word on a colour.
+/// Renders a coloured label.
 pub fn badge(tone: Tone, word: &str) -> Markup {
     html! { span class={ "badge " (tone.class()) } { (word) } }
 }
 
-/// That of a pipeline.
+/// Renders a pipeline's status badge.
 pub fn status(status: PipelineStatus) -> Markup {
     let tone = match status {
         PipelineStatus::Running => Tone::Good,
@@ -57,34 +57,34 @@ pub fn status(status: PipelineStatus) -> Markup {
     badge(tone, status.name())
 }
 
-/// The button that stops the changes of a page. Its script shows it.
+/// Renders the button that pauses live updates. It is hidden until the script runs.
 pub fn freeze() -> Markup {
     html! { button.freeze type="button" hidden { "Freeze page" } }
 }
 
-/// What stands where there is nothing.
+/// Renders an empty-state message.
 pub fn empty(text: &str) -> Markup {
     html! { p.empty { (with_code(text)) } }
 }
 
-/// A text in which what stands between backticks is code.
+/// Renders text with backtick spans as `<code>`.
 pub fn with_code(text: &str) -> Markup {
     html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (piece) } } }
 }
 
-/// A message, which begins in lower case, as a sentence.
+/// Renders a message with its first letter capitalized.
 pub fn sentence(message: &str) -> Markup {
     let mut letters = message.chars();
     with_code(&letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect::<String>())
 }
 
-/// A time in UTC, which the script turns into that of the browser.
+/// Renders a UTC time, which the script converts to the browser's time zone.
 pub fn time(at: Moment) -> Markup {
     let whole = Moment(at.0 / 1000 * 1000).to_string();
     html! { time datetime=(at) { (whole.replace('T', " ").replace('Z', " UTC")) } }
 }
 
-/// How long ago that is.
+/// Formats the time elapsed since `at`.
 pub fn age(at: Moment, now: Moment) -> String {
     match now.0.saturating_sub(at.0) {
         ..1000 => "under 1 s".into(),
@@ -102,7 +102,7 @@ pub fn pipeline(named: &PipelineName) -> Markup {
     html! { a href=(urls::pipeline(named.id)) { (named.name) } }
 }
 
-/// Links to the first pipelines of so many.
+/// Renders links to the `first` of `count` pipelines.
 pub fn pipelines(first: &[PipelineName], count: usize) -> Markup {
     html! {
         @for (place, named) in first.iter().enumerate() { @if place > 0 { ", " } (pipeline(named)) }
@@ -111,7 +111,7 @@ pub fn pipelines(first: &[PipelineName], count: usize) -> Markup {
     }
 }
 
-/// What is wrong, since when, and what to do.
+/// Renders a problem with its start time and suggested fix.
 pub fn problem(problem: &Problem, now: Moment) -> Markup {
     html! {
         p { strong { (sentence(&problem.what)) } }
@@ -120,12 +120,12 @@ pub fn problem(problem: &Problem, now: Moment) -> Markup {
     }
 }
 
-/// Something that may be wider than the screen; keys scroll it.
+/// Wraps wide content in a keyboard-accessible scroll container.
 pub fn scrolling(name: &str, content: Markup) -> Markup {
     html! { div.scroll tabindex="0" role="group" aria-label=(name) { (content) } }
 }
 
-/// Links to the pages of a list before and behind the one that begins at `offset`.
+/// Renders the previous and next links for the list page at `offset`.
 pub fn paging(offset: usize, total: usize, url: impl Fn(usize) -> String) -> Markup {
     let end = offset.saturating_add(PAGE_LINES);
     html! {

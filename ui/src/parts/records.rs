@@ -7,10 +7,10 @@ use rarog_control::overview::Moment;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Columns at the most; the other fields share one more.
+/// Maximum number of columns. The remaining fields share an extra column.
 const COLUMNS: usize = 16;
 
-/// Characters of a cell.
+/// Maximum characters per cell.
 const CELL_CHARS: usize = 300;
 
 /// A record, or a row of a table.
@@ -20,20 +20,20 @@ pub struct ShownRecord {
     pub timestamp: Option<String>,
     /// Its fields, in their order.
     pub data: IndexMap<String, Value>,
-    /// The control that explains it.
+    /// The "Why?" link or button.
     #[serde(skip)]
     pub why: Option<Markup>,
 }
 
 impl ShownRecord {
-    /// Of a line of JSON Lines. One that was cut off is shown as its text.
+    /// Parses a JSON line. A truncated line is shown as raw text.
     pub fn of(line: &str) -> ShownRecord {
         let as_text = |_| ShownRecord { data: [("(truncated)".into(), line.into())].into(), ..ShownRecord::default() };
         serde_json::from_str(line).unwrap_or_else(as_text)
     }
 }
 
-/// The beginning of a text, with a sign if there is more.
+/// Truncates text to `characters`, adding an ellipsis if needed.
 pub fn shortened(text: &str, characters: usize) -> String {
     text.char_indices().nth(characters).map_or_else(|| text.into(), |(end, _)| format!("{}…", &text[..end]))
 }
@@ -57,7 +57,7 @@ fn cell(value: Option<&Value>) -> Markup {
     }
 }
 
-/// These records in this order; `name` is for those who do not see it.
+/// Renders records as a table. `name` labels it for screen readers.
 pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
     let fields: IndexSet<&String> = records.iter().flat_map(|record| record.data.keys()).collect();
     let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use rarog_lang::lexer::{OriginMap, TokenKind, lex};
 
-/// The words with which declarations begin.
+/// The keywords that start a declaration.
 const DECLARATIONS: [&str; 11] =
     ["connector", "event", "stream", "table", "view", "pattern", "fn", "const", "let", "var", "import"];
 

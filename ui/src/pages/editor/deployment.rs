@@ -1,4 +1,4 @@
-//! Deploys the program of the editor, after showing the diff and what becomes of the state.
+//! Deploys the editor's program, after showing the diff and the effect on state.
 
 use super::EditorForm;
 use crate::live::RegionContent;

@@ -1,4 +1,4 @@
-//! The editor: a program, sample events, and what the program makes of them.
+//! The editor: a program, sample events and the resulting output.
 //!
 //! The page is one form, which works without scripts. Its script sends the same form after each change, to get the
 //! highlighting, diagnostics and completions, and the outcome of a trial.
@@ -31,7 +31,7 @@ const EXAMPLE: &str = "event Reading:\n    sensor: str\n    celsius: float\n\nst
                        .where(celsius > 50.0)\n    .emit(sensor, celsius)\n";
 const EXAMPLE_EVENTS: &str = "{\"sensor\": \"s1\", \"celsius\": 21.5}\n{\"sensor\": \"s2\", \"celsius\": 80.0}\n";
 
-/// Pipelines that are offered for capturing.
+/// Maximum number of pipelines offered for capturing.
 const PIPELINES: usize = 200;
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -97,7 +97,7 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     show(&visit, &form, EditorNotices::default()).await
 }
 
-/// What an action has to say, by the section that shows it.
+/// An action's status messages, by the section that shows them.
 #[derive(Default)]
 struct EditorNotices {
     events: Markup,
@@ -180,7 +180,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
     let ([highlighted, numbers, diagnostics], _) = analyse(visit, form).await;
     let draft = &visit.ui.settings.draft;
     let outcome = live::shown(outcome::of_trial(visit, form).await);
-    // What was typed is not lost to a server that cannot tell.
+    // Ignore server errors here, so that the user's edits are not lost.
     let pipelines = visit.rest.overview::<PipelineList>(&format!("/pipelines?sort=name&limit={PIPELINES}")).await;
     let pipelines = pipelines.map(|list| list.pipelines).unwrap_or_default();
     let deploys = is_coordinator(visit).await.unwrap_or(true);

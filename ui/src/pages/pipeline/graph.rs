@@ -17,13 +17,13 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Rates are taken between the first and the last of so many readings.
+/// Number of samples over which rates are computed.
 const READINGS: usize = 5;
 
-/// Between the first two, so that there are rates soon.
+/// Delay between the first two samples, kept short so that rates appear quickly.
 const SOON: Duration = Duration::from_millis(250);
 
-/// Boxes that are drawn.
+/// Maximum number of boxes drawn.
 const BOXES: usize = 200;
 
 /// The width of the gap between two columns of boxes.
@@ -85,7 +85,7 @@ pub fn region(of: &PipelineVisit, view: GraphView) -> Region {
     Region::of("graph", stream::unfold((of.clone(), view, VecDeque::new(), Duration::ZERO), next).boxed())
 }
 
-/// Adds a reading to those of the same placement, and returns the time.
+/// Appends a sample, discarding any from an earlier placement, and returns the current time.
 async fn read(of: &PipelineVisit, readings: &mut VecDeque<PipelineGraph>) -> Result<Moment, PageError> {
     let now: PipelineGraph = of.visit.rest.get(&of.path("/topology")).await?;
     if !readings.back().is_some_and(|before| now.follows(before)) {
@@ -116,7 +116,7 @@ fn picture(scene: &GraphScene) -> Markup {
         .flat_map(|(number, operators)| operators.iter().map(move |id| (*id, number)));
     let box_of: BTreeMap<usize, usize> = members.collect();
     let inputs = box_of.iter().flat_map(|(id, to)| now.operators[*id].inputs.iter().map(move |input| (input, *to)));
-    // By the boxes at its ends, the operator whose records an edge carries.
+    // Maps each pair of connected boxes to the operator whose records the edge carries.
     let edges = inputs.filter_map(|(input, to)| Some(((*box_of.get(input).filter(|from| **from != to)?, to), *input)));
     let edges: BTreeMap<(usize, usize), usize> = edges.collect();
     let sizes: Vec<_> = boxes.iter().map(|of| (WIDTH, of.height)).collect();

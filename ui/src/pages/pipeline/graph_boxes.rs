@@ -1,4 +1,4 @@
-//! The boxes of the graph: an event type, or a stream that opens to its operators as they were written.
+//! The graph's boxes: event types, and streams that expand to show their operators' source text.
 
 use super::graph::GraphView;
 use super::operators::{GraphReading, OperatorLoad};
@@ -11,7 +11,7 @@ use rarog_control::overview::Moment;
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::layout::{EDGE, folded};
 
-/// The width of a box, the characters of a line in it, and the lines of an operator's text.
+/// Box width, characters per line, and maximum lines of operator text.
 pub const WIDTH: f64 = 300.0;
 const LETTERS: usize = 38;
 const LINES: usize = 4;
@@ -21,7 +21,7 @@ const TITLE: f64 = 26.0;
 const LINE: f64 = 16.0;
 const ROW: f64 = 28.0;
 
-/// From where on a share of the time, and a wait in ms, have the second and the third colour.
+/// The warning and critical thresholds for utilization and queue time.
 const BUSY: [f64; 2] = [0.25, 0.7];
 const QUEUED_MS: [f64; 2] = [100.0, 1000.0];
 
@@ -155,7 +155,7 @@ fn tone(value: Option<f64>, [notice, bad]: [f64; 2]) -> &'static str {
     }
 }
 
-/// What an operator does, in a word or two.
+/// Returns a short label for an operator's kind.
 fn action(operator: &GraphOperator) -> &str {
     match operator.kind.as_deref().unwrap_or_default() {
         "source" => "read events",

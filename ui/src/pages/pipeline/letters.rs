@@ -1,4 +1,4 @@
-//! The dead letters of a pipeline: why each could not be used, and buttons to send them again.
+//! A pipeline's dead letters, with their reasons and replay buttons.
 
 use super::PipelineVisit;
 use super::resend::ResendOutcome;
@@ -21,19 +21,19 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Letters that are shown.
+/// Number of dead letters shown.
 const SHOWN: usize = 20;
 
-/// Characters that are shown of each.
+/// Maximum characters shown per dead letter.
 const RAW_CHARS: usize = 2000;
 
-/// A worker reads all letters of a pipeline for each answer: that is to take no more than one part in so many of the time.
+/// Each query scans all of a pipeline's dead letters, so the poll interval is this multiple of the query time.
 const SHARE: u32 = 20;
 
-/// Without a new letter they are read again after so long: somebody else may have cleared them.
+/// The refresh interval when there are no new dead letters, since another user may have cleared some.
 const QUIET: Duration = Duration::from_secs(15);
 
-/// What each reason means, and the way out.
+/// An explanation and a suggested fix for each reason.
 const REASONS: [(&str, &str); 17] = [
     ("bad_json", "The message is not valid JSON. Fix the sender, or set the matching `format:` in `.from`."),
     ("not_object", "The message is JSON, but not an object. Specify in `.from` how to map it to an event."),
@@ -86,7 +86,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
     Ok(live::page(&of.visit, of.heading(), [of.head(), region(&of, asked)], layout).await)
 }
 
-/// Reads the letters again when the pipeline has counted new ones.
+/// Reloads the dead letters when the pipeline's dead-letter count changes.
 fn region(of: &PipelineVisit, asked: ReasonFilter) -> Region {
     let next = |(of, asked, last): (PipelineVisit, ReasonFilter, Option<(Duration, u64)>)| async move {
         let count = async || of.now().await.map_or(0, |detail| detail.dead_letters);

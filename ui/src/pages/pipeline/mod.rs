@@ -1,4 +1,4 @@
-//! One pipeline. Its pages have one head, and a tab each; the first has its graph, records, results and last hour.
+//! A pipeline's tabbed pages, which share a header. The first shows the graph, records, results and last hour.
 
 mod graph;
 mod graph_boxes;
@@ -30,20 +30,19 @@ use rarog_control::units::size;
 use std::sync::Arc;
 use tap::TapRequest;
 
-/// Streams whose latest results are shown.
+/// Maximum number of streams whose latest results are shown.
 const STREAMS: usize = 20;
 
-/// A visit to a page of a pipeline.
+/// A request for one of a pipeline's pages.
 #[derive(Clone)]
 pub struct PipelineVisit {
-    /// Who visits.
     pub visit: Visit,
-    /// The pipeline as it was when the visit began.
+    /// The pipeline's details at the start of the request.
     pub detail: Arc<PipelineDetail>,
 }
 
 impl PipelineVisit {
-    /// To the pipeline that an address names.
+    /// Loads the pipeline with the id from the URL.
     pub async fn of(visit: Visit, id: &str) -> Result<PipelineVisit, PageError> {
         let id = Uuid::parse_str(id).unwrap_or_default();
         Ok(PipelineVisit { detail: Arc::new(detail(&visit.rest, id).await?), visit })
@@ -53,12 +52,12 @@ impl PipelineVisit {
         self.detail.pipeline.id
     }
 
-    /// Where something of it is in the REST interface.
+    /// Returns a REST path under this pipeline.
     fn path(&self, below: &str) -> String {
         format!("{}{below}", self.detail.pipeline.path)
     }
 
-    /// The pipeline as it is now.
+    /// Fetches the pipeline's current details.
     async fn now(&self) -> Result<PipelineDetail, PageError> {
         detail(&self.visit.rest, self.id()).await
     }
@@ -67,12 +66,12 @@ impl PipelineVisit {
         Heading { title: &self.detail.pipeline.name, section: urls::PIPELINES }
     }
 
-    /// What all its pages begin with.
+    /// Returns the header shared by the pipeline's pages.
     fn head(&self) -> Region {
         Region::polled("head", FAST, self, head)
     }
 
-    /// Links to its pages; the one at `current` is shown.
+    /// Renders the tab bar with `current` selected.
     fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
         let id = self.id();
         let tabs = [
@@ -194,7 +193,7 @@ async fn results(of: PipelineVisit) -> RegionContent {
 
 async fn ends(of: PipelineVisit) -> RegionContent {
     let detail = of.now().await?;
-    // A pipeline that does not run has no partitions, and the head says why.
+    // A stopped pipeline has no partitions, and the header already shows the reason.
     let graph: Option<PipelineGraph> = of.visit.rest.get(&of.path("/topology")).await.ok();
     Ok(html! {
         @if let Some(spread) = graph.as_ref().and_then(|graph| graph.spread.as_ref()) { (workers::section(spread)) }

@@ -1,20 +1,19 @@
-//! The operators of a pipeline as its worker counts them, and what each does between two readings.
+//! Computes operator load from two samples of a pipeline's counters.
 
 use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph};
 
-/// That nothing passes is said only after so long: windows give their results in bursts.
+/// A zero rate is reported only after this long, because windows emit in bursts.
 const QUIET_NS: u64 = 3_000_000_000;
 
-/// What an operator does at the moment. `None`: it is not known, or does not apply.
+/// An operator's current load. Fields are `None` if unknown or not applicable.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct OperatorLoad {
-    /// Records that it gives.
+    /// Records emitted per second.
     pub per_second: Option<f64>,
-    /// Share of the time.
+    /// Fraction of time spent processing.
     pub busy: Option<f64>,
-    /// How old records are when it takes them.
+    /// Average time that input waits before it is processed.
     pub queued_ms: Option<f64>,
-    /// What it holds.
     pub state_bytes: Option<u64>,
     /// How far its watermark is behind the clock.
     pub lag_ms: Option<i64>,
@@ -22,13 +21,13 @@ pub struct OperatorLoad {
 
 /// Compares samples of a graph.
 pub trait GraphReading {
-    /// Is this a later reading of the same placement?
+    /// Returns whether this is a later sample of the same placement.
     fn follows(&self, before: &PipelineGraph) -> bool;
 
-    /// Have events come in since a reading that this one follows, and no source has given any on?
+    /// Returns whether events have arrived since `before` but no source has emitted any.
     fn has_read_nothing(&self, before: &PipelineGraph) -> bool;
 
-    /// What an operator does; rates need a reading that this one follows.
+    /// Returns an operator's load. Rates require an earlier sample of the same placement.
     fn load(&self, id: usize, before: Option<&PipelineGraph>) -> OperatorLoad;
 }
 

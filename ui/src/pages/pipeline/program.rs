@@ -1,4 +1,4 @@
-//! The program of a pipeline, with numbers and colours, and without its secrets.
+//! A pipeline's program, with line numbers, syntax highlighting and secrets redacted.
 
 use super::PipelineVisit;
 use crate::access::Visit;
@@ -14,7 +14,7 @@ use rarog_control::api::types::ProgramText;
 use rarog_lang::embedded::abbreviated;
 use std::time::Duration;
 
-/// How often it is looked whether another one was deployed.
+/// How often to check for a redeployed program.
 const EVERY: Duration = Duration::from_secs(10);
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {

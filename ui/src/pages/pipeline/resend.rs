@@ -1,4 +1,4 @@
-//! Sends dead letters again: one, or all of a reason.
+//! Replays one dead letter, or all with a given reason.
 
 use super::PipelineVisit;
 use crate::access::{FORM_BYTES, Visit};
@@ -15,32 +15,32 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After so long no more are sent for one click: a browser would not wait.
+/// Time budget for one replay request, so that the browser does not time out.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Which letters a button stands for.
+/// The dead letters selected by a replay button.
 #[derive(Deserialize)]
 struct ResendForm {
     id: Option<u64>,
-    /// Who keeps that one, on a cluster.
+    /// In a cluster, the worker that stores the dead letter.
     worker: Option<String>,
     reason: Option<String>,
 }
 
-/// What has come of a click, as the query of the page behind it has it.
+/// The result of a replay, passed in the redirect's query string.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResendOutcome {
     sent: Option<u64>,
     dead_again: u64,
     has_more: bool,
-    /// Workers that may keep more, and did not answer.
+    /// The number of unresponsive workers, which may store more dead letters.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent: Option<usize>,
 }
 
 impl ResendOutcome {
-    /// In words; nothing if there was no click.
+    /// Renders the outcome, or nothing if there was no replay.
     pub fn banner(&self) -> Markup {
         let is_well = self.dead_again == 0 && !self.has_more && self.sent > Some(0) && self.silent.is_none();
         html! {
@@ -69,7 +69,7 @@ pub async fn send_again(
     let form: ResendForm = visit.form(&headers, &body)?;
     let of = PipelineVisit::of(visit, &id).await?;
     let url = urls::dead_letters(of.id());
-    // A browser that goes away must not part the sending of letters from their clearing.
+    // Spawn a task, so that a browser disconnect cannot cancel the work between replaying and clearing.
     let sending = tokio::spawn(async move {
         let (calls, silent) = calls(&of, form).await?;
         send(&of, calls).await.map(|outcome| ResendOutcome { silent: (silent > 0).then_some(silent), ..outcome })
@@ -78,7 +78,8 @@ pub async fn send_again(
     Ok(Redirect::to(&urls::with_query(&url, outcome)))
 }
 
-/// One for each worker that keeps some, and how many workers do not say. Those that die again get higher ids, and are left out.
+/// Returns one request per worker with dead letters, and the number of unresponsive workers. Records that fail again
+/// get higher ids and are excluded.
 async fn calls(
     of: &PipelineVisit,
     ResendForm { id, worker, reason }: ResendForm,

@@ -1,6 +1,6 @@
-//! Records as they pass an operator, with a condition if the visitor gives one.
+//! A live view of an operator's output, with an optional filter.
 //!
-//! Invariant: the worker is asked for no more than a person can read, so a page costs the same at any rate of events.
+//! Invariant: the worker samples records at a readable rate, so a page's cost is independent of the event rate.
 
 use super::PipelineVisit;
 use crate::live::{self, FAST, Region, RegionContent};
@@ -18,14 +18,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Records that are shown, and that are asked for in a second.
+/// Number of records shown, and requested per second.
 const SHOWN: usize = 10;
 
-/// Whose records are wanted, as the query of the page and that of the REST interface both have it.
+/// The tap's query parameters, shared by the page and the REST API.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TapRequest {
-    /// The operator that is chosen.
+    /// The selected operator.
     pub operator: Option<usize>,
     #[serde(rename = "where", skip_serializing_if = "is_blank")]
     condition: String,
@@ -35,7 +35,7 @@ fn is_blank(text: &str) -> bool {
     text.trim().is_empty()
 }
 
-/// The form for the condition, with the records below it; nothing without an operator.
+/// Renders the filter form and the records, or nothing if no operator is selected.
 pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Markup {
     let url = urls::pipeline(of.id());
     html! {
@@ -55,7 +55,7 @@ pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Marku
     }
 }
 
-/// The records; it follows the pipeline to another worker.
+/// Returns the live records region, which reconnects if the pipeline moves to another worker.
 pub fn region(of: &PipelineVisit, asked: &TapRequest) -> Region {
     if asked.operator.is_none() {
         return Region::of("records", stream::iter([Ok(Markup::default())]).boxed());
@@ -80,20 +80,20 @@ struct TapReader {
     of: PipelineVisit,
     asked: TapRequest,
     open: Option<Body>,
-    /// What the operator does.
+    /// The operator's description.
     operator: String,
     seen: SeenRecords,
 }
 
-/// What server-sent events have brought.
+/// An incremental parser for server-sent events, with the records received so far.
 #[derive(Default)]
 struct SeenRecords {
     /// The newest first.
     records: VecDeque<ShownRecord>,
     has_missed: bool,
-    /// The beginning of a line.
+    /// An incomplete line.
     rest: Vec<u8>,
-    /// Does the event at hand tell of records that were missed?
+    /// Whether the current event is a warning about missed records.
     is_warning: bool,
 }
 
@@ -130,13 +130,13 @@ impl TapReader {
             return Err(PageError::new(StatusCode::NOT_IMPLEMENTED, message));
         }
         let operator = operator.map(|operator| shortened(&operator.operation, 400)).unwrap_or_default();
-        // After a move the records stay; in another program the id may be that of another operator.
+        // Keep the records after a migration, but not if a new program gives the id to a different operator.
         let records = if operator == self.operator { std::mem::take(&mut self.seen.records) } else { VecDeque::new() };
         (self.operator, self.seen) = (operator, SeenRecords { records, ..SeenRecords::default() });
         rest.follow(&urls::with_query(&path, &self.asked)).await
     }
 
-    /// Reads for a second; for less when it has just begun.
+    /// Reads for one second, or less right after connecting.
     async fn next(&mut self) -> RegionContent {
         let (mut body, time) = match self.open.take() {
             Some(body) => (body, FAST),
@@ -153,7 +153,7 @@ impl TapReader {
                 Ok(_) => break None,
                 Err(_) => break Some(body),
             }
-            // Frames may never stop being ready.
+            // The timeout never fires if frames are always ready.
             if Instant::now() >= deadline {
                 break Some(body);
             }

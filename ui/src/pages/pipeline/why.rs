@@ -1,4 +1,4 @@
-//! Explains a result of a pipeline, or what has become of the events of a key.
+//! Explains a pipeline's result, or traces the events of a key.
 
 use super::PipelineVisit;
 use crate::access::Visit;
