@@ -1,4 +1,4 @@
-//! `check`, `fmt`, `explain`, `graph`: what the front end alone can say.
+//! The commands that need only the compiler: `check`, `fmt`, `explain` and `graph`.
 
 use crate::args::{CheckArgs, ConnectorArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat};
 use crate::failure::exit_code;
@@ -51,7 +51,7 @@ pub fn check(args: &CheckArgs) -> ExitCode {
         }
         plans.extend(compiled.plan.or(compiled.draft));
     }
-    // What a wrong program would have is not known.
+    // The connectors of a program that failed to compile are unknown.
     let known = program::check_connectors(&args.connectors, &plans.iter().collect::<Vec<_>>());
     if let (Err(message), true) = (known, plans.len() == programs.len()) {
         say_line!("rarog check: {message}");
@@ -69,7 +69,7 @@ pub fn check(args: &CheckArgs) -> ExitCode {
     ExitCode::from(if errors > 0 { code.max(exit::FAILED) } else { code })
 }
 
-/// What is named, and what is in folders that are named, each with the connectors of its group.
+/// Returns the given programs and those in the given directories, each with its group's connectors.
 fn programs(args: &CheckArgs) -> Result<Vec<(PathBuf, Vec<Connector>)>, String> {
     let mut programs = Vec::new();
     for path in &args.programs {
@@ -86,7 +86,7 @@ fn count(number: usize, word: &str) -> String {
     format!("{number} {word}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Formats programs in place, or says which are not formatted.
+/// Formats programs in place, or lists the unformatted ones.
 pub fn format(args: &FmtArgs) -> ExitCode {
     let mut code = 0;
     for path in &args.programs {
@@ -126,7 +126,7 @@ fn format_file(path: &Path, check: bool) -> Result<bool, (u8, String)> {
     Ok(true)
 }
 
-/// Prints the plan in words.
+/// Prints a description of the plan.
 pub fn explain(args: &ExplainArgs) -> ExitCode {
     if let Some(code) = args.program.to_str().filter(|word| diagnostic_codes::is_code(word) && !args.program.exists()) {
         return exit_code("explain", diagnostic_codes::explain(code).map(|text| stdout::print(&text)));
@@ -160,7 +160,7 @@ pub fn graph(args: &GraphArgs) -> ExitCode {
     )
 }
 
-/// Shows a plan, also one that this build cannot run yet (then exit code 1); the diagnostics go to stderr.
+/// Prints a plan, with diagnostics on stderr. A plan that this build cannot run yet is still printed, with exit code 1.
 fn with_draft(path: &Path, connectors: &ConnectorArgs, show: impl Fn(&Plan) -> String) -> ExitCode {
     let compiled = match program::front_end(path, connectors) {
         Ok(compiled) => compiled,

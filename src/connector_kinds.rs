@@ -1,4 +1,4 @@
-//! The kinds of connectors that this build has, as the checker and coordinators are told of them.
+//! Describes this build's connector kinds to the checker and to coordinators.
 
 use crate::cluster::engine::replica::replica_of_record;
 use rarog_connectors::KINDS;
@@ -25,7 +25,7 @@ static KINDS_OF_BUILD: LazyLock<Vec<ConnectorKindInfo>> = LazyLock::new(|| {
     kinds.map(kind).collect()
 });
 
-/// What coordinators and workers are told of connectors.
+/// Returns the connector rules for coordinators and workers.
 pub fn rules() -> ConnectorRules {
     ConnectorRules {
         kinds: all(),

@@ -10,7 +10,7 @@ use rarog_runtime::settings;
 use rarog_runtime::wiring::filled_in;
 use std::error::Error;
 
-/// Blocks until the test is over. The error says why it cannot be run.
+/// Runs the test and blocks until it finishes. Returns an error if it cannot be run.
 pub fn test(connector: &Connector, secrets: &Secrets, policy: &AccessPolicy) -> Result<ConnectorTest, String> {
     let run = || -> Result<_, Box<dyn Error>> {
         let (kind, settings) = settings::of_use(&filled_in::connector(secrets, connector)?, &[])?;

@@ -1,6 +1,7 @@
-//! `rarog example`: programs to begin with, and their input, written into the folder that the command runs in.
+//! `rarog example`: writes starter programs and their input to the current directory.
 //!
-//! They are the files of `examples/` and the recipes of `docs/recipes.md`. What a program does, and the command that runs it, stand in its first two lines.
+//! The examples are the files in `examples/` and the recipes in `docs/recipes.md`. The first two lines of each program
+//! hold its description and the command that runs it.
 
 use crate::args::ExampleArgs;
 use crate::failure::{Failure, exit_code};
@@ -14,7 +15,7 @@ use std::process::ExitCode;
 /// A program and the files that it needs, as names and contents; the program is the first.
 struct Example(Vec<(String, Vec<u8>)>);
 
-/// The one model of the recipes.
+/// The only model that the recipes use.
 const MODEL: (&str, &[u8]) = ("fraud.onnx", include_bytes!("../examples/fraud.onnx"));
 
 macro_rules! files {
@@ -55,7 +56,7 @@ fn recipe(section: &str) -> Option<Example> {
     ))
 }
 
-/// Where they are in a checkout, which their texts say.
+/// The examples' directory in the repository, which is stripped from their text.
 const FOLDER: &str = "examples/";
 
 impl Example {
@@ -63,13 +64,13 @@ impl Example {
         self.0[0].0.trim_end_matches("/program.vpl").trim_end_matches(".vpl")
     }
 
-    /// A line of the comment that the program begins with.
+    /// Returns a line of the program's leading comment.
     fn comment(&self, line: usize) -> String {
         let program = String::from_utf8_lossy(&self.0[0].1);
         program.lines().nth(line).unwrap_or_default().trim_start_matches(['#', ' ']).into()
     }
 
-    /// Writes all of its files, or none if there is one of these names.
+    /// Writes the example's files. Writes nothing if any of them already exists.
     fn write(&self, folder: &Path) -> Result<(), Failure> {
         let paths: Vec<_> = self.0.iter().map(|(name, _)| folder.join(name)).collect();
         if let Some(there) = paths.iter().find(|path| fs::symlink_metadata(path).is_ok()) {

@@ -1,11 +1,11 @@
-//! Why a command has failed: an exit code and a message.
+//! Command failures: an exit code and a message.
 
 use crate::exit;
 use rarog_control::model::redaction::without_passwords;
 use rarog_runtime::error::PipelineError;
 use std::process::ExitCode;
 
-/// What `main` says, and the code that it ends with.
+/// The error message that `main` prints, and its exit code.
 #[derive(Debug)]
 pub struct Failure {
     /// The exit code.
@@ -37,12 +37,12 @@ impl From<PipelineError> for Failure {
     }
 }
 
-/// The exit code of a command; why it failed is said.
+/// Converts a command's result to an exit code, printing the message on failure.
 pub fn exit_code(command: &str, result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, message }) => {
-            // Messages repeat what was given, and that may be a URL with a password.
+            // Messages may echo user input, such as a URL with a password.
             say_line!("rarog {command}: {}", without_passwords(&message));
             ExitCode::from(code)
         }

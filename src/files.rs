@@ -1,4 +1,4 @@
-//! Reading files for people: what cannot be read is named, with the reason and the way out.
+//! File helpers whose errors name the file, the cause and a fix.
 
 use rarog_lang::limits::PROGRAM_BYTES;
 pub use rarog_runtime::files::{cannot_read, cannot_write, is_stdin};
@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Reads a program; `-` is standard input. Of one that is too large enough is read for that to be said of it.
+/// Reads a program, where `-` is standard input. An oversized program is read only far enough to report that it is too
+/// large.
 pub fn read_program(path: &Path) -> Result<String, String> {
     let read = |from: &mut dyn Read| {
         let mut bytes = Vec::new();
@@ -27,12 +28,12 @@ pub fn read_program(path: &Path) -> Result<String, String> {
     })
 }
 
-/// Where the settings of this user are, if there is a place for them.
+/// Returns the user's configuration directory, if it can be determined.
 pub fn settings_folder() -> Option<PathBuf> {
     user_folder("XDG_CONFIG_HOME", ".config")
 }
 
-/// Where runs without a checkpoint directory keep what the next run needs.
+/// Returns the directory in which runs without a checkpoint directory persist their state.
 pub fn state_folder() -> Option<PathBuf> {
     user_folder("XDG_STATE_HOME", ".local/state")
 }

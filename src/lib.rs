@@ -1,5 +1,4 @@
-//! Command line and glue, the only place that knows all the crates: what the `rarog` binary is, as a library, so that tests can
-//! run its engine in their own process.
+//! The command line and the glue between all crates. It is a library so that tests can run the engine in-process.
 
 #[macro_use]
 mod stderr;
@@ -38,21 +37,21 @@ use std::process::ExitCode;
 
 /// Exit codes (docs/cli.md); 0 is ok.
 pub mod exit {
-    /// A check failed, or a pipeline did.
+    /// A check or a pipeline failed.
     pub const FAILED: u8 = 1;
-    /// Usage, or a file that cannot be read.
+    /// A usage error or an unreadable file.
     pub const USAGE: u8 = 2;
     /// A connector could not be reached in time.
     pub const UNREACHABLE: u8 = 3;
     /// Another run of the same name has taken the connection.
     pub const TAKEN_OVER: u8 = 4;
-    /// The cluster does not do it: a key does not suffice, or the state of things does not allow it.
+    /// The cluster rejected the request, because of insufficient permissions or its current state.
     pub const REFUSED: u8 = 4;
-    /// It did not happen in time.
+    /// The operation timed out.
     pub const TIMED_OUT: u8 = 5;
 }
 
-/// Does what the command line says.
+/// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     let args::Cli { config, command } = args::parse();
     match command {

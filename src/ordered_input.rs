@@ -1,6 +1,6 @@
-//! Tells users which input several workers cannot read in parallel, and why.
+//! Explains which inputs cannot be read in parallel by several workers, and why.
 //!
-//! It goes by the plan alone, because a client lacks the secrets and files of the workers.
+//! It uses only the plan, because a client lacks the workers' secrets and files.
 
 use crate::connector_kinds;
 use rarog_connectors::mqtt::topic::overlap;
@@ -9,10 +9,10 @@ use rarog_lang::plan::{Plan, Subscription};
 use rarog_runtime::order::OrderedGroup;
 use rarog_runtime::wiring::tables::subscription_relations;
 
-/// The most inputs that a note names.
+/// Maximum number of inputs named in a note.
 const NAMED_INPUTS: usize = 8;
 
-/// What a `.from` reads.
+/// The input of a `.from`.
 struct NamedInput {
     connector: u32,
     name: String,
@@ -23,7 +23,7 @@ struct NamedInput {
 enum Units {
     /// Only the primary can read it.
     Fixed,
-    /// One, together with the filters that overlap this one, which is in MQTT's syntax.
+    /// A topic filter in MQTT syntax, which forms one unit with the filters that overlap it.
     Filter(String),
     Several,
 }
@@ -56,7 +56,7 @@ impl NamedInput {
     }
 }
 
-/// Returns a sentence for each group of inputs that only their order keeps on one worker.
+/// Returns a note for each group of inputs that is confined to one worker only by ordering requirements.
 pub fn notes(plan: &Plan) -> Vec<String> {
     subscription_relations(plan).groups.iter().filter_map(|group| note(plan, group)).collect()
 }

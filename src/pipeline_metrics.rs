@@ -1,4 +1,4 @@
-//! From a running pipeline to the numbers that the control plane knows: of `rarog run --metrics` and of workers alike.
+//! Builds the control plane's metrics for a running pipeline, for both workers and `rarog run --metrics`.
 
 use crate::inspection::flow;
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
@@ -9,15 +9,16 @@ use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::status::EndpointStatus;
 use std::collections::BTreeMap;
 
-/// Characters of the example of a dead letter: it goes with signs of life.
+/// Maximum length of the dead-letter example, which is sent with heartbeats.
 const EXAMPLE_CHARS: usize = 160;
 
-/// What a pipeline of `rarog run` does.
+/// Returns the metrics of a `rarog run` pipeline.
 pub fn of_run(pipeline: &LivePipeline) -> PipelineMetrics {
     read(pipeline, PipelineKey::new(Uuid::nil(), pipeline.name(), 0), 0, &|_, _| 0)
 }
 
-/// What a pipeline does. `silence`: for how many seconds a connector that has got so many messages so far has got no more.
+/// Returns a pipeline's metrics. `idle_seconds` maps a connector and its message count to the time since its last
+/// message.
 pub fn read(
     pipeline: &LivePipeline,
     key: PipelineKey,
@@ -36,18 +37,18 @@ pub fn read(
         requests: health(&pipeline.asked_servers(), &|_, _| 0),
         spread: None,
         checkpoint_bytes: pipeline.checkpoint_bytes(),
-        // That is known to who has fetched it.
+        // Filled in by the code that fetched the checkpoint.
         restored: None,
         load: flow::load(pipeline, epoch),
     }
 }
 
-/// What is wrong with a connector that is not connected.
+/// Describes why a connector is disconnected.
 pub fn why_away(away: &ConnectorHealth) -> String {
     format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected yet"))
 }
 
-/// How connectors are: both ends of one count as one.
+/// Returns each connector's health, merging its source and sink.
 fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<ConnectorHealth> {
     let mut health: BTreeMap<&str, ConnectorHealth> = BTreeMap::new();
     for end in ends {

@@ -1,4 +1,4 @@
-//! From files to a plan: reads programs and imports, takes connectors from the command line, prints diagnostics.
+//! Compiles program files: reads imports, applies command-line connectors and prints diagnostics.
 
 use crate::args::ConnectorArgs;
 use crate::{connector_kinds, exit, files};
@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Compiles a program, and gives its text as well; diagnostics go to stderr. `live`: its connectors are to be opened.
+/// Compiles a program and returns its plan and source, with diagnostics on stderr. `live` means that its connectors
+/// will be opened.
 pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result<(Plan, Arc<str>), ExitCode> {
     let mut compiled = front_end(program, connectors)?;
     let text = compiled.sources.first().map(|source| source.text.as_str().into()).unwrap_or_default();
@@ -36,7 +37,7 @@ pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result
     Ok((plan(compiled)?, text))
 }
 
-/// Leaves the first of the warnings of a code: a run says it once, `check` shows all places.
+/// Keeps only the first diagnostic with this code. A run reports it once, while `check` shows every occurrence.
 fn say_once(diagnostics: &mut Vec<Diagnostic>, code: &str) {
     let mut said = false;
     diagnostics.retain(|diagnostic| diagnostic.code != code || !std::mem::replace(&mut said, true));
@@ -55,23 +56,23 @@ fn plan(compiled: Compiled) -> Result<Plan, ExitCode> {
     compiled.plan.ok_or(ExitCode::from(exit::FAILED))
 }
 
-/// Diagnostics for people. They repeat what was written, and that may be a URL with a password.
+/// Renders diagnostics, redacting passwords in any URLs that they quote.
 pub fn shown_diagnostics(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
     without_passwords(&render_human(diagnostics, sources))
 }
 
-/// Runs the front end; what cannot be read is said on stderr.
+/// Runs the front end and reports read errors on stderr.
 pub fn front_end(program: &Path, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
     let text = files::read_program(program).map_err(usage)?;
     front_end_on_text(shown(program), &text, connectors)
 }
 
-/// The connectors of the command line.
+/// Parses the `--connector` options.
 pub fn given(connectors: &ConnectorArgs) -> Result<Vec<ConnectorOverride>, String> {
     connectors.urls.iter().map(|text| override_of(text)).collect()
 }
 
-/// What a program is called in messages.
+/// Returns a program's name for messages.
 pub fn shown(program: &Path) -> String {
     if files::is_stdin(program) { "<stdin>".to_string() } else { program.display().to_string() }
 }
@@ -117,7 +118,7 @@ pub fn embedded_as(kind: EmbeddedFile, program: &str, path: &str, compress: bool
     }
 }
 
-/// What is wrong with connectors of the command line that none of the programs has.
+/// Checks that each `--connector` option names a connector of one of the programs.
 pub fn check_connectors(connectors: &ConnectorArgs, plans: &[&Plan]) -> Result<(), String> {
     let known: Vec<&str> = plans.iter().flat_map(|plan| &plan.connectors).map(|connector| &*connector.name).collect();
     let mut names = connectors.urls.iter().filter_map(|url| url.split_once('=')).map(|(name, _)| name);
@@ -135,26 +136,26 @@ fn usage(message: String) -> ExitCode {
     ExitCode::from(exit::USAGE)
 }
 
-/// The files of a program: one that is imported by several paths is one file.
+/// Resolves imports, treating different paths to the same file as one import.
 pub struct Imports {
-    /// The name under which each file is shown, by where it lies.
+    /// Each file's display name, by canonical path.
     shown: RefCell<HashMap<PathBuf, String>>,
 }
 
 impl Imports {
-    /// Of the program with this name, which may be a file.
+    /// Creates a resolver for the named program, which need not be a file.
     pub fn of(program: &str) -> Imports {
         let own = fs::canonicalize(program).map(|place| (place, program.to_string()));
         Imports { shown: RefCell::new(own.into_iter().collect()) }
     }
 
-    /// An import stands relative to the file that it is in. Gives the name under which it is shown, and its text.
+    /// Reads an import relative to the importing file. Returns its display name and its text.
     pub fn read(&self, importing: &str, path: &str) -> Result<(String, String), String> {
         let base = Path::new(importing).parent().unwrap_or(Path::new(""));
         let resolved = base.join(path);
         let shown = resolved.display().to_string();
         let text = files::read_program(&resolved).map_err(|why| {
-            // The diagnostic says already what cannot be read.
+            // The diagnostic already names the file.
             why.strip_prefix(&format!("cannot read {shown}: ")).unwrap_or(&why).to_string()
         })?;
         let place = fs::canonicalize(&resolved).unwrap_or(resolved);
@@ -162,12 +163,12 @@ impl Imports {
     }
 }
 
-/// `NAME=URL` as what takes the place of a declaration: of that holds what the URL does not say.
+/// Parses `NAME=URL` as an override. Declared parameters that the URL does not set are kept.
 fn override_of(text: &str) -> Result<ConnectorOverride, String> {
     let mut connector = connector(text)?;
     let kind = rarog_connectors::kind(&connector.kind);
     let address = kind.map_or(&[][..], |kind| kind.address_parameters()).iter().map(|name| (*name).into());
-    // A password takes the place of its file.
+    // A password replaces the declared password file.
     let files = connector.params.iter().map(|(name, _)| format!("{name}_file").into());
     let replaced = address.chain(files).collect();
     let has_port = text.trim_end_matches('/').rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
@@ -178,7 +179,7 @@ fn override_of(text: &str) -> Result<ConnectorOverride, String> {
     Ok(ConnectorOverride { connector, replaced })
 }
 
-/// `NAME=URL`; each kind of connector says which URLs it has.
+/// Parses `NAME=URL`. Each connector kind defines its own URL schemes.
 pub fn connector(text: &str) -> Result<Connector, String> {
     let wrong = |why: &str| {
         let message = format!("--connector {text}: {why}; expected NAME=URL, such as broker=mqtt://localhost:1883");
@@ -193,7 +194,7 @@ pub fn connector(text: &str) -> Result<Connector, String> {
     connector_of_url(name, url).map_err(|why| wrong(&why))
 }
 
-/// The connector that a URL stands for, or what is wrong with that.
+/// Builds a connector from a URL.
 pub fn connector_of_url(name: &str, url: &str) -> Result<Connector, String> {
     let (scheme, rest) = url.split_once(':').ok_or("the URL has no scheme")?;
     let kind = KINDS.iter().find(|kind| kind.url_schemes().contains(&scheme)).ok_or_else(|| {
@@ -233,7 +234,7 @@ mod tests {
         assert_eq!(params("w=https://h/p"), [of("base_url", &text("https://h/p"))]);
     }
 
-    /// The kind and the parameters of the one connector of a program, for which the command line has this URL.
+    /// Returns the kind and parameters of a connector declaration after overriding it with `url`.
     fn overridden(declaration: &str, url: &str) -> (String, Vec<(String, String)>) {
         let given = [override_of(&format!("c={url}")).expect("a connector")];
         let program = format!("connector c = {declaration}\nstream S = E .from(c)\n    .emit()\n");

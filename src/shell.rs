@@ -1,5 +1,4 @@
-//! `rarog completions`, `rarog man` and `rarog openapi`: what shells, `man` and clients of the REST interface want to know, made from
-//! what is there.
+//! `rarog completions`, `rarog man` and `rarog openapi`, generated from the CLI and route definitions.
 
 use crate::args::{self, CompletionsArgs, ManArgs, OpenapiArgs};
 use crate::failure::{Failure, exit_code};
@@ -29,7 +28,7 @@ pub fn openapi(args: &OpenapiArgs) -> ExitCode {
 /// `rarog man`
 pub fn man(args: &ManArgs) -> ExitCode {
     let mut command = args::command();
-    // Names like `rarog-run` are given when it is built.
+    // Building assigns display names such as `rarog-run`.
     command.build();
     let written = match &args.dir {
         Some(folder) => write_all(&command, folder),
@@ -45,11 +44,11 @@ fn page(command: Command) -> Result<Vec<u8>, Failure> {
     Ok(text)
 }
 
-/// A page for a command, and for all below it.
+/// Writes the man pages of a command and all its subcommands.
 fn write_all(command: &Command, folder: &Path) -> Result<(), Failure> {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name()).to_owned();
     let path = folder.join(format!("{name}.1"));
-    // The name at the top is what `man` is asked for.
+    // The page's title must match the name passed to `man`.
     let titled = command.clone().name(name);
     fs::write(&path, page(titled)?).map_err(|error| Failure::usage(files::cannot_write(&path, &error)))?;
     let below = command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help");

@@ -1,19 +1,19 @@
-//! Ctrl-C and SIGTERM for what has something to finish: the first asks for the end, a later one ends the process at once.
+//! Graceful shutdown on Ctrl-C and SIGTERM: the first signal requests a stop, and a later one exits immediately.
 //!
-//! `timeout` sends its signal to the command and to the group that the command is in, so that one request comes as two.
+//! `timeout` signals both the command and its process group, so one request can arrive as two signals.
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
-/// Signals that come so soon after the first mean the same. Nobody has read by then what the first one does.
+/// Signals within this time of the first are duplicates: a user could not have read the first one's notice yet.
 const ONE_REQUEST: Duration = Duration::from_millis(500);
 
-/// The exit code of a process that a second signal ended, as shells count: 128 and SIGINT's number.
+/// The exit code after a second signal: 128 + SIGINT, by shell convention.
 const ENDED_BY_SIGNAL: i32 = 130;
 
-/// Calls this at the first signal, on a thread of its own.
+/// Calls `on_signal` on a dedicated thread when the first signal arrives.
 pub fn on_first(ask: impl FnOnce() + Send + 'static) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot listen to signals: {error}");
     let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(failed)?;

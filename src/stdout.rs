@@ -1,4 +1,4 @@
-//! Standard output for texts: written whole, and quiet when the reader has gone (`| head`).
+//! Writes text to stdout, silently tolerating a closed pipe (`| head`).
 
 use std::io::{self, ErrorKind, Write};
 
@@ -7,7 +7,7 @@ pub fn print(text: &str) {
     offer(text);
 }
 
-/// Prints a text of several; `false`: nobody reads any more, and there is no use in going on.
+/// Prints and flushes `text`. Returns `false` if the write fails, so that the caller can stop.
 pub fn offer(text: &str) -> bool {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());

@@ -123,7 +123,7 @@ pub fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes the events the input, as a file without a name. A recording is read twice, first for the rows of its tables.
+/// Stores the events in an anonymous file and makes it the input. A recording is read twice, first for its table rows.
 fn use_events(events: &str, files: &mut FileInputArgs) -> io::Result<File> {
     #[cfg(target_os = "linux")]
     let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::empty())?);
@@ -148,7 +148,7 @@ fn is_evt(events: &str) -> bool {
         || first.strip_prefix('@').is_some_and(|offset| offset.starts_with(char::is_numeric))
 }
 
-/// Messages begin with the name of the input.
+/// Replaces the anonymous file's path in a message with "the events".
 fn without_descriptor(message: &str) -> String {
     match message.split_once("/proc/self/fd/") {
         Some((before, after)) => format!("{before}the events{}", after.trim_start_matches(char::is_numeric)),
@@ -175,7 +175,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
         let reported = reported.clone();
         move |line| reported.lock().push(without_descriptor(line))
     });
-    // A wrong question does not hide the results.
+    // An invalid `why` query must not hide the results.
     let question = why.map(|query| Question::about_file(&query, &plan)).transpose();
     let question = question.unwrap_or_else(|wrong| (reporter.report(&wrong), None).1);
     let is_asked = question.is_some();

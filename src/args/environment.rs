@@ -26,7 +26,7 @@ fn with_variable(subcommand: &str, arg: Arg) -> Arg {
     let names =
         [format!("RAROG_{full}"), format!("RAROG_{option}"), format!("VARPULIS_{full}"), format!("VARPULIS_{option}")];
     let set = names.iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
-    // An empty key must not pass for none, under whichever name.
+    // An empty key must not be treated as unset, whichever variable provides it.
     let empty = || names.iter().find(|name| is_secret(&arg) && std::env::var_os(name).is_some());
     let name = set.or_else(empty).unwrap_or(&names[1]).clone();
     arg.env(name).hide_env(true)

@@ -105,7 +105,7 @@ pub enum Command {
     Fmt(FmtArgs),
     /// Describe a program's inputs, state and delivery guarantees, and what it can lose
     Explain(ExplainArgs),
-    /// Explain what has made a result, or why the events of a key have made none
+    /// Explain what produced a result, or why a key's events produced none
     Why(WhyArgs),
     /// Start a language server for editors, on standard input and output
     #[command(after_help = "Example:\n  rarog lsp\n\nEditors start it themselves: see docs/editors.md.")]

@@ -21,7 +21,7 @@ pub struct WhyArgs {
     /// Follow the events that have this value, and show what has stopped them
     #[arg(long, value_name = "FIELD=VALUE")]
     pub key: Option<String>,
-    /// List what has made this result: its number from 1 with --input, its rarog-id in a pipeline, or `last`
+    /// List the events that produced this result: its number from 1 with --input, its rarog-id in a pipeline, or `last`
     #[arg(long, value_name = "RESULT")]
     pub result: Option<String>,
     /// Consider only this stream and those that it reads

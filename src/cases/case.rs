@@ -1,4 +1,4 @@
-//! A case: a folder with a program, what goes in and what has to come out.
+//! A test case: a directory with a program, its input and the expected output.
 
 use super::compare::{self, ExpectedOutputs};
 use super::process::{dead_text, errors_of, run_on};
@@ -26,25 +26,25 @@ pub struct Case {
 pub enum CaseVerdict {
     Passed,
     Failed,
-    /// What came out is what is expected from now on.
+    /// The actual output was saved as the expected output.
     Blessed,
 }
 
-/// What came of a case.
+/// The result of running a case.
 #[derive(Debug, Serialize)]
 pub struct CaseOutcome {
     pub case: String,
     pub verdict: CaseVerdict,
     pub message: Option<String>,
-    /// From what was expected to what came, as `diff -u` shows it.
+    /// A unified diff from the expected to the actual output.
     pub difference: String,
 }
 
-/// What is wrong with a case.
+/// A case failure.
 struct CaseError {
     message: String,
     difference: String,
-    /// By file, what it would have to hold; empty: the file is to go.
+    /// The contents that `--bless` would write, by file name. An empty dead-letter file is removed.
     would_be: Vec<(&'static str, String)>,
 }
 
@@ -54,14 +54,14 @@ impl CaseError {
     }
 }
 
-/// The case in a folder.
+/// Opens the case in `folder`.
 pub fn of(folder: &Path) -> Result<Case, Failure> {
     let program = folder.join(PROGRAM);
     fs::metadata(&program).map_err(|error| Failure::usage(files::cannot_read(&program, &error)))?;
     Ok(Case { folder: folder.into() })
 }
 
-/// The case that a folder is, or all cases in it and in the folders in it, by name.
+/// Finds all cases at or under `folder`, sorted by name.
 pub fn below(folder: &Path) -> Result<Vec<Case>, Failure> {
     let case = Case { folder: folder.into() };
     if case.is_one() {
@@ -77,7 +77,7 @@ pub fn below(folder: &Path) -> Result<Vec<Case>, Failure> {
 }
 
 impl Case {
-    /// A program alone is none: something has to go in, or to be refused.
+    /// Returns whether the directory is a case: it needs a program and either an input or expected errors.
     fn is_one(&self) -> bool {
         self.program().is_file() && (self.input().is_some() || self.folder.join(ERRORS).is_file())
     }
@@ -86,7 +86,7 @@ impl Case {
         self.folder.join(PROGRAM)
     }
 
-    /// What goes in, if it is one that runs.
+    /// Returns the input file, if there is one.
     pub fn input(&self) -> Option<PathBuf> {
         ["input.jsonl", "input.evt", "input.csv"]
             .map(|name| self.folder.join(name))
@@ -104,7 +104,7 @@ impl Case {
         self.write(&[(OUTPUTS, outputs), (DEAD, dead_text(dead))])
     }
 
-    /// Runs it; with `bless` what came out is written as what is expected.
+    /// Runs the case. With `bless`, saves the actual output as the expected output.
     pub fn check(&self, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
         let result = match self.input() {
             Some(input) => self.check_outputs(&input, connectors),

@@ -1,17 +1,17 @@
-//! What "the same" means: outputs per type and timestamp, dead letters by reason, errors by code and line.
+//! Compares case results: outputs by type and timestamp, dead letters by reason, errors by code and line.
 //!
-//! `rarog test` goes by it, and so do the golden cases of this repository.
+//! Used by `rarog test` and by this repository's golden tests.
 
 use super::json::Json;
 use std::collections::BTreeMap;
 
-/// The members that show what a result is sent as. A result has at most one.
+/// The JSON members that hold a result's encoded payload. A result has at most one.
 pub const PAYLOAD_MEMBERS: [&str; 3] = ["payload", "payload_hex", "payload_error"];
 
-/// Neighbouring outputs of one type and one timestamp.
+/// Consecutive outputs with the same type and timestamp.
 type OutputRun<'a> = (&'a str, Vec<&'a Json>);
 
-/// Lines of outputs, as they came, per event type.
+/// Outputs grouped by event type, in their original order.
 pub struct ExpectedOutputs {
     by_type: BTreeMap<String, Vec<(String, Json)>>,
 }
@@ -38,7 +38,7 @@ impl ExpectedOutputs {
         Ok(ExpectedOutputs { by_type })
     }
 
-    /// All of them as lines in an order of their own: equal outputs give equal texts, so that a difference shows what differs.
+    /// Formats the outputs in a canonical order, so that a diff shows only real differences.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for (event, outputs) in &self.by_type {
@@ -51,7 +51,7 @@ impl ExpectedOutputs {
         text
     }
 
-    /// Compares what came with what was expected.
+    /// Compares these outputs with the expected ones.
     pub fn compare(&self, expected: &ExpectedOutputs) -> Result<(), String> {
         let mut wrong = Vec::new();
         let types: std::collections::BTreeSet<&String> = self.by_type.keys().chain(expected.by_type.keys()).collect();
@@ -107,7 +107,7 @@ fn runs(outputs: &[(String, Json)]) -> Vec<OutputRun<'_>> {
     runs
 }
 
-/// Results of one time come in any order: each expected one takes one that agrees.
+/// Results with the same timestamp may come in any order, so they are compared as multisets.
 fn compare_run(got: &[&Json], wanted: &[&Json]) -> Result<(), String> {
     let mut left: Vec<&Json> = got.to_vec();
     let mut missing = Vec::new();
@@ -124,7 +124,7 @@ fn compare_run(got: &[&Json], wanted: &[&Json]) -> Result<(), String> {
     Err(format!("\n  expected{}\n  and got{}", list(&missing), list(&left)))
 }
 
-/// Dead letters by reason, from lines with at least a `reason`; `counted`: each line has a `count`.
+/// Counts dead letters by `reason`. If `counted` is set, each line has its own `count`.
 pub fn dead(text: &str, counted: bool) -> Result<BTreeMap<String, i128>, String> {
     let mut counts = BTreeMap::new();
     for line in text.lines() {

@@ -1,24 +1,22 @@
-//! JSON as the golden cases compare it: an int is no float, a key stands once, the order of keys means nothing.
+//! JSON values for golden comparisons: integers differ from floats, duplicate keys are rejected and key order is
+//! ignored.
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How far two floats may be apart, relative to the larger or absolutely.
+/// The relative or absolute tolerance for float comparisons.
 const TOLERANCE: f64 = 1e-9;
 
 /// A JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
-    /// null
     Null,
-    /// A truth value.
     Bool(bool),
     /// A number without fraction and exponent.
     Int(i128),
     /// Any other number.
     Float(f64),
-    /// Text.
     Str(String),
     Array(Vec<Json>),
     Object(BTreeMap<String, Json>),
@@ -54,7 +52,7 @@ impl Json {
         }
     }
 
-    /// Equality of the golden cases.
+    /// Compares two values, with a tolerance for floats.
     pub fn agrees(&self, other: &Json) -> bool {
         match (self, other) {
             (Json::Float(a), Json::Float(b)) => {

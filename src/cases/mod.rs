@@ -1,7 +1,7 @@
 //! `rarog test` and `rarog replay`: programs on recorded input, without a broker.
 //!
-//! A case is a folder; `rarog test --help` says what is in it. Each is run by a process of its own, in the way in which anybody
-//! runs it, so that a case shows what a user will see.
+//! A case is a directory, whose layout `rarog test --help` describes. Each case runs as an ordinary `rarog` subprocess,
+//! so it tests exactly what users see.
 
 mod case;
 pub(crate) mod compare;
@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-/// Runs cases; `false`: one has failed.
+/// Runs the cases. Returns `false` if any failed.
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     let mut cases = Vec::new();
     for folder in &args.folders {
@@ -42,7 +42,7 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     Ok(failed == 0)
 }
 
-/// Writes what comes out of a case as what is expected; how many outputs that are.
+/// Saves a case's actual output as its expected output, and returns the number of outputs.
 pub fn expect(folder: &Path) -> Result<usize, Failure> {
     let case = case::of(folder)?;
     let CaseOutcome { verdict, message, .. } = case.check(&ConnectorArgs::default(), true);
@@ -52,7 +52,7 @@ pub fn expect(folder: &Path) -> Result<usize, Failure> {
     case.expected()
 }
 
-/// Writes what a live run has emitted as what a case expects. Returns how a replay differs, if it does.
+/// Saves a live run's output as a case's expected output. Returns a message if a replay differs.
 pub fn expect_recorded(
     folder: &Path,
     results: String,
@@ -70,7 +70,7 @@ fn cannot_run(folder: &Path, why: &str) -> Failure {
     Failure::failed(format!("{} is written, but its program cannot run on it: {why}", folder.display()))
 }
 
-/// Does something to each case, on all processors; what comes of it is in the order of the cases.
+/// Checks the cases in parallel and returns the outcomes in their original order.
 fn side_by_side(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(Vec::new());
@@ -120,7 +120,7 @@ impl Document for CasesReport {
     }
 }
 
-/// Runs two versions of a program on the same input; `false`: their outputs differ.
+/// Runs two versions of a program on the same input. Returns `false` if their outputs differ.
 pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let case = case::of(&args.case)?;
     let input = case.input().ok_or_else(|| {
@@ -142,9 +142,9 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
 #[derive(Serialize)]
 struct Comparison {
     same: bool,
-    /// Outputs of the case's program.
+    /// The number of outputs of the case's program.
     before: usize,
-    /// Outputs of the other one.
+    /// The number of outputs of the `--against` program.
     after: usize,
     difference: String,
 }

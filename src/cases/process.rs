@@ -1,4 +1,4 @@
-//! Runs the binary on a case, as anybody would.
+//! Runs a case in a `rarog` subprocess.
 
 use super::compare::{self, ExpectedOutputs};
 use crate::args::ConnectorArgs;
@@ -10,28 +10,27 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, fs, process};
 
-/// What a program says when it names a connector that nobody has declared.
+/// The diagnostic code for an undeclared connector.
 const UNKNOWN_CONNECTOR: &str = "E0204";
 
-/// What has come out of a run.
 pub struct ProcessOutput {
-    /// As they were printed.
+    /// The raw standard output.
     pub printed: String,
-    /// The same, to be compared.
+    /// The parsed outputs.
     pub outputs: ExpectedOutputs,
-    /// Records that could not be used, by reason.
+    /// Dead-letter counts by reason.
     pub dead: BTreeMap<String, i128>,
     pub stderr: String,
 }
 
 impl ProcessOutput {
-    /// Everything as lines that can be compared.
+    /// Formats the outputs and dead letters for diffing.
     pub fn text(&self) -> String {
         self.outputs.text() + &dead_text(&self.dead)
     }
 }
 
-/// Dead letters as lines, as they stand in `expected_dead.jsonl`.
+/// Formats dead-letter counts as in `expected_dead.jsonl`.
 pub fn dead_text(dead: &BTreeMap<String, i128>) -> String {
     let line = |(reason, count): (&String, &i128)| {
         format!("{{\"reason\": {}, \"count\": {count}}}\n", serde_json::Value::from(reason.as_str()))
@@ -39,7 +38,7 @@ pub fn dead_text(dead: &BTreeMap<String, i128>) -> String {
     dead.iter().map(line).collect()
 }
 
-/// Runs a program on an input; says why if it does not get to the end.
+/// Runs a program on an input file. Returns an error message if the run fails.
 pub fn run_on(program: &Path, input: &Path, connectors: &ConnectorArgs) -> Result<ProcessOutput, String> {
     let dead = Scratch::new();
     let mut command = rarog()?;
@@ -60,7 +59,7 @@ pub fn run_on(program: &Path, input: &Path, connectors: &ConnectorArgs) -> Resul
     })
 }
 
-/// The errors of a program as `rarog check` gives them: code and line.
+/// Returns the code and line of each error that `rarog check` reports.
 pub fn errors_of(program: &Path) -> Result<Vec<(String, i128)>, String> {
     let checked = rarog()?.args(["check", "--format", "json"]).arg(program).output();
     compare::errors(&String::from_utf8_lossy(&checked.map_err(|error| format!("cannot run: {error}"))?.stdout))
@@ -70,8 +69,8 @@ fn rarog() -> Result<Command, String> {
     env::current_exe().map(Command::new).map_err(|error| format!("cannot find the current executable: {error}"))
 }
 
-/// An option for each connector that the program names and does not declare: as it was given, or one to nowhere, because the
-/// input stands for all sources and nothing is sent.
+/// Returns a `--connector` option for each undeclared connector, with the given URL or a placeholder. A placeholder
+/// suffices because the input file replaces all sources and nothing is sent.
 fn with_stand_ins(program: &Path, given: &ConnectorArgs) -> Result<Vec<String>, String> {
     let none = ConnectorArgs::default();
     let compiled = program::front_end(program, &none).map_err(|_| "the program cannot be read".to_owned())?;
@@ -92,7 +91,7 @@ fn unknown_connectors(compiled: &Compiled) -> BTreeSet<&str> {
     names.collect()
 }
 
-/// A file that goes when it is no longer needed.
+/// A temporary file, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -105,7 +104,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Without dead letters it may not be there.
+        // The file may not exist if there were no dead letters.
         _ = fs::remove_file(&self.0);
     }
 }

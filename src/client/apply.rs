@@ -1,7 +1,7 @@
-//! `rarog apply`: makes a cluster run what folders and programs say. Doing it again changes nothing.
+//! `rarog apply`: idempotently updates a cluster to match directories and program files.
 //!
-//! Everything is compiled before anything is sent; then each group changes as a whole, or stays as it is. Nothing is sent if an
-//! operator of any of the groups would lose what it holds and may not, by `--keep-state` or by the settings of its pipeline.
+//! All programs are compiled before anything is sent, and each group is then updated atomically. Nothing is sent if any
+//! operator would lose state that `--keep-state` or its pipeline's settings protect.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
 use super::connectors;
@@ -21,7 +21,6 @@ use rarog_control::state_changes::{StateChange, StatefulOperator};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Applies.
 pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     if args.emit.is_some() {
         return super::emit::kubernetes(args);
@@ -56,7 +55,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
             register(&client, &of_cluster, connector)?;
         }
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group.name)))?;
-        // What is to run is known also while nobody can run it.
+        // Store the desired state even if no worker is available yet.
         let path = format!("{GROUPS}?replace=true&wait_for_workers=true");
         let now: GroupView = client
             .ensure(Method::POST, &path, Some(&json!(group)))
@@ -78,7 +77,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Connectors were stored before their group was refused: that is said.
+/// Extends a group's error with the connectors that were already changed.
 fn after_connectors(Failure { code, mut message }: Failure, connectors: &[ConnectorDiff]) -> Failure {
     if !connectors.is_empty() {
         let names: Vec<&str> = connectors.iter().map(|it| &*it.connector).collect();
@@ -87,7 +86,7 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
     Failure { code, message }
 }
 
-/// Has the cluster taken the settings? Earlier versions leave out what they do not know.
+/// Checks that the cluster applied the settings. Older versions silently drop unknown ones.
 pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
@@ -114,7 +113,7 @@ pub(super) fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
     format!("\n  {pipeline}: {}", operator.name())
 }
 
-/// Nothing is changed if anything would be lost.
+/// Fails if any state would be lost.
 pub(super) fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
     if losses.is_empty() {
         return Ok(());
@@ -139,7 +138,8 @@ fn register(client: &ClusterClient, of_cluster: &[ConnectorView], spec: &Connect
     client.ensure::<Value>(method, &path, Some(&json!(spec))).map(drop)
 }
 
-/// A worker alone has no groups and no connectors: each program is a pipeline, and keeps its id when it changes.
+/// Applies to a standalone worker, which has no groups or registered connectors. Each program is a pipeline and keeps
+/// its id across updates.
 fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool) -> Result<(), Failure> {
     let there = client.pipelines()?;
     let own = |name: &str| there.iter().find(|it| it.name == name && !it.read_only);

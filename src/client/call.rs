@@ -1,7 +1,7 @@
-//! Calls to coordinators, or to one worker, and what their answers mean for a command.
+//! The CLI's HTTP client for coordinators or a single worker, which maps responses to exit codes.
 //!
-//! Any coordinator answers for all of them. Invariant: a call that changes something, and would change it again, is sent to
-//! another coordinator only if the one before cannot have seen it.
+//! Any coordinator can serve any request. Invariant: a non-idempotent request is retried on another coordinator only if
+//! the previous one cannot have received it.
 
 use super::target::{LOCAL, Target};
 use crate::args::{Cluster, TrustArgs};
@@ -31,11 +31,10 @@ pub const CONNECTORS: &str = "/api/v1/cluster/connectors";
 /// Pipelines of one worker.
 pub const PIPELINES: &str = "/api/v1/pipelines";
 
-/// What only coordinators have.
+/// The path prefix that only coordinators serve.
 const OF_CLUSTERS: &str = "/api/v1/cluster/";
-/// How long an answer may take if nobody says.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Entries of a list that are asked for at once.
+/// The page size for list requests.
 const PAGE: usize = 1000;
 
 pub struct ClusterClient {
@@ -46,12 +45,12 @@ pub struct ClusterClient {
 }
 
 impl ClusterClient {
-    /// Of the servers that the arguments mean.
+    /// Creates a client for the servers that the arguments select.
     pub fn of(args: &Cluster) -> Result<ClusterClient, Failure> {
         ClusterClient::to(Target::of(args)?, &args.trust, args.timeout.unwrap_or(PATIENCE))
     }
 
-    /// Of these servers; each answer may take this long.
+    /// Creates a client for `target` with a per-request timeout.
     pub fn to(target: Target, trust: &TrustArgs, timeout: Duration) -> Result<ClusterClient, Failure> {
         let runtime = Builder::new_current_thread().enable_all().build();
         Ok(ClusterClient {
@@ -62,22 +61,21 @@ impl ClusterClient {
         })
     }
 
-    /// The servers that it calls.
     pub fn servers(&self) -> &[String] {
         &self.target.servers
     }
 
-    /// Is it one worker that it calls, and no cluster?
+    /// Returns whether the target is a single worker rather than a cluster.
     pub fn is_of_worker(&self) -> bool {
         self.target.is_worker
     }
 
-    /// What is at a path.
+    /// Sends a GET request and decodes the response.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         parse(self.call(Method::GET, path, None, true)?)
     }
 
-    /// What is at a path; `None`: nothing.
+    /// Like `get`, but returns `None` on 404.
     pub fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
         let (server, answer) = self.send(Method::GET, path, Bytes::new(), true)?;
         if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { parse(read(&server, &answer)?).map(Some) }
@@ -118,12 +116,12 @@ impl ClusterClient {
         }
     }
 
-    /// Changes something.
+    /// Sends a non-idempotent request.
     pub fn change<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&Value>) -> Result<T, Failure> {
         parse(self.call(method, path, body, false)?)
     }
 
-    /// Changes something that is the same when it is done twice, so that it may be repeated.
+    /// Sends an idempotent request, which may be retried.
     pub fn ensure<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&Value>) -> Result<T, Failure> {
         parse(self.call(method, path, body, true)?)
     }
@@ -139,7 +137,7 @@ impl ClusterClient {
         ClusterClient { timeout, ..self }
     }
 
-    /// Refuses what a worker alone cannot tell.
+    /// Rejects cluster paths if the target is a single worker.
     fn check(&self, path: &str) -> Result<(), Failure> {
         if self.target.is_worker && path.starts_with(OF_CLUSTERS) {
             return Err(Failure::usage(
@@ -149,7 +147,7 @@ impl ClusterClient {
         Ok(())
     }
 
-    /// An answer that goes on, from the first server that gives it.
+    /// Opens a streaming response from the first server that responds.
     pub fn follow(&self, path: &str) -> Result<StreamedResponse, Failure> {
         self.check(path)?;
         let headers: Vec<(&str, &str)> = self.target.key.iter().map(|key| ("x-api-key", key.as_str())).collect();
@@ -168,7 +166,7 @@ impl ClusterClient {
         Err(self.unreachable(&failures))
     }
 
-    /// Nobody answers; who has not said where the cluster is hears how to.
+    /// Builds the error for when no server responds, with a hint if the default address was used.
     fn unreachable(&self, failures: &[String]) -> Failure {
         let mut message = failures.join("\n  ");
         if self.target.servers == [LOCAL] {
@@ -178,7 +176,7 @@ impl ClusterClient {
         Failure { code: exit::UNREACHABLE, message }
     }
 
-    /// Waits for something that needs the client's connections.
+    /// Runs a future on the client's runtime.
     pub fn wait_for<T>(&self, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(what)
     }
@@ -189,7 +187,7 @@ impl ClusterClient {
         read(&server, &answer)
     }
 
-    /// Whatever the first server answers that does.
+    /// Tries the servers in order and returns the first response.
     fn send(
         &self,
         method: Method,
@@ -224,7 +222,7 @@ impl ClusterClient {
     }
 }
 
-/// A part of a path: names may hold anything.
+/// Percent-encodes a name as a path segment.
 pub fn segment(name: &str) -> String {
     let mut path = String::new();
     for byte in name.bytes() {
@@ -243,7 +241,7 @@ fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
     })
 }
 
-/// The body of an answer; one that refuses is a failure.
+/// Returns the response body, or a failure for an error status.
 fn read(server: &str, answer: &HttpResponse) -> Result<Value, Failure> {
     if answer.status.is_success() {
         return Ok(serde_json::from_slice(&answer.body).unwrap_or(Value::Null));
@@ -251,7 +249,7 @@ fn read(server: &str, answer: &HttpResponse) -> Result<Value, Failure> {
     Err(refusal(server, answer))
 }
 
-/// An answer that refuses, with the reason that it gives.
+/// Converts an error response to a failure with the server's message.
 fn refusal(server: &str, answer: &HttpResponse) -> Failure {
     // A proxy may respond with any body.
     let body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| ErrorBody {
@@ -270,7 +268,7 @@ fn refusal(server: &str, answer: &HttpResponse) -> Failure {
     Failure { code, message: format!("{}{hint}{diagnostics}", body.error) }
 }
 
-/// The exit code for an answer that is none of success.
+/// Maps an error response to an exit code.
 fn code(status: u16, code: &str) -> u8 {
     match (status, code) {
         (404, _) | (400, "compile_error") | (500, _) => exit::FAILED,

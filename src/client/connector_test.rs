@@ -1,4 +1,4 @@
-//! `rarog connectors test`: which step on the way to a server fails.
+//! `rarog connectors test`: finds the step at which connecting to a server fails.
 
 use super::call::ClusterClient;
 use super::connectors::{find, path};

@@ -1,4 +1,4 @@
-//! `rarog connectors`: what programs may name without declaring it.
+//! `rarog connectors`: manages the connectors that programs can use without declaring them.
 
 use super::call::{CONNECTORS, ClusterClient, segment};
 use super::{list, names};
@@ -10,7 +10,6 @@ use rarog_control::model::spec::ConnectorSpec;
 use rarog_lang::eval::text::to_text;
 use serde_json::{Value, json};
 
-/// Does what the arguments say.
 pub fn connectors(args: &ConnectorsArgs) -> Result<bool, Failure> {
     match &args.action {
         None => list::connectors(&args.reading),
@@ -31,14 +30,14 @@ fn add(args: &AddConnectorArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where a connector is.
+/// Returns a connector's REST path.
 pub fn path(name: &str) -> String {
     format!("{CONNECTORS}/{}", segment(name))
 }
 
 fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
     let connector = program::connector(&format!("{}={}", args.name, args.url)).map_err(|why| {
-        // It is the option of other commands that the message names.
+        // Strip `--connector`, which is an option of other commands.
         Failure::usage(why.strip_prefix("--connector ").unwrap_or(&why).to_owned())
     })?;
     let of_url = connector.params.iter().map(|(name, value)| (name.to_string(), to_text(value).to_string()));

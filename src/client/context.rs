@@ -1,4 +1,4 @@
-//! `rarog context`: the clusters that somebody works with.
+//! `rarog context`: manages named cluster connections.
 
 use super::contexts::{ClusterContext, Contexts};
 use super::show::{Document, print};
@@ -10,7 +10,6 @@ use crate::stdout;
 use serde::Serialize;
 use std::io;
 
-/// Does what the arguments say.
 pub fn context(args: &ContextArgs) -> Result<(), Failure> {
     let mut known = Contexts::load()?;
     let said = match &args.action {
@@ -67,7 +66,7 @@ fn key_on_stdin() -> Result<String, Failure> {
     Ok(line.trim().into())
 }
 
-/// Keys are not shown, but whether there is one.
+/// The context list. It shows whether a key is set, never the key itself.
 #[derive(Serialize)]
 struct ContextList {
     contexts: Vec<ContextEntry>,

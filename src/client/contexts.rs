@@ -1,6 +1,6 @@
-//! The file of named contexts: which clusters somebody works with, and which one is in use.
+//! The contexts file: named cluster connections and the current selection.
 //!
-//! It may hold keys, so only its owner can read it. Invariant: it is replaced as a whole, never half written.
+//! It may contain keys, so only its owner can read it. Invariant: it is replaced atomically.
 
 use crate::failure::Failure;
 use crate::files;
@@ -11,31 +11,29 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Says where the file is, instead of the folder for settings.
+/// The environment variable that overrides the file's path.
 const VARIABLE: &str = "RAROG_CONTEXTS";
 
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Contexts {
-    /// The one in use.
+    /// The name of the current context.
     pub current: Option<String>,
-    /// By name.
     #[serde(default)]
     pub contexts: BTreeMap<String, ClusterContext>,
 }
 
-/// A cluster that somebody works with.
+/// The connection settings for one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterContext {
-    /// URLs; any of them answers.
+    /// Coordinator URLs. Any of them can serve a request.
     pub coordinators: Vec<String>,
-    /// Shown to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
 }
 
 impl Contexts {
-    /// What the file of this user holds; none is as good as an empty one.
+    /// Loads the user's contexts. A missing file is treated as empty.
     pub fn load() -> Result<Contexts, Failure> {
         place().map_or_else(|| Ok(Contexts::default()), |path| Contexts::read(&path))
     }
@@ -54,7 +52,7 @@ impl Contexts {
         })
     }
 
-    /// Writes the file of this user.
+    /// Saves the user's contexts.
     pub fn store(&self) -> Result<(), Failure> {
         let path = place().ok_or_else(|| {
             Failure::usage(format!("there is no home directory to store contexts in; specify a file with {VARIABLE}"))
@@ -73,14 +71,14 @@ impl Contexts {
         fs::rename(&new, path)
     }
 
-    /// The context of a name.
+    /// Looks up a context by name.
     pub fn named(&self, name: &str) -> Result<&ClusterContext, Failure> {
         let missing = || super::names::unknown("context", name, self.contexts.keys().map(String::as_str));
         self.contexts.get(name).ok_or_else(missing)
     }
 }
 
-/// Where the file is, if there is a place for it.
+/// Returns the path of the contexts file, if one can be determined.
 pub fn place() -> Option<PathBuf> {
     let named = std::env::var_os(VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
     named.or_else(|| Some(files::settings_folder()?.join("contexts.json")))

@@ -1,4 +1,4 @@
-//! Puts programs on a cluster, or on one worker, and takes them away.
+//! `rarog deploy` and `rarog delete`, for a cluster or a single worker.
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
 use super::wait::{PollResult, until, until_running};
@@ -24,7 +24,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let group = args.group.clone().unwrap_or_else(|| names[0].clone());
     let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group)))?;
     let running = before.map(|group| group.pipelines).unwrap_or_default();
-    // The settings that are not given stay.
+    // Unspecified settings keep their current values.
     let settings = |name: &str| {
         let known = running.iter().find(|it| it.name == name).map(|it| RequestedSettings::of(&it.settings()));
         let known = known.unwrap_or_default();
@@ -72,7 +72,7 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         if meant.is_empty() {
             return Err(names::unknown("pipeline", name, all.iter().map(|it| it.name.as_str())));
         }
-        // The cluster's are not to be changed here. If there is nothing else, the worker says so.
+        // Skip cluster-managed pipelines. If there are no others, let the worker report the error.
         if meant.iter().any(|it| !it.read_only) {
             meant.retain(|it| !it.read_only);
         }
@@ -110,7 +110,7 @@ fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], source
     Ok(())
 }
 
-/// What a program is called if nobody says.
+/// Returns the default pipeline name for a program file.
 pub fn name_of(path: &Path) -> String {
     if files::is_stdin(path) {
         return "stdin".into();
@@ -118,7 +118,7 @@ pub fn name_of(path: &Path) -> String {
     path.file_stem().map_or_else(|| "pipeline".into(), |stem| stem.to_string_lossy().into_owned())
 }
 
-/// A line for the group and one for each pipeline.
+/// Formats one line for the group and one for each pipeline.
 pub(super) fn described(group: &GroupView) -> String {
     let mut lines = format!("{}  {}  {}\n", group.name, group.status, group.id);
     for placement in &group.placements {

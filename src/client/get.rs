@@ -1,4 +1,4 @@
-//! `rarog get`: everything about one thing.
+//! `rarog get`: shows the details of one resource.
 
 use super::call::{CONNECTORS, ClusterClient, segment};
 use super::show::{Document, show};
@@ -14,7 +14,6 @@ use rarog_control::api::types::{
 use rarog_control::model::settings::StateSetting;
 use serde::Serialize;
 
-/// Shows it.
 pub fn get(args: &GetArgs) -> Result<bool, Failure> {
     let reading = &args.reading;
     let name = args.name.as_str();
@@ -26,7 +25,7 @@ pub fn get(args: &GetArgs) -> Result<bool, Failure> {
     }
 }
 
-/// Lines of names and values.
+/// Formats aligned name-value lines, skipping empty values.
 fn facts<const N: usize>(facts: [(&str, String); N]) -> String {
     let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines = facts.iter().filter(|(_, value)| !value.is_empty());
@@ -89,7 +88,7 @@ fn pipeline(client: &ClusterClient, name: &str) -> Result<PipelineRow, Failure> 
     })
 }
 
-/// Does it keep state, and where?
+/// Describes whether and where a pipeline keeps state.
 fn state(wanted: &PipelineSpecView) -> String {
     if !wanted.stateful {
         return "no".into();
@@ -104,7 +103,7 @@ fn state(wanted: &PipelineSpecView) -> String {
     format!("{place}{}{}", interval.unwrap_or_default(), limit.unwrap_or_default())
 }
 
-/// How long it takes to go on with the state if a worker dies: the longest of all replicas.
+/// Describes the slowest replica's restore time after a worker failure.
 fn restore(placements: &[PlacementView]) -> String {
     let restores = placements.iter().filter_map(|placement| placement.checkpoint.as_ref()?.restore);
     let longest = restores.max_by(|a, b| a.seconds.total_cmp(&b.seconds));

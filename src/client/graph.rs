@@ -1,4 +1,4 @@
-//! `rarog graph --live`: the operators of a pipeline that runs, and what each of them does at the moment.
+//! `rarog graph --live`: a running pipeline's operators and their current load.
 
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
@@ -16,7 +16,7 @@ use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;
 use serde::Serialize;
 
-/// Characters of an operator that are shown.
+/// Maximum width of an operator's label, in characters.
 const WIDTH: usize = 64;
 
 #[derive(Serialize)]
@@ -38,17 +38,17 @@ struct LiveOperator {
     inputs: Vec<usize>,
     events_in_per_second: f64,
     events_out_per_second: f64,
-    /// Of what came in, what went on.
+    /// The ratio of output to input records.
     selectivity: Option<f64>,
-    /// How old records are when it takes them.
+    /// Average time that input waits before it is processed.
     queue_age_ms: Option<f64>,
-    /// Of the time.
+    /// Fraction of time spent processing.
     busy: f64,
     state_bytes: Option<u64>,
     watermark_lag_ms: Option<i64>,
 }
 
-/// Shows it, once or until Ctrl-C.
+/// Shows the graph once, or until Ctrl-C.
 pub fn graph(args: &GraphArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let name = args.program.to_str().ok_or_else(|| Failure::usage("the pipeline name is not valid UTF-8"))?;
@@ -105,7 +105,7 @@ fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, pa
 }
 
 impl LiveGraph {
-    /// Operators below what they read first, each with the branch that leads to it.
+    /// Arranges the operators in a tree, each under its first input, and returns their indented labels.
     fn tree(&self) -> Vec<(String, &LiveOperator)> {
         let mut lines = Vec::new();
         for root in self.operators.iter().filter(|it| it.inputs.is_empty()) {
@@ -115,7 +115,7 @@ impl LiveGraph {
         lines
     }
 
-    /// Operators with their load, and how much flows between them.
+    /// Builds a drawing with the operators' load and the rates between them.
     fn drawing(&self) -> Drawing {
         let place = |id: usize| self.operators.iter().position(|it| it.id == id);
         let lines = |it: &LiveOperator| {

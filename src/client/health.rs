@@ -1,4 +1,4 @@
-//! `rarog health`: one question to one server, for health checks of containers and for scripts.
+//! `rarog health`: a single request to one server, for container health checks and scripts.
 
 use super::call::ClusterClient;
 use super::show::{Document, print};
@@ -22,9 +22,9 @@ impl Document for Health {
     }
 }
 
-/// Prints what the server says of itself.
+/// Prints the server's role and status.
 pub fn health(args: &HealthArgs) -> Result<(), Failure> {
-    // Whoever is asked need not know a key.
+    // The health endpoint needs no key.
     let client = ClusterClient::to(Target::new(std::slice::from_ref(&args.url), None), &args.trust, args.timeout)?;
     print(&Health(client.get("/health")?), args.json);
     Ok(())

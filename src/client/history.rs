@@ -74,7 +74,7 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
             say_line!("warning: {} loses its state", loss.trim_start());
         }
     }
-    // With its number, a repeated request does not go back twice.
+    // An explicit revision makes the request idempotent.
     let body = json!(RollbackRequest { revision: target.map(|past| past.revision).or(args.to) });
     change(&client, &format!("{path}/rollback"), Some(&body), &args.changing)
 }

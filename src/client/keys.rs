@@ -1,6 +1,6 @@
-//! Keys that are pressed while something is shown: heard at once, without Enter, and not echoed.
+//! Unbuffered keyboard input without echo, for interactive displays.
 //!
-//! Invariant: when the command ends, also by a signal, the terminal is as it was.
+//! Invariant: the terminal mode is restored on exit, including on a signal.
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -9,25 +9,25 @@ use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::Instant;
 
-/// How the terminal was, while it is otherwise.
+/// The original terminal settings, while they are overridden.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
 
 pub struct KeyInput(());
 
 impl KeyInput {
-    /// Is there somebody who sees what is shown, and has keys?
+    /// Returns whether both stdin and stdout are terminals.
     pub fn are_there() -> bool {
         io::stdin().is_terminal() && io::stdout().is_terminal()
     }
 
-    /// Hears them from now on, if there are any.
+    /// Starts reading key presses. Returns `None` without a terminal.
     pub fn listen() -> Option<KeyInput> {
         if !KeyInput::are_there() {
             return None;
         }
         let before = tcgetattr(io::stdin()).ok()?;
         let mut now = before.clone();
-        // Ctrl-C stays a signal.
+        // Ctrl-C still raises a signal.
         now.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         now.special_codes[SpecialCodeIndex::VMIN] = 1;
         now.special_codes[SpecialCodeIndex::VTIME] = 0;
@@ -37,7 +37,7 @@ impl KeyInput {
         Some(keys)
     }
 
-    /// What is typed next; `None`: nothing until then. Keys without a letter, as the arrows, are passed over.
+    /// Returns the next input, or `None` at the deadline. Escape sequences such as arrow keys are skipped.
     pub fn next(&self, until: Instant) -> Option<String> {
         loop {
             let left = Timespec::try_from(until.saturating_duration_since(Instant::now())).ok()?;
@@ -66,10 +66,10 @@ impl Drop for KeyInput {
     }
 }
 
-/// Makes the terminal as it was.
+/// Restores the original terminal settings.
 pub fn give_back() {
     if let Some(before) = BEFORE.lock().take() {
-        // A terminal that is gone needs nothing.
+        // The terminal may already be closed.
         _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
     }
 }

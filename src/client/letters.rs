@@ -1,4 +1,4 @@
-//! `rarog dlq`: the dead letters of a pipeline, on whichever workers they are.
+//! `rarog dlq`: manages a pipeline's dead letters across all workers.
 
 use super::call::ClusterClient;
 use super::names;
@@ -24,7 +24,7 @@ fn missing(worker: &SilentWorker, style: Style) -> String {
     format!("dead letters on worker {} are missing from this list: {}\n", style.bad(&worker.worker_id), worker.reason)
 }
 
-/// Where the dead letters of a pipeline are.
+/// The REST endpoints for a pipeline's dead letters.
 struct LetterFolder {
     client: ClusterClient,
     pipeline: String,
@@ -48,7 +48,7 @@ impl LetterFolder {
         Ok(LetterFolder { client, pipeline: format!("{}/{label}", named.group.name), paths })
     }
 
-    /// Returns the answer of each path.
+    /// Queries each path.
     fn find_each(&self, selection: &Selection) -> Result<Vec<LetterList>, Failure> {
         self.paths.iter().map(|path| self.client.get(&format!("{path}?{}", selection.query()))).collect()
     }
@@ -58,7 +58,7 @@ impl LetterFolder {
     }
 }
 
-/// Does it; is there nothing to complain of?
+/// Runs a `dlq` subcommand. Returns `false` if replayed records failed again.
 pub fn dlq(action: &DlqAction) -> Result<bool, Failure> {
     match action {
         DlqAction::Ls { of, json } => count(&LetterFolder::of(of)?, *json).map(|()| true),
@@ -128,7 +128,7 @@ fn show(folder: &LetterFolder, selection: &Selection, as_json: bool) -> Result<(
     Ok(())
 }
 
-/// Refuses a reason that no letter has, and names those that there are.
+/// Fails if no dead letter has this reason, and lists the existing reasons.
 fn known(reason: &str, reasons: &[ReasonCount]) -> Result<(), Failure> {
     if reasons.is_empty() || reasons.iter().any(|sum| sum.reason == reason) {
         return Ok(());
@@ -176,7 +176,7 @@ struct ResentLetters {
     pipeline: String,
     replayed: u64,
     dead_again: u64,
-    /// Those that are not sent, by reason.
+    /// Counts of the dead letters that cannot be replayed, by reason.
     left: Vec<ReasonCount>,
     silent_workers: Vec<SilentWorker>,
 }
@@ -202,7 +202,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
         None => vec![(path, None, list.last_id.unwrap_or_default())],
     });
     for (path, worker_id, last_id) in holders {
-        // What dies again is written behind the last of now, so that it is not sent for ever.
+        // Records that fail again get ids above `last_id`, so the loop terminates.
         let mut after = 0;
         let mut has_more = true;
         while has_more && limit.is_none_or(|limit| sent.replayed < limit) {
@@ -280,7 +280,7 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
     Ok(())
 }
 
-/// Asks whoever sits at the terminal.
+/// Prompts for confirmation on the terminal.
 fn is_confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(format!("{question} Cannot prompt without a terminal: pass --yes")));

@@ -1,4 +1,4 @@
-//! What runs where: `ls`, `topology`, `workers`, `members`, `connectors`.
+//! The listing commands: `ls`, `topology`, `workers`, `members` and `connectors`.
 
 use super::call::ClusterClient;
 use super::show::{Document, show};
@@ -40,7 +40,7 @@ impl Document for ListedGroups {
     }
 }
 
-/// Pipelines by group, or those of one worker.
+/// Lists the pipelines by group, or those of a single worker.
 pub fn groups(args: &ReadArgs) -> Result<bool, Failure> {
     if args.cluster.server.is_some() {
         return show(args, |client| Ok(WorkerPipelines { pipelines: client.pipelines()? }));
@@ -88,7 +88,7 @@ impl Document for ClusterTopology {
     }
 }
 
-/// Workers, and what each runs.
+/// Lists the workers and their pipelines.
 pub fn topology(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, |client| client.get::<ClusterTopology>("/api/v1/cluster/topology"))
 }
@@ -136,12 +136,12 @@ impl Document for RaftView {
     }
 }
 
-/// The coordinators, each of which was asked whether it is there.
+/// Fetches the coordinators, probing each for reachability.
 pub fn raft(client: &ClusterClient) -> Result<RaftView, Failure> {
     client.get("/api/v1/cluster/raft?probe=true")
 }
 
-/// Coordinators.
+/// Lists the coordinators.
 pub fn members(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, raft)
 }

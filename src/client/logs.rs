@@ -1,7 +1,7 @@
-//! `rarog logs` and `rarog tap`: what a pipeline puts out, and records as they pass it, wherever its replicas run.
+//! `rarog logs` and `rarog tap`: stream the outputs or in-flight records of all replicas of a pipeline.
 //!
-//! The pipeline may move meanwhile, or the connection break: then it is looked for again. What goes by until it is found is not shown,
-//! which is said.
+//! If the pipeline moves or the connection breaks, the command reconnects and warns that records in between are not
+//! shown.
 
 use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
@@ -22,21 +22,21 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Before it is looked for again.
+/// Delay before reconnecting.
 pub const PAUSE: Duration = Duration::from_millis(300);
 
 /// Batches of events that may wait to be printed.
 const QUEUED_BATCHES: usize = 16;
 
-/// The kind of events that say how many outputs were missed.
+/// The type of the server-sent event that reports missed outputs.
 pub const MISSED: &str = "warning";
 
-/// Shows outputs until there were enough, until Ctrl-C, or until nobody reads them.
+/// Prints outputs until the limit, Ctrl-C or a closed stdout.
 pub fn logs(args: &LogsArgs) -> Result<(), Failure> {
     follow(&args.cluster, &args.pipeline, "logs", args.count, args.json)
 }
 
-/// Shows records as they pass, as long.
+/// Prints tapped records until the limit, Ctrl-C or a closed stdout.
 pub fn tap(args: &TapArgs) -> Result<(), Failure> {
     let sample = args.sample.map(|sample| sample.to_string());
     let params = [("stream", &args.stream), ("where", &args.condition), ("sample", &sample)];
@@ -45,7 +45,7 @@ pub fn tap(args: &TapArgs) -> Result<(), Failure> {
     follow(&args.cluster, &args.pipeline, &what, args.limit, args.json)
 }
 
-/// What the thread that follows one replica reports.
+/// A message from a replica's reader thread.
 enum ReplicaNews {
     Events(Vec<ServerSentEvent>),
     Connected(String),
@@ -57,7 +57,7 @@ enum ReplicaNews {
 struct ReplicaFollower<'f> {
     client: Arc<ClusterClient>,
     pipeline: &'f str,
-    /// The path below that of a replica.
+    /// The endpoint, relative to a replica's path.
     what: &'f str,
     news: SyncSender<ReplicaNews>,
     /// The paths of the replicas that have a thread, and of those whose absence was reported.
@@ -117,7 +117,7 @@ impl ReplicaFollower<'_> {
             let client = self.client.clone();
             let news = self.news.clone();
             let path = format!("{}/{}", place.path, self.what);
-            // Sending fails only when the command is over.
+            // Sending fails only when the command is exiting.
             let follow = move || {
                 let end = client.follow(&path).map(|mut stream| {
                     _ = news.send(ReplicaNews::Connected(place.path.clone()));
@@ -148,7 +148,7 @@ impl ReplicaFollower<'_> {
     }
 }
 
-/// Passes on the events of a stream until it ends; returns why it has.
+/// Forwards a stream's events until it ends, and returns the reason.
 fn forward(
     mut next: impl FnMut() -> Result<Option<Bytes>, HttpError>,
     mut send: impl FnMut(Vec<ServerSentEvent>),
@@ -164,7 +164,7 @@ fn forward(
     }
 }
 
-/// Prints an output, or says what was missed; does anybody read it?
+/// Prints an output or a missed-records warning. Returns `false` if stdout is closed.
 fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     if event.kind == MISSED {
         let missed: Value = serde_json::from_str(&event.data).unwrap_or_default();
@@ -183,7 +183,7 @@ fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     stdout::offer(&format!("{}\n", escaped(&line)))
 }
 
-/// JSON that means the same and moves no cursor: of the characters that do, serialisers escape only those of ASCII.
+/// Escapes control and invisible characters in JSON without changing its value. Serializers escape only the ASCII ones.
 fn escaped(json: &str) -> Cow<'_, str> {
     if !json.contains(is_unseen) {
         return json.into();
@@ -197,19 +197,19 @@ fn escaped(json: &str) -> Cow<'_, str> {
 /// A server-sent event.
 #[derive(Debug, Default, PartialEq)]
 pub struct ServerSentEvent {
-    /// Empty: a record.
+    /// The event type, which is empty for a record.
     pub kind: String,
     pub data: String,
 }
 
-/// Puts events together from the pieces in which they come.
+/// An incremental parser for server-sent events.
 #[derive(Default)]
 pub struct EventStreamParser {
     rest: Vec<u8>,
 }
 
 impl EventStreamParser {
-    /// The events that are whole with this piece.
+    /// Appends a chunk and returns the events that it completes.
     pub fn take(&mut self, chunk: &[u8]) -> Vec<ServerSentEvent> {
         self.rest.extend_from_slice(chunk);
         let mut events = Vec::new();

@@ -1,4 +1,4 @@
-//! `rarog members` and `rarog workers`: lists, and what is done when too many are lost.
+//! `rarog members` and `rarog workers`: listing and disaster recovery.
 
 use super::call::ClusterClient;
 use super::{list, moves};
@@ -27,7 +27,7 @@ pub fn members(args: &MembersArgs) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Lists workers, lets one go, or frees a stopped one from the cluster that it was of.
+/// Lists workers, removes one, or detaches a stopped one from its previous cluster.
 pub fn workers(args: &WorkersArgs) -> Result<bool, Failure> {
     match &args.action {
         None => return list::workers(&args.reading),

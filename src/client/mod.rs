@@ -4,7 +4,7 @@
 //!   arguments ──> Target ──> Client ──> bodies ───┬──> Document ──> a text or JSON     commands that read
 //!                (contexts)                       └──> wait                             commands that change something
 //! ```
-//! One file for each command, or a few that belong together.
+//! Each file holds one command or a few related ones.
 
 mod apply;
 mod backup;
@@ -76,7 +76,7 @@ pub use table::table;
 pub use top::top;
 pub use why::explain_pipeline;
 
-/// What the demonstration of a cluster asks and shows it with.
+/// Re-exports for the cluster demo.
 #[cfg(feature = "demo")]
 pub use {
     call::{CONNECTORS, ClusterClient, GROUPS, WORKERS},
@@ -87,7 +87,7 @@ use crate::exit;
 use crate::failure::{Failure, exit_code};
 use std::process::ExitCode;
 
-/// The exit code of a command that looks whether something is as it should be.
+/// Returns the exit code of a checking command, where `Ok(false)` means that the check failed.
 pub fn judged(command: &str, result: Result<bool, Failure>) -> ExitCode {
     match result {
         Ok(false) => ExitCode::from(exit::FAILED),

@@ -113,7 +113,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let worker = names::worker(&client, &args.worker)?;
     let path = format!("{WORKERS}/{}", segment(&worker.id));
-    // It is watched from here: an answer that takes a minute says nothing meanwhile.
+    // Return immediately and poll, because a blocking request would report no progress.
     client.ensure::<Value>(
         Method::POST,
         &format!("{path}/drain"),
@@ -141,7 +141,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Lets the cluster forget a worker.
+/// Removes a worker from the cluster.
 pub fn forget(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let worker = names::worker(&client, name)?;

@@ -1,14 +1,14 @@
-//! Names that people type: what they mean, and what was probably meant if there is no such thing.
+//! Resolves user-supplied names, and suggests alternatives for unknown ones.
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::failure::Failure;
 use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::nearest;
 
-/// So many names are told when none is near.
+/// Maximum number of names listed when there is no close match.
 const TOLD_NAMES: usize = 10;
 
-/// There is no such thing; says what there is.
+/// Builds an unknown-name error with a suggestion or the list of known names.
 pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Failure {
     let known: Vec<&str> = known.into_iter().collect();
     let way_out = match (nearest(name, known.iter().copied()), known.len()) {
@@ -21,7 +21,7 @@ pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a s
     Failure::failed(format!("there is no {kind} {name}; {way_out}"))
 }
 
-/// The group of this name or id.
+/// Looks up a group by name or id.
 pub fn group(client: &ClusterClient, name: &str) -> Result<GroupView, Failure> {
     if let Some(group) = client.find(&format!("{GROUPS}/{}", segment(name)))? {
         return Ok(group);
@@ -30,7 +30,7 @@ pub fn group(client: &ClusterClient, name: &str) -> Result<GroupView, Failure> {
     Err(unknown("group", name, groups.iter().map(|group| group.name.as_str())))
 }
 
-/// Checks that there is a worker of this name.
+/// Looks up a worker by name.
 pub fn worker(client: &ClusterClient, name: &str) -> Result<WorkerView, Failure> {
     if let Some(worker) = client.find(&format!("{WORKERS}/{}", segment(name)))? {
         return Ok(worker);
@@ -42,9 +42,9 @@ pub fn worker(client: &ClusterClient, name: &str) -> Result<WorkerView, Failure>
 /// A pipeline, or one of its replicas.
 pub struct PipelineName {
     pub group: GroupView,
-    /// What it is called there, without the number of a replica.
+    /// The name within the group, without a replica number.
     pub name: String,
-    /// The replicas that are meant.
+    /// The selected replicas.
     pub placements: Vec<PlacementView>,
 }
 
@@ -66,7 +66,7 @@ impl PipelineName {
         }
     }
 
-    /// The one that is meant, if it is one.
+    /// Returns the selected replica. Fails if there are several.
     pub fn only(&self) -> Result<&PlacementView, Failure> {
         match self.placements.as_slice() {
             [placement] => Ok(placement),
@@ -78,16 +78,15 @@ impl PipelineName {
     }
 }
 
-/// Where the REST interface has one pipeline, whoever is asked.
+/// A pipeline's REST path and status, from either a coordinator or a worker.
 pub struct PipelineUrl {
     pub path: String,
-    /// What it is called, with its group.
+    /// The group-qualified name.
     pub pipeline: String,
-    /// Who runs it, if a cluster says so.
+    /// The worker that runs it, if resolved through a coordinator.
     pub worker: Option<String>,
     pub status: PipelineStatus,
     pub reason: Option<String>,
-    /// Its program.
     pub source: String,
 }
 
@@ -104,7 +103,7 @@ impl PipelineUrl {
     }
 }
 
-/// The one pipeline, or replica, that a name means.
+/// Resolves a name to exactly one pipeline or replica.
 pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure> {
     if client.is_of_worker() {
         return Ok(PipelineUrl::of_worker(&local(client, name)?.1));
@@ -113,7 +112,7 @@ pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure>
     Ok(named.url(named.only()?))
 }
 
-/// All replicas that a name means.
+/// Resolves a name to all matching replicas.
 pub fn places(client: &ClusterClient, name: &str) -> Result<Vec<PipelineUrl>, Failure> {
     if !client.is_of_worker() {
         let named = pipeline(client, name)?;
@@ -134,7 +133,7 @@ fn local(client: &ClusterClient, name: &str) -> Result<(Vec<LocalPipeline>, Loca
     Ok((all, meant))
 }
 
-/// The pipeline that `NAME`, `GROUP/NAME` or `NAME#REPLICA` means.
+/// Resolves `NAME`, `GROUP/NAME` or `NAME#REPLICA`.
 pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Failure> {
     let (groups, name) = match text.split_once('/') {
         Some((of, name)) => (vec![group(client, of)?], name),
@@ -161,7 +160,7 @@ pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Fail
     })
 }
 
-/// The name without the number of a replica.
+/// Strips the replica number from a name.
 pub fn base(label: &str) -> &str {
     label.split('#').next().unwrap_or(label)
 }

@@ -1,4 +1,4 @@
-//! `rarog query`: which tables and views there are, and their rows.
+//! `rarog query`: lists tables and views, and shows their rows.
 
 use super::call::{ClusterClient, PIPELINES, segment};
 use super::names;
@@ -23,7 +23,7 @@ struct ListedTable {
     key: Vec<String>,
     fields: Vec<String>,
     pipeline: Option<String>,
-    /// Where its rows are asked for.
+    /// The REST path of its rows.
     #[serde(skip)]
     path: String,
 }
@@ -76,7 +76,7 @@ impl Document for ListedRows {
     const SCHEMA: &'static str = "rarog.query/1";
 
     fn text(&self, _: Style) -> String {
-        // Rows of an event that is not declared have fields of their own.
+        // Rows of an undeclared event type can have additional fields.
         let others: BTreeSet<_> =
             self.rows.iter().flat_map(Map::keys).filter(|name| !self.of.fields.contains(name)).collect();
         let fields = || self.of.fields.iter().chain(others.iter().copied());
@@ -98,7 +98,7 @@ impl Document for ListedRows {
     }
 }
 
-/// Runs the command; says whether the key, if one is asked for, has rows.
+/// Runs the command. Returns `false` if a key was given and no row matches.
 pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     if args.table.is_empty() {
@@ -125,7 +125,7 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
     Ok(args.key.is_empty() || answer.total > 0)
 }
 
-/// The table that `NAME` or `GROUP/NAME` means.
+/// Resolves `NAME` or `GROUP/NAME` to a table.
 fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
     let (group, name) = text.rsplit_once('/').map_or((None, text), |(group, name)| (Some(group), name));
     let (mut found, others): (Vec<_>, Vec<_>) = tables(client, group)?.into_iter().partition(|of| of.table == name);
@@ -139,7 +139,7 @@ fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
     })
 }
 
-/// Those of a group, or of all.
+/// Lists the tables of one group, or of all groups.
 fn tables(client: &ClusterClient, group: Option<&str>) -> Result<Vec<ListedTable>, Failure> {
     let of_group = |group: GroupView| (group.name, format!("/api/v1/groups/{}", group.id));
     let of_pipeline = |of: LocalPipeline| (of.name, format!("{PIPELINES}/{}", of.id));

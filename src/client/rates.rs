@@ -1,23 +1,23 @@
-//! From counters that grow to what happens per second: two looks, and the time between them by the clock of who counts.
+//! Computes rates from two samples of cumulative counters, using the server's clock.
 
 use crate::failure::Failure;
 use std::cell::RefCell;
 use std::thread;
 use std::time::Duration;
 
-/// Looks again and again, and keeps the look before.
+/// Takes repeated samples and retains the previous one.
 pub struct RateSampler<T> {
     every: Duration,
     before: RefCell<Option<T>>,
 }
 
 impl<T: Clone> RateSampler<T> {
-    /// With so much time between the first two.
+    /// Creates a sampler that waits `every` between its first two samples.
     pub fn new(every: Duration) -> RateSampler<T> {
         RateSampler { every, before: RefCell::default() }
     }
 
-    /// The look before and this one.
+    /// Takes a sample and returns the previous and the new one.
     pub fn next(&self, look: impl Fn() -> Result<T, Failure>) -> Result<(T, T), Failure> {
         let before = match self.before.take() {
             Some(before) => before,

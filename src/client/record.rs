@@ -1,6 +1,6 @@
-//! `rarog record`: what comes into a pipeline, as a case of `rarog test`.
+//! `rarog record`: saves a pipeline's input as a case for `rarog test`.
 //!
-//! Invariants: where records are missing, the input says so. The case has only complete chunks, with their results.
+//! Invariants: gaps are marked in the input file, and the case contains only complete chunks with their results.
 
 use super::call::ClusterClient;
 use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent};
@@ -23,20 +23,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often it is looked whether the time is over.
+/// How often to check whether the recording should stop.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A recording under way.
+/// A recording in progress.
 struct Recording {
     path: PathBuf,
     input: BufWriter<File>,
     left: u64,
     until: Option<Instant>,
-    /// Ctrl-C.
+    /// Set by Ctrl-C.
     stopped: Arc<AtomicBool>,
     records: u64,
     missed: u64,
-    /// Times when the pipeline was away.
+    /// How many times the pipeline was unavailable.
     breaks: u64,
     /// The `#recording` line. Servers before 0.4.0 send none, and no results.
     header: Option<String>,
@@ -49,7 +49,7 @@ struct Recording {
     refusal: Option<String>,
 }
 
-/// Records; is nothing missing?
+/// Records a case. Returns `false` if it has gaps.
 pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let PipelineUrl { path, pipeline, source, .. } = names::place(&client, &args.pipeline)?;
@@ -60,7 +60,7 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let Recording { path, input, records, missed, breaks, header, results, dead, .. } = recording;
     let written = input.into_inner().map_err(|error| Failure::usage(files::cannot_write(&path, error.error())));
     if records == 0 {
-        // What was just made holds nothing.
+        // Remove the empty case.
         _ = fs::remove_file(path);
         _ = fs::remove_file(program);
         _ = fs::remove_dir(&args.output);
@@ -138,7 +138,7 @@ impl Recording {
         self.left == 0 || is_late || self.stopped.load(Ordering::Relaxed)
     }
 
-    /// Looks for the pipeline again when it has moved.
+    /// Records until finished, reconnecting if the pipeline moves.
     fn follow(&mut self, client: &ClusterClient, path: &str) -> Result<(), Failure> {
         let mut has_run = false;
         while !self.is_over() {
@@ -180,7 +180,7 @@ impl Recording {
             match client.wait_for(async { tokio::time::timeout(LOOK, stream.chunk()).await }) {
                 Err(_) => {}
                 Ok(Ok(Some(chunk))) => events.take(&chunk).iter().try_for_each(|event| self.take(event))?,
-                // An error is an end as any other.
+                // Treat an error as the end of the stream.
                 Ok(_) => return Ok(()),
             }
         }

@@ -1,4 +1,4 @@
-//! A terminal on which something is drawn again and again in the same place, without a flicker.
+//! Redraws terminal output in place, without flicker.
 
 use crate::stdout;
 use rustix::termios::tcgetwinsize;
@@ -7,7 +7,7 @@ use std::io;
 /// Moves the cursor up to the first line and wipes the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 const HOME: &str = "\x1b[H";
-/// What ends a line and the picture: what was drawn there before is gone.
+/// Erase to the end of the line and to the end of the screen.
 const END_OF_LINE: &str = "\x1b[K\n";
 const END: &str = "\x1b[J";
 /// Lines that are too long are cut off, not wrapped.
@@ -20,17 +20,17 @@ pub struct TerminalScreen {
 }
 
 impl TerminalScreen {
-    /// Draws a text over the one before; `false`: nobody reads any more.
+    /// Draws `text` over the previous frame. Returns `false` if stdout is closed.
     pub fn draw(&mut self, text: &str) -> bool {
         let start = if std::mem::replace(&mut self.is_begun, true) { HOME } else { CLEAR };
-        // One that does not know its size scrolls.
+        // If the terminal's size is unknown, let it scroll.
         let rows = tcgetwinsize(io::stdout()).map_or(0, |size| size.ws_row);
         let text = fitted(text, rows.into()).replace('\n', END_OF_LINE);
         stdout::offer(&format!("{start}{CUT}{text}{WRAP}{END}"))
     }
 }
 
-/// As much of a text as there is room for above the cursor's line, and how much is missing.
+/// Truncates text to fit above the cursor's line, with a count of the omitted lines.
 fn fitted(text: &str, rows: usize) -> String {
     let count = text.lines().count();
     let room = rows.saturating_sub(1).max(1);

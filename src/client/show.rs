@@ -1,7 +1,7 @@
-//! How commands that read show what they found: for people or as JSON, once or whenever it changes.
+//! Output of read-only commands, as text or JSON, once or in watch mode.
 //!
-//! Invariant: with `--json` standard output holds whole objects and nothing else; each says in `schema` what it is, and a schema
-//! only gains members while its number stays.
+//! Invariant: with `--json`, stdout contains only complete objects. Each has a `schema` field, and a schema version
+//! only ever gains members.
 
 use super::call::ClusterClient;
 use super::keys::{self, KeyInput};
@@ -18,14 +18,14 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
-/// What a command has found.
+/// A command's printable result.
 pub trait Document: Serialize {
-    /// What its JSON is, with the number of the version: `rarog.ls/1`.
+    /// The JSON schema's name and version, such as `rarog.ls/1`.
     const SCHEMA: &'static str;
 
     fn text(&self, style: Style) -> String;
 
-    /// Is it as it should be? If not the exit code is 1.
+    /// Returns whether the result is healthy. If not, the exit code is 1.
     fn is_well(&self) -> bool {
         true
     }
@@ -38,7 +38,7 @@ pub trait Document: Serialize {
     }
 }
 
-/// Reads and shows; says whether what was found is as it should be.
+/// Fetches and prints a document, and returns whether it is healthy.
 pub fn show<D: Document>(
     args: &ReadArgs,
     read: impl Fn(&ClusterClient) -> Result<D, Failure>,
@@ -52,12 +52,11 @@ pub fn show<D: Document>(
     Ok(found.is_well())
 }
 
-/// Prints it once.
 pub fn print<D: Document>(found: &D, as_json: bool) {
     stdout::print(&if as_json { format!("{:#}\n", found.json()) } else { found.text(Style::of_stdout()) });
 }
 
-/// Looks again and again, until Ctrl-C or until nobody reads it any more. Servers that are away for a while are no reason to end.
+/// Polls and prints until Ctrl-C or a closed stdout. Tolerates temporarily unreachable servers.
 pub fn watch<D: Document>(
     as_json: bool,
     pause: Duration,
@@ -66,7 +65,7 @@ pub fn watch<D: Document>(
     watch_with_keys(as_json, pause, read, |_, _| false)
 }
 
-/// The same on a terminal with keys, which change what is shown; `q`, unless `press` knows it, ends it.
+/// Like `watch`, with key presses passed to `press`. `q` quits unless `press` handles it.
 pub fn watch_with_keys<D: Document>(
     as_json: bool,
     pause: Duration,
@@ -102,7 +101,7 @@ pub fn watch_with_keys<D: Document>(
     }
 }
 
-/// What stands on standard output.
+/// The document currently on stdout.
 struct PrintedDocument {
     as_json: bool,
     style: Style,
@@ -116,7 +115,7 @@ impl PrintedDocument {
         PrintedDocument { as_json, style: Style::of_stdout(), screen, text: String::new() }
     }
 
-    /// Shows it, if it is something else; `false`: nobody reads any more.
+    /// Prints the document if it has changed. Returns `false` if stdout is closed.
     fn show<D: Document>(&mut self, found: &D) -> bool {
         let now = if self.as_json { format!("{}\n", found.json()) } else { found.text(self.style) };
         if now == self.text {
@@ -130,7 +129,7 @@ impl PrintedDocument {
     }
 }
 
-/// Lets Ctrl-C and SIGTERM end a command that would go on for ever; that is how it is meant, so the exit code is 0.
+/// Exits with code 0 on Ctrl-C or SIGTERM, the normal way to stop a command that runs indefinitely.
 pub fn end_by_signals() -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::failed(format!("cannot listen to signals: {error}"));
     let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(failed)?;

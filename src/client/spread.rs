@@ -20,7 +20,7 @@ pub struct SpreadRates {
 struct WorkerRates {
     worker: String,
     events_in_per_second: f64,
-    /// Processors that it keeps busy.
+    /// CPU usage in cores.
     cpu: f64,
     state_bytes: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! `rarog why-stalled`: which input holds the event time of a pipeline, and since when.
+//! `rarog why-stalled`: shows which input holds back a pipeline's watermark, and since when.
 
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
@@ -11,7 +11,7 @@ use rarog_control::api::types::{PipelineGraph, PipelineStatus, StreamClock};
 use rarog_control::units::span;
 use serde::Serialize;
 
-/// For so long an input may bring nothing later before that is called a stall, ms.
+/// How long an input's event time may stand still before it counts as stalled.
 const PATIENCE_MS: u64 = 2000;
 
 #[derive(Serialize)]
@@ -20,12 +20,12 @@ struct StalledStreams {
     status: PipelineStatus,
     reason: Option<String>,
     event_times: Vec<StreamClock>,
-    /// If there are several. The other fields then have the first problem and the clocks of all.
+    /// Set if there are several replicas. The other fields then hold the first problem and all replicas' clocks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     replicas: Vec<StalledStreams>,
 }
 
-/// Says it; is there nothing that holds it?
+/// Prints the report. Returns `false` if the pipeline is stalled or not running.
 pub fn why_stalled(args: &WhyStalledArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let places = names::places(&client, &args.pipeline)?;
@@ -57,7 +57,7 @@ impl StalledStreams {
         }
     }
 
-    /// The text of one among several replicas.
+    /// Formats the report for one of several replicas.
     fn replica_text(&self, style: Style) -> String {
         let text = self.text(style);
         if text.starts_with(&format!("{} ", self.pipeline)) { text } else { format!("{}:\n{text}", self.pipeline) }

@@ -245,7 +245,7 @@ fn in_cluster(client: &ClusterClient, text: &str) -> Result<(String, Vec<Replica
     Ok((name, replicas))
 }
 
-/// What became of each operator with state, in the words of `rarog run`.
+/// Describes the outcome for each stateful operator, in the same words as `rarog run`.
 fn operators(restored: &RestoredOperators) -> String {
     let RestoredOperators { kept, new, dropped } = restored;
     let became = [("kept", kept), ("new, starts without state", new), ("dropped with its state", dropped)];

@@ -1,4 +1,4 @@
-//! `rarog status`: is everything all right, and if not: what, since when, and what to do.
+//! `rarog status`: summarizes cluster health, with the start time and a suggested fix for each problem.
 
 use super::call::ClusterClient;
 use super::list::raft;
@@ -19,7 +19,7 @@ use rarog_control::units::{counted, size};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Shows it, or waits until all is well.
+/// Prints the status, or waits until the cluster is healthy.
 pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
     if !args.wait {
         return show(&args.reading, look);
@@ -45,11 +45,11 @@ struct ClusterStatus {
     workers: usize,
     pipeline_groups: usize,
     pipelines: usize,
-    /// What is stored of the state of all pipelines.
+    /// Checkpoint totals over all pipelines.
     stored_state: StoredState,
     problems: Vec<Problem>,
     under_way: Vec<String>,
-    /// Servers that ask nobody for a key.
+    /// Servers that require no API key.
     without_key: Vec<String>,
     /// The pipelines with several workers or threads, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -60,7 +60,7 @@ struct ClusterStatus {
 struct StoredState {
     pipelines: usize,
     bytes: u64,
-    /// The longest time that one of them takes to go on with it if its worker dies.
+    /// The longest restore time of any pipeline after a worker failure.
     restore_seconds: Option<f64>,
 }
 
@@ -124,7 +124,7 @@ fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     Ok(judge(is_open, &raft, &workers, &groups))
 }
 
-/// One worker without its cluster.
+/// Builds the status of a single worker.
 fn judge_alone(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeline]) -> ClusterStatus {
     let is_under_way = |it: &&LocalPipeline| matches!(it.status, PipelineStatus::Deploying | PipelineStatus::Moving);
     let troubled = pipelines.iter().filter(|it| it.status.is_problem());
@@ -347,7 +347,7 @@ mod tests {
         assert_eq!(named(judge(coordinator_health("open"), &raft, &workers, &[])), ["the coordinators", "a"]);
         workers[0].has_key = None;
         let locked = coordinator_health("key required");
-        assert_eq!(named(judge(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not say");
+        assert_eq!(named(judge(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not report it");
     }
 
     #[test]

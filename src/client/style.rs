@@ -1,43 +1,43 @@
-//! Colours: only on a terminal, and never against `NO_COLOR`.
+//! Terminal colours, disabled when stdout is not a terminal or `NO_COLOR` is set.
 
 use similar::TextDiff;
 use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
-/// Lines that are shown around a change.
+/// Context lines in a diff.
 const AROUND: usize = 3;
 
-/// How texts for people look on standard output.
+/// The style of human-readable output.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Style {
     is_coloured: bool,
 }
 
 impl Style {
-    /// What standard output takes.
+    /// Detects the style for stdout.
     pub fn of_stdout() -> Style {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Style { is_coloured: io::stdout().is_terminal() && !is_set("NO_COLOR") && !is_dumb }
     }
 
-    /// Colours wherever it goes.
+    /// Forces colours on.
     #[cfg(feature = "demo")]
     pub fn coloured() -> Style {
         Style { is_coloured: true }
     }
 
-    /// Something is as it should be, or is new.
+    /// Green, for healthy or added items.
     pub fn good(self, text: &str) -> String {
         self.in_colour("32", text)
     }
 
-    /// Something may pass by itself.
+    /// Yellow, for conditions that may be transient.
     pub fn uneasy(self, text: &str) -> String {
         self.in_colour("33", text)
     }
 
-    /// Something is wrong, or goes.
+    /// Red, for errors or removed items.
     pub fn bad(self, text: &str) -> String {
         self.in_colour("31", text)
     }
@@ -47,7 +47,7 @@ impl Style {
         self.in_colour("1", text)
     }
 
-    /// A status of a worker, a pipeline or a group, in the colour that it deserves.
+    /// Colours a worker, pipeline or group status by severity.
     pub fn status(self, status: impl Display) -> String {
         let status = &*status.to_string();
         match status {
@@ -58,7 +58,7 @@ impl Style {
         }
     }
 
-    /// The lines of [`unified`].
+    /// Colours the output of [`unified`].
     pub fn diff(self, diff: &str) -> String {
         let line = |line: &str| match line.as_bytes().first() {
             Some(b'+') => self.good(line),
@@ -74,12 +74,12 @@ impl Style {
     }
 }
 
-/// What has changed from one text to another, as `diff -u` shows it; empty: nothing.
+/// Returns a unified diff, which is empty if the texts are equal.
 pub fn unified(old: &str, new: &str) -> String {
     TextDiff::from_lines(old, new).unified_diff().context_radius(AROUND).missing_newline_hint(false).to_string()
 }
 
-/// Characters that are seen of a text: colours take no room.
+/// Returns the number of visible characters, ignoring colour codes.
 pub fn width(text: &str) -> usize {
     let pieces = text.split('\x1b').enumerate();
     let seen = pieces.map(|(index, piece)| match (index, piece.split_once('m')) {

@@ -1,13 +1,13 @@
-//! Tables for people: columns as wide as their widest cell.
+//! Plain-text tables with aligned columns.
 
 use super::style::width;
 
-/// Lines of a table with a head.
+/// Formats a table with a header row.
 pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     aligned(&head.map(String::from), rows)
 }
 
-/// The same for rows that are as long as the head.
+/// Like `table`, with a dynamic column count. Each row must be as long as the header.
 pub fn aligned(head: &[String], rows: &[impl AsRef<[String]>]) -> String {
     let lines = || [head].into_iter().chain(rows.iter().map(AsRef::as_ref));
     let widest = |column: usize| lines().map(|row| width(&row[column])).max().unwrap_or(0);

@@ -1,33 +1,33 @@
-//! Which servers a command talks to, and with which key: the command line wins over the environment, that over the context in
-//! use, and that over the coordinator on this machine.
+//! Selects a command's servers and API key. In order of precedence: the command line, the environment, the current
+//! context, the local coordinator.
 //!
-//! Invariant: the key of a context is shown to the coordinators of that context only.
+//! Invariant: a context's key is sent only to that context's coordinators.
 
 use super::contexts::{ClusterContext, Contexts};
 use crate::args::Cluster;
 use crate::failure::Failure;
 
-/// Where a coordinator is if nobody says anything.
+/// The default coordinator URL.
 pub const LOCAL: &str = "http://127.0.0.1:9100";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
-    /// URLs without a slash at the end; any of them answers.
+    /// URLs without a trailing slash. Any of them can serve a request.
     pub servers: Vec<String>,
-    /// Shown to them.
+    /// The API key.
     pub key: Option<String>,
-    /// Is it one worker, and no cluster?
+    /// Whether the target is a single worker rather than a cluster.
     pub is_worker: bool,
 }
 
 impl Target {
-    /// What the arguments mean here and now.
+    /// Resolves the target from the arguments, the environment and the contexts file.
     pub fn of(args: &Cluster) -> Result<Target, Failure> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         choose(args, &variable, Contexts::load)
     }
 
-    /// These servers, with this key.
+    /// Creates a cluster target and normalizes its URLs.
     pub fn new(servers: &[String], key: Option<String>) -> Target {
         let servers = servers.iter().map(|url| with_scheme(url.trim().trim_end_matches('/'))).collect();
         Target { servers, key, is_worker: false }

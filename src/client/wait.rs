@@ -1,4 +1,4 @@
-//! Waiting for what was decided to happen: `--wait`.
+//! `--wait`: polls until an accepted change has taken effect.
 
 use super::call::{ClusterClient, GROUPS};
 use super::wording::because;
@@ -10,20 +10,18 @@ use rarog_control::model::ids::Uuid;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long to wait if nobody says.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks at the cluster.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What a look has found.
+/// The result of one poll.
 pub enum PollResult<T> {
-    /// It has happened.
+    /// The condition holds.
     Done(T),
-    /// It has not, and why.
+    /// The condition does not hold yet, for the given reason.
     NotYet(String),
 }
 
-/// Looks until something has happened. A cluster that is away for a while is looked at again.
+/// Polls until the condition holds, retrying while the cluster is unreachable.
 pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, Failure>) -> Result<T, Failure> {
     let patience = args.timeout.unwrap_or(PATIENCE);
     let deadline = Instant::now() + patience;
@@ -42,11 +40,11 @@ pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, 
     }
 }
 
-/// Waits until every pipeline of a group takes records, or is paused.
+/// Waits until every pipeline of a group is running or paused.
 pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result<GroupView, Failure> {
     until(args, || {
         let group: GroupView = client.get(&format!("{GROUPS}/{id}"))?;
-        // Others may wait for one that has failed, or that says why it does not run.
+        // Report a failed pipeline first, then one with a reason, since the others may be waiting for it.
         let tells =
             |placement: &&PlacementView| (placement.status != PipelineStatus::Failed, placement.reason.is_none());
         let away = group

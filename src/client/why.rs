@@ -6,7 +6,7 @@ use crate::args::Cluster;
 use crate::failure::Failure;
 use rarog_control::api::types::{Explanation, WhyQuery};
 
-/// Asks every replica. The events of a key, or a result, can be in any of them.
+/// Queries every replica, since any of them may have the key's events or the result.
 pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Result<Explanation, Failure> {
     let client = ClusterClient::of(cluster)?;
     let query_text = serde_urlencoded::to_string(query).expect("it has only texts and numbers");

@@ -1,7 +1,7 @@
-//! The object stores of `--checkpoint-store`: from their URLs to what the control plane puts checkpoints into.
+//! Opens the object stores of `--checkpoint-store` from their URLs.
 //!
-//! Keys and endpoints come from the variables of the environment that the tools of each cloud read. Calls go through the HTTP client of the
-//! control plane. Invariant: no key is part of an error, a log line or a name.
+//! Credentials and endpoints come from each cloud's standard environment variables. Requests use the control plane's
+//! HTTP client. Invariant: credentials never appear in errors, logs or store names.
 
 use super::tls;
 use crate::failure::Failure;
@@ -30,22 +30,22 @@ use std::time::Duration;
 use tokio::time::timeout;
 use url::Url;
 
-/// What stands for the disks of workers in the list of stores.
+/// The store name that selects the workers' disks.
 const WORKERS: &str = "workers";
 
-/// How long one request may take. A segment of 4 MiB has to pass in it.
+/// Timeout for one request. It must allow transferring a 4 MiB segment.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a call may take, repeated requests included.
+/// Timeout for one call, including retries.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-/// How often a request is repeated at the most. Whoever calls tries again anyway.
+/// Maximum retries per request. Callers retry as well.
 const REPEATS: usize = 2;
 
 /// The default of `--checkpoint-store-interval` for stores that charge for each request.
 const CLOUD_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Opens the stores: the first one takes checkpoints, the others may have some.
+/// Opens the stores. New checkpoints go to the first, and the others may hold older ones.
 pub fn open(urls: &[String], interval: Option<Duration>, entropy: &Arc<dyn Entropy>) -> Result<ObjectStores, Failure> {
     let mut stores = ObjectStores { min_interval: interval.unwrap_or_default(), ..ObjectStores::default() };
     if urls.is_empty() {
@@ -71,13 +71,13 @@ pub fn open(urls: &[String], interval: Option<Duration>, entropy: &Arc<dyn Entro
     Ok(stores)
 }
 
-/// A URL, taken apart.
+/// A parsed store URL.
 struct StoreAddress {
     url: Url,
     scheme: ObjectStoreScheme,
-    /// What stands before the names of all objects.
+    /// The prefix of all object names.
     prefix: ObjectPath,
-    /// The URL as it is shown.
+    /// The URL for display.
     name: String,
 }
 
@@ -87,7 +87,7 @@ impl StoreAddress {
         let url = Url::parse(text).map_err(|error| format!("{examples} ({error})"))?;
         let has_key = url.password().is_some() || url.query().is_some();
         if has_key {
-            // Names are shown to everybody who may look at the cluster.
+            // Store names are visible to all viewers of the cluster.
             return Err("credentials do not belong in the URL: set them in the environment, as for other tools".into());
         }
         let (scheme, prefix) = ObjectStoreScheme::parse(&url).map_err(|_| format!("{text}: {examples}"))?;
@@ -124,7 +124,7 @@ impl StoreAddress {
 
     fn open_folder(&self) -> Result<OpenStore, Failure> {
         let folder = self.url.to_file_path().map_err(|()| Failure::usage("not a local directory"))?;
-        // A disk may be mounted late: whoever started the worker is to try again.
+        // The disk may be mounted later, so use an exit code that lets the supervisor retry.
         let store = LocalFileSystem::new_with_prefix(&folder).map_err(|error| {
             Failure::failed(format!("{error}; create that directory on a disk that all workers share"))
         })?;
@@ -139,11 +139,10 @@ fn repeats() -> RetryConfig {
     RetryConfig { backoff, max_retries: REPEATS, retry_timeout: REQUEST_LIMIT }
 }
 
-/// A store that was opened.
 struct OpenStore {
     store: Arc<dyn object_store::ObjectStore>,
     prefix: ObjectPath,
-    /// Where it is, if it is a folder.
+    /// The directory, for a file system store.
     folder: Option<PathBuf>,
 }
 
@@ -156,10 +155,10 @@ impl OpenStore {
         path.map_err(io::Error::other)
     }
 
-    /// A call that ends by itself.
+    /// Runs a store operation with a timeout.
     async fn call<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
         if let Some(folder) = self.folder.clone() {
-            // It would be made anew, perhaps on another disk.
+            // A missing directory would be recreated, possibly on another disk.
             let is_there = tokio::task::spawn_blocking(move || is_folder(&folder));
             is_there.await.map_err(io::Error::other)??;
         }
@@ -176,7 +175,7 @@ fn is_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Something that is missing is no error.
+/// Maps `NotFound` to `None`.
 fn found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
     match result {
         Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -222,7 +221,7 @@ impl ObjectStore for OpenStore {
     }
 }
 
-/// Has clients of clouds call through ours.
+/// Routes the cloud clients' requests through the control plane's HTTP client.
 #[derive(Clone)]
 struct OwnConnector(HttpClient);
 
@@ -240,11 +239,11 @@ impl HttpConnector for OwnConnector {
     }
 }
 
-/// One client's way out.
+/// The HTTP transport of one cloud client.
 #[derive(Debug)]
 struct OwnService {
     http: OwnConnector,
-    /// May it call servers without TLS?
+    /// Whether plain HTTP is allowed.
     allows_http: bool,
 }
 
@@ -264,7 +263,7 @@ impl OwnService {
             texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| wrong("a header is not valid text"))?;
         let body = body.collect().await?.to_bytes();
         let answer = self.http.0.request(&base, head.method, path, &headers, body, REQUEST_LIMIT).await;
-        // Without the URL: there may be a key in it.
+        // Omit the URL, which may contain credentials.
         let answer = answer.map_err(|error| {
             let kind = if error.may_have_been_sent() { HttpErrorKind::Timeout } else { HttpErrorKind::Connect };
             HttpError::new(kind, io::Error::other(error.reason().to_owned()))
@@ -276,9 +275,10 @@ impl OwnService {
     }
 }
 
-/// What a server says of its refusal, which becomes part of an error. Servers also repeat what they were sent, such as an expired key.
+/// Extracts the code and message from an error response. The rest is dropped because it may echo credentials, such as
+/// an expired token.
 fn refusal(body: &[u8]) -> String {
-    // Those who give out tokens answer with JSON, whose error is one of a few words.
+    // Token endpoints respond with JSON whose `error` is a fixed code.
     if let Ok(Value::Object(answer)) = serde_json::from_slice(body) {
         return answer.get("error").and_then(Value::as_str).unwrap_or_default().to_owned();
     }
@@ -291,7 +291,7 @@ fn refusal(body: &[u8]) -> String {
 }
 
 impl HttpService for OwnService {
-    // What the macro of that crate makes of an asynchronous function.
+    // The signature that `async_trait` would generate.
     fn call<'a, 'b>(&'a self, request: HttpRequest) -> Pending<'b, Result<HttpResponse, HttpError>>
     where
         'a: 'b,

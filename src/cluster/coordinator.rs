@@ -1,4 +1,4 @@
-//! `rarog coordinator`: one of those who decide.
+//! `rarog coordinator`: runs a coordinator process.
 
 use super::keys::keys;
 use super::kubernetes::CoordinatorPod;
@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long ending may take.
+/// Timeout for graceful shutdown.
 const GRACE: Duration = Duration::from_secs(8);
-/// Threads: what others wait for must not wait for a compilation.
+/// The number of runtime threads. There are several so that compilation cannot block latency-sensitive work.
 const THREADS: usize = 4;
 
 /// Runs a coordinator until it is stopped.
@@ -74,7 +74,7 @@ async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) ->
     if timeout(GRACE, coordinator.shutdown()).await.is_err() {
         tracing::warn!("shutdown timed out");
     }
-    // Whoever supervises the process starts it again.
+    // Exit with an error, so that the supervisor restarts the process.
     given_up.map_or(Ok(()), |why| Err(Failure::failed(why)))
 }
 
@@ -103,7 +103,7 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
     })
 }
 
-/// By node id, the coordinators of `--raft-peers`: their place in the list, unless each says `ID=URL`.
+/// Parses `--raft-peers` into URLs by node id. The id is the position in the list, unless given as `ID=URL`.
 fn peers(args: &CoordinatorArgs) -> Result<BTreeMap<CoordinatorId, String>, Failure> {
     if !args.raft {
         if !args.raft_peers.is_empty() {

@@ -1,4 +1,4 @@
-//! The keys of a server, from its options.
+//! Loads a server's API keys from its options.
 
 use crate::failure::Failure;
 use crate::files;
@@ -6,8 +6,8 @@ use rarog_control::api::auth::ApiKeys;
 use std::fs;
 use std::path::Path;
 
-/// What a server asks callers for: one key with all rights, and those of a file. An empty one is refused, whether it comes from the
-/// command line, a file of options or the environment.
+/// Builds the accepted keys from an admin key and a key file. An empty key is rejected, whether it comes from the
+/// command line, a configuration file or the environment.
 pub fn keys(admin: Option<&str>, list: Option<&Path>, allow_anonymous: bool) -> Result<ApiKeys, Failure> {
     let mut keys = ApiKeys::none();
     if let Some(key) = admin {

@@ -1,7 +1,8 @@
-//! The log of a server: lines on standard output, as text or as JSON; `RUST_LOG` says how much.
+//! Server logging to stdout, as text or JSON, filtered by `RUST_LOG`.
 //!
-//! `RUST_LOG=info` is the default; `RUST_LOG=rarog_control=debug,info` asks for more of one part. Invariants: an event is one line,
-//! whatever others have written into its texts; and no line has a frame or a request as it was sent, since there are keys in them.
+//! The default is `RUST_LOG=info`, and `RUST_LOG=rarog_control=debug,info` raises the level for one crate. Invariants:
+//! each event is one line, even with untrusted text in its fields; raw frames and requests are never logged, because
+//! they contain keys.
 
 use crate::args::LogFormat;
 use rarog_runtime::reporter::is_unseen;
@@ -11,10 +12,10 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
-/// Parts whose chatter helps nobody who has not asked for it. Their `trace` lines hold what was sent.
+/// Noisy dependencies, which are quieted by default. Their `trace` output contains raw traffic.
 const QUIET: [&str; 3] = ["openraft", "hyper", "tungstenite"];
 
-/// Begins to log; says what is wrong with `RUST_LOG`.
+/// Initializes logging. Fails if `RUST_LOG` is invalid.
 pub fn start(format: LogFormat) -> Result<(), String> {
     let wanted = std::env::var("RUST_LOG").unwrap_or_default();
     let filter = filter(&wanted)?;
@@ -39,13 +40,13 @@ fn filter(wanted: &str) -> Result<Targets, String> {
     wanted.parse::<Targets>().map_err(wrong)
 }
 
-/// Lets everything pass but what other parts say of each frame.
+/// Returns a filter that blocks only the dependencies' per-frame traces.
 fn without_frames() -> Targets {
     let capped = QUIET.iter().map(|target| (*target, tracing::Level::DEBUG));
     Targets::new().with_default(tracing::Level::TRACE).with_targets(capped)
 }
 
-/// Standard output, which gets an event with each write.
+/// A stdout writer that prints each event, passed in one write, as a single line.
 struct SingleLines;
 
 impl Write for SingleLines {
@@ -59,7 +60,7 @@ impl Write for SingleLines {
     }
 }
 
-/// An event without line ends but its last, and without what turns the direction of a text. Its colours are rarog's own.
+/// Escapes embedded newlines and bidirectional control characters. Colour codes are kept, since rarog adds them itself.
 fn single_line(event: &str) -> String {
     let line = event.strip_suffix('\n').unwrap_or(event);
     let mut shown = String::with_capacity(event.len());
@@ -73,7 +74,7 @@ fn single_line(event: &str) -> String {
     shown + &event[line.len()..]
 }
 
-/// What this thread logs meanwhile, as the log of a server has it.
+/// Captures this thread's log output while `act` runs.
 #[cfg(test)]
 pub fn logged(act: impl FnOnce()) -> String {
     use parking_lot::Mutex;

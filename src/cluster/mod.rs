@@ -1,4 +1,4 @@
-//! What makes this process part of a cluster: a coordinator, or a worker with the engine that runs what coordinators order.
+//! The server processes: the coordinator, and the worker with its engine.
 
 mod address_space;
 mod checkpoint_stores;
@@ -28,8 +28,8 @@ pub fn server(args: &ServerArgs) -> ExitCode {
     exit_code("server", server::run(args))
 }
 
-/// Why a server does not start. A full disk has room again some time, so whoever supervises the process is to try again; everything
-/// else needs somebody who changes it.
+/// Maps a startup error to an exit code. A full disk may be transient, so the supervisor should restart the process.
+/// Any other error needs manual intervention.
 fn cannot_start(error: &(dyn Error + 'static)) -> Failure {
     let is_full = |cause: &io::Error| matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
     let mut cause = Some(error);

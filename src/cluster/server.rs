@@ -34,13 +34,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long ending may take, of the 8 s after which the process is to be gone.
+/// Timeout for graceful shutdown, within the 8 s in which the process must exit.
 const GRACE: Duration = Duration::from_millis(7_500);
-/// Of it, what answers under way get after pipelines have ended.
+/// The part of `GRACE` reserved for in-flight responses after the pipelines have stopped.
 const ANSWERS: Duration = Duration::from_millis(500);
-/// Of it, what pipelines get to be cut that have not ended by then.
+/// The part of `GRACE` reserved for aborting pipelines that have not stopped.
 const CUT: Duration = Duration::from_millis(500);
-/// Worker threads of the control half; pipelines have threads of their own.
+/// Runtime threads for the control plane. Pipelines have their own threads.
 const CONTROL_THREADS: usize = 2;
 
 /// Runs a worker until it is stopped or superseded.
@@ -135,7 +135,7 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     if let Some(agent) = agent {
         agent.shutdown(deadline - ANSWERS - CUT).await;
     }
-    // Somebody is there: the task beside us.
+    // The serving task holds the receiver.
     _ = closing.send(true);
     _ = serving.await;
     engine.end(deadline.into_std());
@@ -146,7 +146,7 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     }
 }
 
-/// Programs come from others, and can do what this process can.
+/// Logs the unrestricted resources, since deployed programs run with this process's privileges.
 fn say_what_is_unlimited(policy: &AccessPolicy) {
     let (things, options): (Vec<&str>, Vec<&str>) = policy.unlimited().into_iter().unzip();
     if !things.is_empty() {
@@ -156,7 +156,7 @@ fn say_what_is_unlimited(policy: &AccessPolicy) {
     }
 }
 
-/// The folder, wherever the process goes from here.
+/// Resolves the secrets directory to an absolute path, independent of the working directory.
 fn folder_of_secrets(folder: &Path) -> Result<PathBuf, Failure> {
     let found = folder.canonicalize().and_then(|found| fs::read_dir(&found).map(|_| found));
     found.map_err(|error| Failure::usage(format!("--secrets-dir {}: {error}", folder.display())))
@@ -176,7 +176,7 @@ fn name_of(args: &ServerArgs) -> String {
     })
 }
 
-/// Begins to call coordinators, if there are some.
+/// Starts the agent, if any coordinators are configured.
 fn join(
     args: &ServerArgs,
     home: WorkerHome<'_>,
@@ -236,7 +236,7 @@ fn checkpoints(folder: &Path, disks: &mut Vec<Arc<dyn Disk>>) -> Result<CopyStor
     store.map_err(|error| Failure::failed(format!("cannot read the checkpoints in {}: {error}", folder.display())))
 }
 
-/// The REST interface, and the routes by which states of pipelines arrive.
+/// Builds the REST API and the routes that receive pipeline state.
 fn worker(
     args: &ServerArgs,
     home: WorkerHome<'_>,
@@ -283,7 +283,7 @@ fn worker(
     Ok((Arc::new(worker), handover))
 }
 
-/// The worker's place in a cluster, as its REST interface shows it.
+/// Exposes the agent's placements and connection status to the REST API.
 struct ClusterMembership(std::sync::Weak<Agent>);
 
 impl Membership for ClusterMembership {

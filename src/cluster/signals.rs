@@ -4,7 +4,7 @@ use crate::signals::on_first;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Is notified by the first signal.
+/// Returns a `Notify` that fires on the first signal.
 pub fn first() -> Result<Arc<Notify>, String> {
     let notify = Arc::new(Notify::new());
     let of_thread = notify.clone();

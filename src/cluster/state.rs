@@ -1,4 +1,4 @@
-//! What is done with the folder of a stopped worker that belongs to another cluster.
+//! Offline commands for the state directory of a worker that belonged to another cluster.
 
 use crate::failure::Failure;
 use crate::stdout;
@@ -6,7 +6,7 @@ use rarog_control::agent::assignment_store::AssignmentStore;
 use rarog_control::seams::real;
 use std::path::Path;
 
-/// Keeps the placements, and forgets whose they are: the next cluster that the worker calls may have it.
+/// Clears the cluster id but keeps the placements, so that the worker can join any cluster.
 pub fn adopt(folder: &Path) -> Result<(), Failure> {
     let store = open(folder)?;
     let stored = store.load().map_err(cannot)?;
@@ -16,7 +16,7 @@ pub fn adopt(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Forgets the placements.
+/// Deletes the stored placements.
 pub fn reset(folder: &Path) -> Result<(), Failure> {
     open(folder)?.clear().map_err(cannot)?;
     stdout::print(&format!("{} holds no placements now\n", folder.display()));

@@ -1,8 +1,8 @@
-//! The certificates of a process towards the rest of its cluster: from files to what its sockets ask for.
+//! Loads a process's TLS configuration from certificate files.
 //!
-//! The files are read at the start, where one that does not serve is an error, and looked at again every now and then: renewed ones
-//! need no restart. Invariant: what was read once is used until something better can be read, and as long as nothing has changed:
-//! with it go the sessions that spare half of a handshake.
+//! Invalid files are an error at startup. They are then checked periodically, so renewed certificates need no restart.
+//! Invariant: a loaded configuration is kept until the files change and are valid, because replacing it discards the
+//! TLS session resumption cache.
 
 use crate::args::{ServerArgs, TlsArgs, TrustArgs};
 use crate::failure::Failure;
@@ -16,21 +16,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long files are not looked at again.
+/// Minimum interval between checks for changed files.
 const LOOK: Duration = Duration::from_secs(10);
-/// How long the same trouble is not logged again.
+/// Minimum interval between logs of the same error.
 const SAID: Duration = Duration::from_secs(60);
-/// The only protocol that is spoken.
+/// The only ALPN protocol.
 const HTTP: &[u8] = b"http/1.1";
 
-/// The sockets of a coordinator.
+/// Builds a coordinator's TLS transport.
 pub fn of_coordinator(args: &TlsArgs) -> Result<Arc<TlsNet>, Failure> {
     let own = identity(&args.tls_cert, &args.tls_key);
     let names = TlsSettingNames { ca: "--tls-ca-cert", identity: "--tls-cert and --tls-key" };
     net(TlsFiles { ca: args.tls_ca_cert.clone(), identity: own.clone() }, own, &args.tls_client_ca_cert, names)
 }
 
-/// The sockets of a worker.
+/// Builds a worker's TLS transport.
 pub fn of_server(args: &ServerArgs) -> Result<Arc<TlsNet>, Failure> {
     let own = identity(&args.tls.tls_cert, &args.tls.tls_key);
     let shown = identity(&args.tls_client_cert, &args.tls_client_key).or_else(|| own.clone());
@@ -38,21 +38,22 @@ pub fn of_server(args: &ServerArgs) -> Result<Arc<TlsNet>, Failure> {
     net(TlsFiles { ca: args.tls.tls_ca_cert.clone(), identity: shown }, own, &args.tls.tls_client_ca_cert, names)
 }
 
-/// The sockets to object stores, which are no part of the cluster: with the authorities that their tools trust.
+/// Builds the transport for object stores. They are outside the cluster, so it trusts the same CAs as the cloud's own
+/// tools.
 pub fn of_object_stores() -> Result<Arc<TlsNet>, Failure> {
     let names = TlsSettingNames { ca: "AWS_CA_BUNDLE", identity: "AWS_CA_BUNDLE" };
     let ca = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()).map(PathBuf::from);
     net(TlsFiles { ca, identity: None }, None, &None, names)
 }
 
-/// The sockets of a command that calls a cluster.
+/// Builds the transport for a client command.
 pub fn of_caller(trust: &TrustArgs) -> Result<Arc<TlsNet>, Failure> {
     let names = TlsSettingNames { ca: "--ca-cert (RAROG_CA_CERT)", identity: "--client-cert and --client-key" };
     let identity = identity(&trust.client_cert, &trust.client_key);
     net(TlsFiles { ca: trust.ca_cert.clone(), identity }, None, &None, names)
 }
 
-/// Options ask for both or neither.
+/// The argument parser requires both options or neither.
 fn identity(certificates: &Option<PathBuf>, key: &Option<PathBuf>) -> Option<TlsIdentity> {
     let (certificates, key) = certificates.clone().zip(key.clone())?;
     Some(TlsIdentity { certificates, key })
@@ -77,7 +78,7 @@ fn net(
         names,
         said: Mutex::default(),
     };
-    // Without files it is this machine that says whom to trust, and only if somebody is called over TLS.
+    // Without files, the system trust store is loaded lazily on the first TLS connection.
     let usable = if is_certified { files.client().map(drop) } else { Ok(()) };
     usable
         .and_then(|()| files.server.as_ref().map_or(Ok(()), |server| server.get().map(drop)))
@@ -107,12 +108,12 @@ fn server(identity: &TlsIdentity, callers: Option<&Path>) -> Result<ServerConfig
     Ok(config)
 }
 
-/// The files of this process, and what was last made of them.
+/// This process's client and server configurations, cached from their files.
 struct CertificateFiles {
     client: FileBacked<ClientConfig>,
     server: Option<FileBacked<ServerConfig>>,
     names: TlsSettingNames,
-    /// What was logged last, and when.
+    /// The time and text of the last logged error.
     said: Mutex<Option<(Instant, String)>>,
 }
 
@@ -133,7 +134,7 @@ impl Certificates for CertificateFiles {
         let Some(text) = failure(&error, self.names) else { return error };
         let mut said = self.said.lock();
         if said.as_ref().is_none_or(|(when, before)| *before != text || when.elapsed() > SAID) {
-            // Some callers take it for silence of the other side, which does not end by itself here.
+            // Log it here, because some callers would treat this permanent error as a transient outage.
             tracing::warn!(with, "{text}");
             *said = Some((Instant::now(), text.clone()));
         }
@@ -141,10 +142,10 @@ impl Certificates for CertificateFiles {
     }
 }
 
-/// When a file was changed, and how long it is.
+/// A file's modification time and size.
 type FileStamp = Option<(SystemTime, u64)>;
 
-/// What is made of files, and made again when they have changed.
+/// A value built from files and rebuilt when they change.
 struct FileBacked<T> {
     files: Vec<PathBuf>,
     make: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
@@ -207,7 +208,7 @@ mod tests {
         };
         let kept = FileBacked::new(vec![file.clone()], make);
         let get = || {
-            // As if enough time had passed.
+            // Simulate expiry of the reload interval.
             if let Some(made) = &mut *kept.last.lock() {
                 made.looked -= LOOK;
             }

@@ -1,7 +1,7 @@
-//! The command line with what files add to it.
+//! Merges options from configuration files into the command line.
 //!
-//! Options of files are put behind the command, as if they had been typed, so that all rules for options hold for them as well. Left
-//! out is what the command line or the environment says, and what does not go together with that.
+//! File options are inserted after the subcommand as if they had been typed, so the usual validation applies. An option
+//! is skipped if the command line or the environment sets it or a conflicting option.
 
 use super::ConfigFiles;
 use super::file::FileOption;
@@ -13,15 +13,14 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Options that say which cluster is meant: of one place, or not at all.
+/// The options that select a cluster. They are never combined from different sources.
 const CLUSTER: [&str; 3] = ["coordinator", "context", "server"];
 
-/// A line of a file.
+/// A location in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileLine {
-    /// Its name.
     pub file: String,
-    /// From 1.
+    /// One-based.
     pub line: usize,
 }
 
@@ -35,23 +34,22 @@ impl fmt::Display for FileLine {
 pub struct CompletedArgs {
     /// The whole command line.
     pub words: Vec<OsString>,
-    /// By option, where those come from that were added.
+    /// The origin of each added option.
     pub added: BTreeMap<String, FileLine>,
 }
 
-/// The command that words call, with what they say to it.
+/// The invoked subcommand and its parsed arguments.
 pub struct CalledCommand<'c> {
-    /// Its name, `connectors add`.
+    /// The full name, such as `connectors add`.
     pub name: String,
     pub command: &'c Command,
-    /// What was given.
     pub matches: &'c ArgMatches,
-    /// Where its options may begin.
+    /// The argument index at which its options can be inserted.
     at: usize,
 }
 
 impl<'c> CalledCommand<'c> {
-    /// `None`: no command is called.
+    /// Returns `None` if no subcommand is given.
     pub fn of(mut command: &'c Command, mut matches: &'c ArgMatches, words: &[OsString]) -> Option<CalledCommand<'c>> {
         let mut names = Vec::new();
         let mut at = 1;
@@ -63,19 +61,19 @@ impl<'c> CalledCommand<'c> {
         (!names.is_empty()).then(|| CalledCommand { name: names.join(" "), command, matches, at })
     }
 
-    /// What says something of an option nearer than a file: the command line, or a variable of the environment.
+    /// Returns an option's source if it overrides files: the command line or an environment variable.
     pub fn nearer(&self, arg: &Arg) -> Option<ValueSource> {
         let source = self.matches.value_source(arg.get_id().as_str());
         let source = source.filter(|source| *source != ValueSource::DefaultValue);
         source.or_else(|| variable_of(self.command, arg).map(|_| ValueSource::EnvVariable))
     }
 
-    /// Does it act on a cluster?
+    /// Returns whether this is a cluster client command.
     pub fn is_client(&self) -> bool {
         self.command.get_arguments().any(|arg| arg.get_long() == Some("context"))
     }
 
-    /// Can both be given?
+    /// Returns whether two options can be used together.
     fn go_together(&self, one: &Arg, other: &Arg) -> bool {
         let refuses = |one: &Arg, other: &Arg| {
             self.command.get_arg_conflicts_with(one).iter().any(|conflict| conflict.get_id() == other.get_id())
@@ -84,7 +82,8 @@ impl<'c> CalledCommand<'c> {
     }
 }
 
-/// Adds what files say to a command line. What cannot be read as one stays as it is, for whoever reads it next to say so.
+/// Adds the options from configuration files to a command line. An invalid command line is returned unchanged, for the
+/// parser to report.
 pub fn complete(words: Vec<OsString>) -> Result<CompletedArgs, String> {
     let mut command = args::command().ignore_errors(true);
     let Ok(matches) = command.try_get_matches_from_mut(&words) else {
@@ -102,7 +101,7 @@ pub fn complete(words: Vec<OsString>) -> Result<CompletedArgs, String> {
     Ok(CompletedArgs { words, added })
 }
 
-/// The settings that count, each with its option.
+/// Returns the file settings that take effect, each with its option.
 fn chosen<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(&'c Arg, &'c FileOption)> {
     let mut near: Vec<&Arg> = called.command.get_arguments().filter(|arg| called.nearer(arg).is_some()).collect();
     let mut chosen: Vec<(&Arg, &FileOption)> = Vec::new();
@@ -121,7 +120,7 @@ fn chosen<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(
         near.push(arg);
         chosen.push((arg, setting));
     }
-    // A key goes to the servers that files name, and to no others.
+    // A key from a file is sent only to servers that are also configured in a file.
     let names_servers = chosen.iter().any(|(arg, _)| ["coordinator", "server"].contains(&name(arg)));
     chosen.retain(|(arg, _)| !is_client || names_servers || name(arg) != "api-key");
     chosen
@@ -132,7 +131,7 @@ pub fn name(arg: &Arg) -> &str {
     arg.get_long().unwrap_or_default()
 }
 
-/// An option as it would be typed.
+/// Converts a setting to command-line arguments.
 fn typed(arg: &Arg, setting: &FileOption) -> Vec<OsString> {
     let name = name(arg);
     let may_stand_alone = arg.get_num_args().is_some_and(|count| count.min_values() == 0);

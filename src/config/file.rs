@@ -1,4 +1,4 @@
-//! One file of options, read and checked.
+//! Parses and validates one configuration file.
 
 use super::command_line::FileLine;
 use super::shown;
@@ -9,27 +9,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use toml_edit::{ImDocument, Item, TableLike, Value};
 
-/// The table for every command that has the option.
+/// The table whose options apply to every command that has them.
 pub const ALL: &str = "all";
 
-/// Options that mean nothing in a file.
+/// Options that cannot be set in a file.
 const NEVER: [&str; 3] = ["help", "version", "config"];
 
-/// What a file says of an option.
+/// An option's setting in a file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FileOption {
-    /// Its values; `Err`: whether it is given at all.
+    /// The values, or `Err` with the state of a boolean flag.
     pub said: Result<Vec<String>, bool>,
     pub place: FileLine,
 }
 
 #[derive(Debug)]
 pub struct File {
-    /// By command (`connectors add`) or [`ALL`], by option.
+    /// Settings by command (such as `connectors add`, or [`ALL`]) and option name.
     pub tables: BTreeMap<String, BTreeMap<String, FileOption>>,
 }
 
-/// A file that is being read.
 struct ConfigParser<'f> {
     file: String,
     text: &'f str,
@@ -37,7 +36,7 @@ struct ConfigParser<'f> {
 }
 
 impl File {
-    /// Reads one; it fails with everything that people need to put it right.
+    /// Reads and validates a file. Errors include the location and how to fix them.
     pub fn read(path: &Path, command: &Command) -> Result<File, String> {
         let text = std::fs::read_to_string(path).map_err(|error| files::cannot_read(path, &error))?;
         File::parse(&shown(path), &text, command)
@@ -65,7 +64,7 @@ impl File {
     }
 }
 
-/// The options of a command, or of all below it.
+/// Returns a command's option names, including those of its subcommands if `below` is set.
 fn options(command: &Command, below: bool) -> BTreeSet<&str> {
     let own = command
         .get_arguments()
@@ -87,7 +86,7 @@ impl ConfigParser<'_> {
         FileLine { file: self.file.clone(), line: 1 + before.matches('\n').count() }
     }
 
-    /// The table of a command; tables in it are those of the commands below.
+    /// Parses a command's table. Nested tables belong to its subcommands.
     fn command(&mut self, name: &str, command: &Command, table: &dyn TableLike) -> Result<(), String> {
         for below in command.get_subcommands() {
             if let Some(table) = table.get(below.get_name()).and_then(Item::as_table_like) {
@@ -118,7 +117,7 @@ impl ConfigParser<'_> {
         })
     }
 
-    /// Has the table of a command below another one been read?
+    /// Returns whether a subcommand's table has been parsed.
     fn has(&self, command: &str, below: &str) -> bool {
         let name = format!("{command} {below}");
         self.tables.keys().any(|of| *of == name || of.starts_with(&format!("{name} ")))

@@ -1,11 +1,12 @@
-//! Options from files: what stands in `rarog.toml` and in the user's own file is as good as typed, if nothing nearer says otherwise.
+//! Configuration files. Options in `rarog.toml` and the user's file apply as if typed, unless a higher-precedence
+//! source sets them.
 //!
 //! ```text
 //!   command line  >  environment  >  rarog.toml here or above  >  ~/.config/rarog/config.toml  >  default
 //!                                    (or the one file that --config names)
 //! ```
-//! A file has a table for each command, and `[all]` for options that several have. Invariant: a name that no command knows is an error
-//! with its line, so nothing that was written is ignored.
+//! A file has one table per command, and `[all]` for shared options. Invariant: an unknown name is an error with a line
+//! number and is never ignored.
 
 mod command_line;
 mod file;
@@ -19,20 +20,20 @@ use clap::Command;
 use file::{File, FileOption};
 use std::path::{Path, PathBuf};
 
-/// The file of a project.
+/// The name of the project's configuration file.
 const PROJECT: &str = "rarog.toml";
 
-/// Says which file to read, instead of those of the project and the user.
+/// The environment variable that selects a file to read instead of the project and user files.
 const VARIABLE: &str = "RAROG_CONFIG";
 
-/// The files that count, the nearest first.
+/// The loaded files, highest precedence first.
 #[derive(Default)]
 pub struct ConfigFiles {
     files: Vec<File>,
 }
 
 impl ConfigFiles {
-    /// What the files of this place and this user say, or the one that is named.
+    /// Loads the project and user files, or only the explicitly named file.
     fn load(named: Option<PathBuf>, command: &Command) -> Result<ConfigFiles, String> {
         let named = named.or_else(|| std::env::var_os(VARIABLE).filter(|name| !name.is_empty()).map(PathBuf::from));
         let paths = match named {
@@ -43,9 +44,9 @@ impl ConfigFiles {
         Ok(ConfigFiles { files })
     }
 
-    /// All that they say to a command, the nearest first; an option may come several times.
+    /// Returns all settings for a command, highest precedence first. An option may occur more than once.
     fn of<'s>(&'s self, command: &'s str) -> impl Iterator<Item = (&'s str, &'s FileOption)> {
-        // Contexts keep what they are told, so that is to be said for them alone.
+        // `context` commands persist their options, so `[all]` does not apply to them.
         let for_all = Some(file::ALL).filter(|_| !command.starts_with("context "));
         let tables = move |file: &'s File| {
             [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
@@ -72,7 +73,7 @@ fn user() -> Option<PathBuf> {
     files::settings_folder().map(|folder| folder.join("config.toml")).filter(|path| path.is_file())
 }
 
-/// A path as short as it can be said here.
+/// Formats a path relative to the current directory if possible.
 fn shown(path: &Path) -> String {
     let here = std::env::current_dir().ok();
     here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).display().to_string()

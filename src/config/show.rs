@@ -1,4 +1,4 @@
-//! `rarog config show`: which options count, and who says so.
+//! `rarog config show`: prints the effective options and their origins.
 
 use super::ConfigFiles;
 use super::command_line::{CalledCommand, CompletedArgs, complete, name};
@@ -14,13 +14,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// What stands for a value that must not show.
+/// The placeholder for a redacted value.
 const HIDDEN: &str = "***";
 
-/// Does what the arguments say; `file` is the only one that is to be read.
+/// Runs the command. If `file` is given, only that file is read.
 pub fn show(args: &ConfigArgs, file: Option<PathBuf>) -> Result<(), Failure> {
     let ConfigAction::Show { json, origin, command } = &args.action;
-    // Behind a command it is meant for us as well: no command has it.
+    // `--origin` is also accepted after the inspected command, since no other command has that option.
     let (ours, words): (Vec<&OsString>, Vec<_>) = command.iter().partition(|word| *word == "--origin");
     let options = if words.is_empty() { of_files(file)? } else { of_command(file, words.into_iter().cloned())? };
     print(&ShownOptions { with_origin: *origin || !ours.is_empty(), options }, *json);
@@ -37,7 +37,7 @@ struct ShownOptions {
 #[derive(Serialize)]
 struct ShownOption {
     option: String,
-    /// `None`: it is not given, and has no default.
+    /// `None` if the option is unset and has no default.
     value: Option<String>,
     origin: String,
 }
@@ -59,7 +59,7 @@ impl Document for ShownOptions {
     }
 }
 
-/// All that files say, without what a nearer one says otherwise.
+/// Returns all file settings that no higher-precedence file overrides.
 fn of_files(file: Option<PathBuf>) -> Result<Vec<ShownOption>, Failure> {
     let command = args::command();
     let settings = ConfigFiles::load(file, &command).map_err(Failure::usage)?;
@@ -87,18 +87,18 @@ fn written(setting: &FileOption) -> String {
     }
 }
 
-/// Is an option of this name a secret anywhere?
+/// Returns whether any command treats this option as a secret.
 fn secret_name(command: &Command, option: &str) -> bool {
     let here = command.get_arguments().any(|arg| arg.get_long() == Some(option) && is_secret(arg));
     here || command.get_subcommands().any(|below| secret_name(below, option))
 }
 
-/// Every option of the command that was called, as it would be run.
+/// Returns the effective value of every option of the given command.
 fn of_command(file: Option<PathBuf>, words: impl Iterator<Item = OsString>) -> Result<Vec<ShownOption>, Failure> {
     let file = file.map(|path| [OsString::from("--config"), path.into()]);
     let words = [OsString::from("rarog")].into_iter().chain(file.into_iter().flatten()).chain(words);
     let completed = &complete(words.collect()).map_err(Failure::usage)?;
-    // What a command needs beside its options need not be given.
+    // The command's required arguments may be omitted.
     if let Err(error) = args::command().try_get_matches_from(&completed.words)
         && error.kind() != ErrorKind::MissingRequiredArgument
     {
@@ -135,7 +135,7 @@ fn row(called: &CalledCommand, completed: &CompletedArgs, arg: &Arg) -> ShownOpt
     ShownOption { option: name(arg).into(), value: value.map(|value| masked(is_secret(arg), &value)), origin }
 }
 
-/// Where nothing says which cluster is meant, it is that of the context in use.
+/// Fills in the current context's settings if no option selects a cluster.
 fn context_in_use(rows: &mut [ShownOption]) -> Result<(), Failure> {
     let is_said = |row: &ShownOption| ["coordinator", "server"].contains(&&*row.option) && row.value.is_some();
     if rows.iter().any(is_said) {
@@ -157,7 +157,7 @@ fn context_in_use(rows: &mut [ShownOption]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A value without what must not show: all of it, or passwords in URLs.
+/// Redacts a secret entirely, or otherwise the credentials in URLs.
 fn masked(is_secret: bool, value: &str) -> String {
     if is_secret {
         return HIDDEN.into();

@@ -1,5 +1,5 @@
-//! The other end of the demonstration: subscribes to what the pipelines put out, shows alerts as they come and once per
-//! second how much flows and how long it took.
+//! The demo's consumer: subscribes to the pipelines' outputs, prints alerts as they arrive, and reports throughput and
+//! latency once per second.
 
 use crate::stdout;
 use rarog_connectors::message::Message;
@@ -13,18 +13,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub const OUTPUT: &str = "e2e/output";
 /// Where alerts go.
 pub const ALERTS: &str = "demo/alerts";
-/// Between two lines of rates.
 const BEAT: Duration = Duration::from_secs(1);
-/// After so many of them it is said again where the pages are.
+/// The UI's address is repeated after this many reports.
 const REMINDER_BEATS: u64 = 5;
-/// Messages taken at once.
+/// Maximum messages per receive call.
 const TAKE: usize = 4096;
-/// A wait for messages.
 const WAIT: Duration = Duration::from_millis(100);
-/// Latencies that are kept of one beat.
+/// Maximum latency samples per report.
 const SAMPLES: usize = 100_000;
 
-/// What has come.
+/// Counts of received messages.
 #[derive(Default)]
 pub struct BoardCounts {
     /// Filtered readings.
@@ -35,12 +33,12 @@ pub struct BoardCounts {
 /// A subscription to both topics.
 pub struct Board {
     source: MqttSource,
-    /// Where the pages are: alerts push that off the screen.
+    /// The line with the UI's address, repeated because alerts scroll it off the screen.
     invitation: String,
 }
 
 impl Board {
-    /// Subscribes.
+    /// Connects and subscribes to both topics.
     pub fn open(mqtt: MqttConfig, timeout: Duration, invitation: String) -> Result<Board, String> {
         let topics = [OUTPUT, ALERTS].map(String::from);
         let source =
@@ -49,7 +47,7 @@ impl Board {
         Ok(Board { source, invitation })
     }
 
-    /// Shows what comes until it is told to stop and nothing more comes.
+    /// Prints alerts and rates until `stop` is set and no messages remain.
     pub fn show(&self, published: &AtomicU64, stop: &AtomicBool) -> Result<BoardCounts, String> {
         let mut seen = BoardCounts::default();
         let mut beat = RateInterval::default();
@@ -103,7 +101,7 @@ fn alert(record: &Value) -> String {
     )
 }
 
-/// What has come since the last line of rates.
+/// Statistics since the last report.
 #[derive(Default)]
 struct RateInterval {
     /// Readings, outputs and alerts as of the last line.

@@ -3,8 +3,8 @@
 //! ```text
 //! publisher ──> serve ──> Subscriptions ──> queue of each subscriber (bounded) ──> deliver ──> subscriber
 //! ```
-//! Enough for a demonstration: quality of service 0 and 1, wildcards; nothing is retained, and nothing is kept for a client
-//! that is away. A publisher waits for a subscriber that is slow, so a client either publishes or subscribes.
+//! It supports only what the demo needs: QoS 0 and 1, and wildcards. There are no retained messages or persistent
+//! sessions. A slow subscriber blocks publishers, so a client must not both publish and subscribe.
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -20,12 +20,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-/// Packets that wait for one client; then those who publish to it wait as well.
+/// Queue capacity per client. Publishers block when it is full.
 const QUEUE: usize = 10_000;
-/// Bytes that are read at a time.
+/// Size of each socket read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Who wants what.
+/// The subscriptions of all clients.
 #[derive(Default)]
 struct Subscriptions(Mutex<Vec<Subscriber>>);
 
@@ -36,7 +36,7 @@ struct Subscriber {
     queue: SyncSender<Packet>,
 }
 
-/// Starts a broker, which lives as long as the process; its port.
+/// Starts a broker for the lifetime of the process and returns its port.
 pub fn start() -> Result<u16, String> {
     let cannot = |error: io::Error| format!("cannot start the broker: {error}");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(cannot)?;
@@ -57,7 +57,7 @@ pub fn start() -> Result<u16, String> {
     Ok(port)
 }
 
-/// Serves a client until it goes; what it does wrong is said.
+/// Serves a client until it disconnects, and logs protocol errors.
 fn serve(client: u64, stream: TcpStream, subscriptions: &Subscriptions) {
     if let Err(error) = converse(client, stream, subscriptions) {
         say_line!("rarog demo: the broker closed a connection: {error}");
@@ -76,7 +76,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
     // Holds an item for each delivery that the client has not acknowledged.
     let (unacknowledged, acknowledged) = sync_channel(most.into());
     thread::Builder::new().name("broker".into()).spawn(move || {
-        // A client that has gone is noticed by the one who reads.
+        // The reader thread detects a disconnect.
         _ = deliver(stream, &queued, &unacknowledged);
     })?;
     let send = |packet| queue.send(packet).map_err(io::Error::other);
@@ -117,7 +117,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
 }
 
 impl Subscriptions {
-    /// Gives a message to everybody who wants it, and waits for those who are slow.
+    /// Sends a message to all matching subscribers, blocking on slow ones.
     fn publish(&self, message: Publish) -> io::Result<()> {
         let name = std::str::from_utf8(&message.topic).map_err(io::Error::other)?;
         let wanted: Vec<_> = {
@@ -127,14 +127,14 @@ impl Subscriptions {
         };
         for (granted, queue) in wanted {
             let qos = if granted == QoS::AtMostOnce { granted } else { message.qos };
-            // Whoever has gone in the meantime wants nothing more.
+            // The subscriber may have disconnected in the meantime.
             _ = queue.send(Packet::Publish(Publish { qos, dup: false, retain: false, ..message.clone() }));
         }
         Ok(())
     }
 }
 
-/// Writes what is queued for a client, and no more messages than it may have unacknowledged.
+/// Writes a client's queued packets, respecting its Receive Maximum.
 fn deliver(mut stream: TcpStream, queued: &Receiver<Packet>, unacknowledged: &SyncSender<()>) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     let mut number = 0;
@@ -160,20 +160,20 @@ fn deliver(mut stream: TcpStream, queued: &Receiver<Packet>, unacknowledged: &Sy
     Ok(())
 }
 
-/// What a client sends.
+/// Reads packets from a client.
 struct Packets {
     stream: TcpStream,
     buffer: BytesMut,
 }
 
 impl Packets {
-    /// The next packet, or none if the client has gone.
+    /// Returns the next packet, or `None` if the client has disconnected.
     fn next(&mut self) -> io::Result<Option<Packet>> {
         loop {
             match Packet::read(&mut self.buffer, Some(MAX_PACKET_BYTES)) {
                 Ok(packet) => return Ok(Some(packet)),
                 Err(PacketError::InsufficientBytes(_)) => {}
-                // A DISCONNECT without a reason has no more than its header.
+                // A DISCONNECT without a reason code consists only of its header.
                 Err(PacketError::PayloadRequired) => return Ok(None),
                 Err(error) => return Err(io::Error::other(format!("invalid MQTT 5 packet: {error:?}"))),
             }

@@ -1,10 +1,10 @@
-//! `rarog demo`: broker, sensors, pipelines, their pages and a board that shows alerts, all in this process and offline.
+//! `rarog demo`: a broker, sensors, pipelines, the web UI and an alert display, all offline in one process.
 //!
 //! ```text
 //! sensors ──► e2e/input/1 ──► hot-readings ──► e2e/output ──► overheating ──► demo/alerts
 //!                                                  └──────────► board ◄───────────┘
 //! ```
-//! Everything goes over MQTT through the broker, with the connectors that any live run has; nothing takes a short cut.
+//! All data passes through the MQTT broker, with the same connectors as in any live run.
 
 mod board;
 mod broker;
@@ -33,16 +33,16 @@ use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The programs, by name: what the demonstration demonstrates.
+/// The demo's programs, by name.
 const PROGRAMS: [(&str, &str); 2] =
     [("hot-readings", include_str!("hot-readings.vpl")), ("overheating", include_str!("overheating.vpl"))];
-/// Readings per second if nobody says.
+/// Default readings per second.
 const RATE: u64 = 1000;
 /// Where sensors publish.
 const INPUT: &str = "e2e/input/1";
 /// How long the broker has to come up.
 const START: Duration = Duration::from_secs(10);
-/// The time that the last readings have to come through before the pipelines are stopped.
+/// Time allowed for the last readings to drain before the pipelines stop.
 const DRAIN: Duration = Duration::from_millis(300);
 
 /// Runs the demonstration.
@@ -59,7 +59,7 @@ pub fn main(args: &DemoArgs) -> ExitCode {
     }
 }
 
-/// What runs beside the pipelines, until it is told to stop.
+/// The sensor and display threads.
 struct DemoThreads {
     stop_board: Arc<AtomicBool>,
     published: Arc<AtomicU64>,
@@ -104,7 +104,8 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sensors publish until the time is over or the run is stopped, and stop the run; the board shows what comes of it.
+/// Starts the display and the sensors. The sensors publish until the time limit or a stop request, and then stop the
+/// run.
 fn start_beside(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<Stop>) -> DemoThreads {
     let stop_sensors = Arc::new(AtomicBool::new(false));
     let stop_board = Arc::new(AtomicBool::new(false));
@@ -126,7 +127,7 @@ fn start_beside(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<S
     let stop = stop.clone();
     let sensors = thread::spawn(move || {
         let publisher = thread::spawn(publishing);
-        // What is received, or that nobody can send any more, means the same: the run is over.
+        // A message and a closed channel both mean that the run has ended.
         match limit {
             Some(limit) => drop(ask.recv_timeout(limit)),
             None => drop(ask.recv()),

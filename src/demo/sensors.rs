@@ -1,5 +1,5 @@
-//! Sensors that publish readings: each warms up and cools down in its own time. One has a loose contact, so that there are dead
-//! letters to look at.
+//! Simulated sensors whose temperatures oscillate with different periods. One has a loose contact, so that the demo
+//! produces dead letters.
 
 use rarog_connectors::message::{Output, SendOptions};
 use rarog_connectors::mqtt::{MqttConfig, MqttSink, SinkConfig};
@@ -11,18 +11,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How many sensors there are.
 const SENSORS: u64 = 20;
-/// Readings that are due are published so often.
+/// Interval between batches of published readings.
 const BEAT: Duration = Duration::from_millis(1);
-/// The time that sensor 0 takes to warm up and cool down; the others take longer.
+/// The oscillation period of sensor 0. The others have longer periods.
 const SWING_SECONDS: f64 = 12.0;
-/// The sensor with the loose contact, when it first has no value, and how often after that.
+/// The faulty sensor, the time of its first invalid reading, and the interval between later ones.
 const LOOSE: u64 = 13;
 const FIRST_FAULT: Duration = Duration::from_millis(700);
 const BETWEEN_FAULTS: Duration = Duration::from_secs(20);
-/// How long the broker has to take what was published last.
+/// Timeout for the final flush.
 const FLUSH: Duration = Duration::from_secs(5);
 
-/// Publishes until it is told to stop; counts what it has published.
+/// Publishes readings until `stop` is set, and counts them in `published`.
 pub fn publish(
     mqtt: MqttConfig,
     topic: &str,
@@ -59,7 +59,7 @@ pub fn publish(
     Ok(())
 }
 
-/// A reading: where its sensor is on its way up or down, and a little noise.
+/// Generates a reading from the sensor's sine wave plus noise.
 fn reading(seq: u64, elapsed: Duration, has_value: bool) -> String {
     let sensor = seq % SENSORS;
     let period = SWING_SECONDS + sensor as f64;

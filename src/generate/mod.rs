@@ -1,4 +1,4 @@
-//! `rarog generate`: events out of a seed, as JSON lines on stdout or into a file.
+//! `rarog generate`: writes seeded random events as JSON lines to stdout or a file.
 
 mod pcg;
 mod sets;
@@ -12,9 +12,9 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 
-/// Lines of a set, unless told otherwise.
+/// Default number of lines.
 const DEFAULT_COUNT: u64 = 1000;
-/// Bytes gathered before they are written.
+/// Size of the output buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Writes the events.
@@ -27,7 +27,7 @@ pub fn main(args: &GenerateArgs) -> ExitCode {
     }
     match write(args) {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read it has enough.
+        // The reader closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             let file = args.output.as_ref().map_or("standard output".into(), |path| path.display().to_string());
@@ -53,7 +53,7 @@ fn write(args: &GenerateArgs) -> io::Result<()> {
 
 fn readings(args: &GenerateArgs, out: &mut impl Write) -> io::Result<()> {
     let rate = args.rate.unwrap_or(0.0);
-    // At a rate it goes on until it is stopped, unless there is a count.
+    // With a rate and no count, the output is unbounded.
     let count = args.count.or((rate <= 0.0).then_some(DEFAULT_COUNT));
     let config = GeneratorConfig {
         rate,

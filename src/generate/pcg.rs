@@ -1,7 +1,7 @@
-//! PCG64 seeded and bounded as numpy's `default_rng(seed).integers(low, high)`, so that a set made here is the set that a
-//! script in Python makes.
+//! PCG64 with the seeding and bounding of numpy's `default_rng(seed).integers(low, high)`, so that data sets match
+//! those generated in Python.
 //!
-//! Not a source of secrets. Invariant: the sequence is numpy's, on every platform and in every version.
+//! Not cryptographically secure. Invariant: the sequence matches numpy's on every platform and in every version.
 
 const MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 const POOL: usize = 4;
@@ -10,7 +10,7 @@ const POOL: usize = 4;
 pub struct Pcg64 {
     state: u128,
     increment: u128,
-    /// The upper half of the last 64 bits, which the next 32 are.
+    /// The upper half of the last 64-bit output, saved for the next 32-bit request.
     half: Option<u32>,
 }
 
@@ -103,7 +103,7 @@ fn seed_words(seed: u64) -> [u64; 4] {
 mod tests {
     use super::*;
 
-    /// `default_rng(1)`: `integers(0, 1000, 5)`, then `integers(0, 10000, 5)`, as numpy 2.4 gives them.
+    /// The expected values come from numpy 2.4: `default_rng(1)`, `integers(0, 1000, 5)`, then `integers(0, 10000, 5)`.
     #[test]
     fn numbers_are_numpys() {
         let mut pcg = Pcg64::new(1);

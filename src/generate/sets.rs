@@ -1,9 +1,9 @@
-//! The sets of the benchmarks: one flat object per line, one line per millisecond from 2026-01-01 on (orders: one order every
-//! second one, and its payment).
+//! The benchmark data sets: one flat object per line and one line per millisecond, starting at 2026-01-01. The orders
+//! set has an order every other millisecond, plus its payment.
 //!
-//! Whole columns are drawn one behind the other, so a small set is no prefix of a big one and a set depends on its number
-//! of lines. Keys that recur after exactly the span of a workload's window are moved aside ("untied"), so that programs which
-//! disagree about `<` and `<=` still agree on the rows.
+//! Columns are generated one after another, so a data set depends on its line count and a small one is not a prefix of
+//! a large one. A key that recurs after exactly a workload's window length is changed ("untied"), so that engines that
+//! disagree about `<` and `<=` still produce the same rows.
 
 use super::pcg::Pcg64;
 use clap::ValueEnum;
@@ -12,7 +12,7 @@ use std::io::{Result, Write};
 /// Event time of line 0, epoch ms: 2026-01-01T00:00:00Z.
 const START_MS: u64 = 1_767_225_600_000;
 
-/// Which set.
+/// A benchmark data set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Set {
     /// Sensor readings with a few keys, optionally unbounded; accepts --keys and --rate
@@ -44,18 +44,19 @@ enum Columns {
     Orders { entries: Vec<OrderLine>, cents: Vec<u32> },
 }
 
-/// A line of the set orders; sorts as the lines do.
+/// A line of the orders set, ordered as in the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct OrderLine {
     /// Milliseconds after the start.
     at: u64,
-    /// A payment; an order otherwise.
+    /// Whether this is a payment rather than an order.
     paid: bool,
     order: u32,
 }
 
 impl SetLines {
-    /// Draws the columns of a set; `None` for the one that has none. Of an odd number of orders and payments the last is left out.
+    /// Generates a set's columns, or returns `None` for the readings set. The line count of the orders set is rounded
+    /// down to an even number.
     pub fn draw(set: Set, count: usize, seed: Option<u64>) -> Option<SetLines> {
         let pcg = |default| Pcg64::new(seed.unwrap_or(default));
         let columns = match set {
@@ -146,8 +147,8 @@ impl SetLines {
     }
 }
 
-/// Half of the lines are orders, one every second millisecond; each is paid at an odd one, after a delay that is distributed
-/// exponentially. (numpy draws such numbers in another way, so this set has the law of its set, not its numbers.)
+/// Orders occur at even milliseconds, and each is paid at an odd one after an exponentially distributed delay. numpy
+/// samples that distribution differently, so this set matches numpy's only statistically.
 fn orders(mut pcg: Pcg64, count: usize) -> Columns {
     const MEAN_MS: f64 = 8000.0;
     const LONGEST_MS: u64 = 60_000;
@@ -165,7 +166,7 @@ fn orders(mut pcg: Pcg64, count: usize) -> Columns {
     Columns::Orders { entries, cents }
 }
 
-/// In blocks of `span` lines, a key equal to the key `span` lines before becomes the next one, twice.
+/// Increments each key that equals the key `span` lines earlier, checking twice.
 fn untied(mut keys: Vec<u32>, span: usize, bound: u32) -> Vec<u32> {
     for line in span..keys.len() {
         for _ in 0..2 {
@@ -177,7 +178,7 @@ fn untied(mut keys: Vec<u32>, span: usize, bound: u32) -> Vec<u32> {
     keys
 }
 
-/// Type and times of a line that stands `passed` milliseconds after the start.
+/// Writes the type and timestamps of a line `passed` milliseconds after the start.
 fn head(out: &mut impl Write, event: &str, passed: u64) -> Result<()> {
     let day = passed / 86_400_000;
     let ms = passed % 86_400_000;
@@ -193,7 +194,7 @@ fn head(out: &mut impl Write, event: &str, passed: u64) -> Result<()> {
     )
 }
 
-/// Month and day of a day of 2026, which a set of fewer than 31 billion lines does not leave.
+/// Converts a zero-based day of 2026 to month and day. Sets below 31 billion lines stay within that year.
 fn month_and_day(mut day: u64) -> (u32, u64) {
     const DAYS: [u64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
     for (month, days) in (1..).zip(DAYS) {
@@ -217,7 +218,7 @@ mod tests {
         String::from_utf8(out).expect("text")
     }
 
-    /// Rows that the benchmark's workloads have over a million lines, as numpy's sets give them.
+    /// Checks the benchmark workloads' row counts for a million lines against numpy's data sets.
     #[test]
     fn sets_of_a_million_lines_are_numpys() {
         let Some(SetLines { columns: Columns::Sensors { hundredths, .. }, .. }) =
@@ -250,7 +251,7 @@ mod tests {
         assert_eq!(sessions, 138_399);
     }
 
-    /// Of exponential delays with a mean of 8 s the share 1 - e^-1.25 is below 10 s.
+    /// With a mean of 8 s, a fraction 1 - e^-1.25 of the delays is below 10 s.
     #[test]
     fn orders_are_paid_by_their_law() {
         let Some(SetLines { columns: Columns::Orders { entries, cents }, .. }) =

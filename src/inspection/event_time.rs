@@ -1,7 +1,7 @@
-//! How far event time has come in a live pipeline, and which input holds it.
+//! Computes a live pipeline's watermarks and the inputs that hold them back.
 //!
-//! Pure: what the sources have said is an argument. Invariant: the same rule as that of the operators (`rarog_dataflow::clock`), as
-//! of the records that were taken in last.
+//! This module is pure: the sources' clocks are arguments. Invariant: it applies the same rule as the operators
+//! (`rarog_dataflow::clock`), as of the most recently ingested records.
 
 use rarog_control::worker::StreamClock;
 use rarog_dataflow::batch::IdleClock;
@@ -11,14 +11,14 @@ use rarog_runtime::intake::clocks::ClockStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Of each stream with an operator that waits for event time; `now` is the time of day, ns.
+/// Returns the clock of each stream that waits for event time. `now` is the wall-clock time in nanoseconds.
 pub fn of_streams(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamClock> {
     let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
     let streams: BTreeSet<u32> = waiting.map(|node| node.stream).collect();
     streams.into_iter().map(|stream| of_stream(plan, stream, sources, now)).collect()
 }
 
-/// How far the one of these streams is behind that is most behind.
+/// Returns the maximum watermark lag over those streams.
 pub fn lag_ms(plan: &Plan, sources: &[ClockStatus], now: i64) -> Option<i64> {
     let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
     let slowest =
@@ -42,7 +42,7 @@ fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> Str
     }
 }
 
-/// Where it is, and by which source; no source holds it while all are silent.
+/// Returns the watermark and the source that holds it back. There is no such source while all are idle.
 fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Option<i64>, Option<usize>) {
     let reads = |term: &ClockTerm, source: usize| {
         let named = plan.sources_of(term.input, sources.len());
@@ -70,7 +70,7 @@ fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Opti
     (runs_on.min(), None)
 }
 
-/// `Reading from plant (sensors/#)`.
+/// Formats a source as `Reading from plant (sensors/#)`.
 fn named(plan: &Plan, source: &ClockStatus) -> String {
     let Some(subscription) = source.subscription.map(|of| &plan.subscriptions[of as usize]) else {
         return "injected events".into();
@@ -97,7 +97,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    /// A join of what two connectors bring.
+    /// A plan that joins two connectors' events.
     fn plan() -> Plan {
         let text = "connector a = generator(rate: 1)\nconnector b = generator(rate: 1)\n\
                     event A:\n    k: int\nevent B:\n    k: int\n\

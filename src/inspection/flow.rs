@@ -1,4 +1,4 @@
-//! What a pipeline that runs does: its counters, the rows of its tables, and records as they pass.
+//! Reads a running pipeline's counters, table rows and live records.
 
 use super::{event_time, probe, recording};
 use rarog_control::api::types::PartitionLag;
@@ -14,14 +14,14 @@ use rarog_runtime::pipeline::status::EndpointStatus;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// What the clock of flows counts from.
+/// The origin of the monotonic sample times.
 static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 fn unix_ns() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Of all its operators, which are read with `counts`.
+/// Returns a pipeline's statistics, reading the operator counters with `counts`.
 pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> PipelineFlow {
     let pauses = live.checkpoint_pauses();
     let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -72,7 +72,7 @@ fn partitions(end: &EndpointStatus) -> impl Iterator<Item = PartitionLag> {
     })
 }
 
-/// The sums that go to coordinators, of a placement with this epoch. No state is weighed for them.
+/// Returns the totals reported to coordinators for the placement with this epoch. Does not measure the state size.
 pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
     let operators = live.gauges().counts();
     let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -87,7 +87,7 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
     }
 }
 
-/// Rows of one of its tables; `None`: it has no such table so far.
+/// Queries a table. Returns `None` if the table does not exist yet.
 pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRows, String>> {
     let (node, ..) = live.plan().tables().find(|(_, name, _)| **name == request.table)?;
     let is_loading = live.intake().is_loading();
@@ -95,7 +95,7 @@ pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRow
     Some(found.map(|QueryResult { rows, total }| FoundRows { rows, total, is_loading }))
 }
 
-/// Begins to show records as they pass.
+/// Starts a tap or a recording.
 pub fn look(live: &LivePipeline, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
     if glance.raw || glance.recording.is_some() {
         return Ok(recording::record(live, glance));

@@ -1,7 +1,8 @@
-//! Injects events that come by no connector, and sends dead letters again. Answers with the outputs that they cause.
+//! Injects events and replays dead letters, and returns the outputs that they cause.
 //!
-//! Consecutive events of one source form a chunk, and the [`super::tap::Tap`] tells what each chunk has caused.
-//! Invariant: the answer comes when all direct outputs were handed to the sinks. Later results of windows are not in it.
+//! Consecutive events from one source form a chunk, and the [`super::tap::Tap`] reports each chunk's outputs.
+//! Invariant: the response is sent once all direct outputs have been passed to the sinks. It does not include later
+//! window results.
 
 use super::tap::{Caused, Tap};
 use parking_lot::Mutex;
@@ -15,12 +16,12 @@ use serde_json::Value;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The answer, once it is there.
+/// Receives the outputs of an injection.
 pub type CausedAnswer = oneshot::Receiver<Caused>;
 
-/// Collects what the chunks of one call have caused.
+/// Collects the outputs of one request's chunks.
 struct CausedRecords {
-    /// By chunk of the call.
+    /// The results by chunk, and the number of chunks still pending.
     caused: Mutex<(Vec<Caused>, usize)>,
     answer: Mutex<Option<oneshot::Sender<Caused>>>,
 }
@@ -39,13 +40,13 @@ impl CausedRecords {
             all.dead += dead;
         }
         if let Some(answer) = self.answer.lock().take() {
-            // Whoever asked may have gone.
+            // The requester may have dropped the receiver.
             _ = answer.send(all);
         }
     }
 }
 
-/// Lets events into a pipeline.
+/// Injects events into a pipeline.
 pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecord>) -> Result<CausedAnswer, Refused> {
     let again = |InjectedRecord { event_type, mut fields }: InjectedRecord| {
         let source = source_of(pipeline, &event_type);
@@ -55,8 +56,8 @@ pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecor
     let_in(&pipeline.intake(), tap, events.into_iter().map(again).collect(), false)
 }
 
-/// Sends records that could not be used the way that they came. A connector that the program does not have any more is no way: such
-/// a record comes in as an event.
+/// Replays dead letters through their original source. If the program no longer has that connector, the record is
+/// injected as an event.
 pub fn send_again(
     pipeline: &LivePipeline,
     tap: &Arc<Tap>,
@@ -77,7 +78,7 @@ pub fn send_again(
     let_in(&pipeline.intake(), tap, letters.into_iter().map(again).collect(), is_routed)
 }
 
-/// How many dead letters those that were sent again have become, when all is through.
+/// Waits for a replay and returns the number of new dead letters.
 pub fn dead_again(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
     Box::pin(async move {
         let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
@@ -133,7 +134,7 @@ fn body(
     }
 }
 
-/// The source whose clock events of a type move.
+/// Returns the source whose clock is advanced by events of this type.
 fn source_of(pipeline: &LivePipeline, event_type: &str) -> u32 {
     let plan = pipeline.plan();
     let input = plan.inputs.iter().find(|input| &*input.event == event_type);

@@ -1,24 +1,24 @@
-//! The last few results of a stream, kept for whoever comes to look later.
+//! Retains the latest results of a stream for inspection.
 //!
-//! They are kept as text: rows would hold on to the whole chunk that they came from. Invariant: a chunk costs at most [`KEPT`]
-//! encodings, however many results it has.
+//! They are stored as text, because rows would keep their whole chunk alive. Invariant: at most [`KEPT`] results are
+//! encoded per chunk.
 
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::OutputRows;
 use rarog_dataflow::trace::RowId;
 use std::collections::VecDeque;
 
-/// Results that are kept.
+/// Number of results retained.
 const KEPT: usize = 10;
 
-/// Bytes that are kept of each.
+/// Maximum bytes retained per result.
 const LINE_BYTES: usize = 4096;
 
 #[derive(Default)]
 pub struct RecentLines(VecDeque<(RowId, Vec<u8>)>);
 
 impl RecentLines {
-    /// These are the newest.
+    /// Appends a chunk's results, evicting the oldest.
     pub fn take(&mut self, encoder: &ResultEncoder, chunk: u64, OutputRows { node, rows }: &OutputRows) {
         for row in rows.len().saturating_sub(KEPT)..rows.len() {
             let oldest = (self.0.len() == KEPT).then(|| self.0.pop_front()).flatten();
@@ -32,7 +32,7 @@ impl RecentLines {
         }
     }
 
-    /// The newest last.
+    /// Returns the results, oldest first.
     pub fn lines(&self) -> Vec<String> {
         self.0.iter().map(|(_, line)| String::from_utf8_lossy(line).trim_end().into()).collect()
     }

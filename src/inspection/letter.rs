@@ -1,4 +1,4 @@
-//! A dead letter as it is kept for those who look at it, on a worker's disk or in the memory of a run.
+//! Builds the dead letters that are stored on a worker's disk or in a run's memory.
 
 use rarog_control::worker::letters::{Letter, ReasonCount};
 use rarog_dataflow::decode::MESSAGE_BYTES;
@@ -8,7 +8,7 @@ use rarog_runtime::dead_letters::{RecordOrigin, hex};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Of a record, without id and time.
+/// Converts a dead record, without assigning an id or a timestamp.
 pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
     let raw = &record.raw[..record.raw.len().min(MESSAGE_BYTES)];
     let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
@@ -27,21 +27,21 @@ pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
     }
 }
 
-/// A letter, counted.
+/// Returns the per-reason count for a single dead letter.
 pub fn sum(letter: &Letter) -> ReasonCount {
     let first = letter.timestamp.clone();
     let last = letter.timestamp.clone();
     ReasonCount { reason: letter.reason.clone(), count: 1, first, last }
 }
 
-/// The same with the time of day, and an id behind that of the letter before it.
+/// Assigns the current time and an id greater than `last_id`.
 pub fn numbered(letter: Letter, last_id: u64) -> Letter {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let id = u64::try_from(now.as_micros()).unwrap_or(u64::MAX).max(last_id + 1);
     Letter { id, timestamp: moment(id), ..letter }
 }
 
-/// The time that an id is, RFC 3339.
+/// Formats an id, which is Unix time in microseconds, as RFC 3339.
 fn moment(micros: u64) -> String {
     let mut text = String::new();
     write_time(&mut text, i64::try_from(micros).unwrap_or(i64::MAX).saturating_mul(1000));

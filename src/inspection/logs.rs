@@ -1,7 +1,7 @@
-//! What pipelines put out, for those who want to watch.
+//! Broadcasts pipeline outputs to subscribers.
 //!
-//! Nobody is waited for: a reader that does not keep up misses entries and is told how many. Invariant: without readers an
-//! entry is not even made.
+//! Subscribers exert no backpressure: a slow one misses entries and is notified of how many. Invariant: entries are not
+//! encoded while there are no subscribers.
 
 use parking_lot::Mutex;
 use rarog_control::model::ids::PipelineKey;
@@ -11,52 +11,52 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-/// Entries that a reader may be behind.
+/// Maximum number of entries by which a subscriber may lag.
 const BEHIND_LIMIT: usize = 256;
 
-/// Where the entries of one pipeline go. The room for them is made for its first reader.
+/// One pipeline's broadcast channel, allocated on the first subscription.
 #[derive(Clone, Debug, Default)]
 pub struct LogSender(Arc<OnceLock<broadcast::Sender<Arc<str>>>>);
 
 impl LogSender {
-    /// Does anybody read them?
+    /// Returns whether there are subscribers.
     pub fn is_watched(&self) -> bool {
         self.0.get().is_some_and(|sender| sender.receiver_count() > 0)
     }
 
-    /// Shows an entry, a line of JSON Lines, to those who read; the last of them may have gone.
+    /// Broadcasts a JSON line. It is dropped if the last subscriber has left.
     pub fn send(&self, entry: &str) {
         _ = self.0.get().map(|sender| sender.send(entry.into()));
     }
 
-    /// Entries from now on.
+    /// Subscribes to future entries.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<str>> {
         self.0.get_or_init(|| broadcast::channel(BEHIND_LIMIT).0).subscribe()
     }
 }
 
-/// By pipeline, where its entries go.
+/// The output channels of all pipelines.
 #[derive(Default)]
 pub struct Logs(Mutex<BTreeMap<PipelineKey, LogSender>>);
 
 impl Logs {
-    /// Where the entries of a pipeline go.
+    /// Returns a pipeline's channel, creating it if needed.
     pub fn sender(&self, pipeline: &PipelineKey) -> LogSender {
         self.0.lock().entry(pipeline.clone()).or_default().clone()
     }
 
-    /// Entries from now on.
+    /// Subscribes to a pipeline's future entries.
     pub fn subscribe(&self, pipeline: &PipelineKey) -> broadcast::Receiver<Arc<str>> {
         self.sender(pipeline).subscribe()
     }
 
-    /// The pipeline is gone.
+    /// Removes a stopped pipeline's channel.
     pub fn forget(&self, pipeline: &PipelineKey) {
         self.0.lock().remove(pipeline);
     }
 }
 
-/// Entries as the REST interface takes them.
+/// Adapts a subscription for the REST API.
 pub fn watch(entries: broadcast::Receiver<Arc<str>>) -> Box<dyn OutputWatch> {
     Box::new(LogSubscriber(entries))
 }

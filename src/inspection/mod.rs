@@ -1,6 +1,6 @@
-//! Looks into a pipeline that runs in this process, and puts events into it: for workers and `rarog run --ui` alike.
+//! Inspection and event injection for pipelines in this process, shared by workers and `rarog run --ui`.
 //!
-//! Invariant: the pipeline never waits for whoever looks.
+//! Invariant: an observer never blocks the pipeline.
 
 pub mod event_time;
 pub mod flow;

@@ -1,11 +1,11 @@
-//! Shows records of a running pipeline as they pass, to one reader.
+//! Taps a running pipeline's records for one reader.
 //!
 //! ```text
 //!  operators ── batches that share their columns ──> a short queue ──> condition, sample, JSON ──> reader
 //! ```
-//! Invariant: the pipeline never waits; what finds no room in the queue is counted, and the reader is told. Conditions and JSON
-//! are made on the reader's side, record by record as it asks for them, and only so many a second: they cost the machine what
-//! the pipeline needs.
+//! Invariant: the pipeline never blocks. Records that do not fit in the queue are counted and reported to the reader.
+//! Filtering and JSON encoding happen lazily on the reader's side and are rate-limited, because they compete with the
+//! pipeline for CPU.
 
 use rarog_control::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch, RecordFilter};
@@ -24,20 +24,20 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::sleep;
 
-/// Batches that a reader may be behind.
+/// Maximum number of batches by which a reader may lag.
 const BEHIND_LIMIT: usize = 64;
-/// How long a reader that has seen everything waits before it asks for more: waking it for each batch would cost more
-/// than looking at the batch.
+/// How long a reader sleeps when the queue is empty. Waking it for each batch would cost more than processing the
+/// batch.
 const LULL: Duration = Duration::from_millis(5);
-/// Up to this rate of records per second a reader is shown everything.
+/// Up to this many records per second, none are skipped.
 const SHOWN_PER_SECOND: f64 = 5_000.0;
-/// Above that rate it is shown this many records, then none for [`PAUSE`], and so on.
+/// Above that rate, bursts of this many records alternate with a [`PAUSE`].
 const SHOWN_AT_ONCE: f64 = 100.0;
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a reader is told at most what it has missed.
+/// Minimum interval between reports of missed records.
 const TELL: Duration = Duration::from_secs(1);
 
-/// The end in the pipeline.
+/// The pipeline's side of a tap.
 #[derive(Debug)]
 struct Probe {
     nodes: Vec<NodeId>,
@@ -45,12 +45,13 @@ struct Probe {
     unseen: Arc<SkippedRecords>,
 }
 
-/// What both ends know of the records that go by without being looked at.
+/// Skipped-record state shared by the probe and the reader.
 #[derive(Debug, Default)]
 struct SkippedRecords {
-    /// How many did, since the reader was told last.
+    /// The number skipped since the last report.
     count: AtomicU64,
-    /// Does the reader want none now? Batches that wait for it take memory that the pipeline would use again at once.
+    /// Whether the reader is paused. Nothing is queued then, because queued batches pin memory that the pipeline could
+    /// reuse.
     is_pausing: AtomicBool,
 }
 
@@ -87,21 +88,21 @@ impl RecordObserver for Probe {
     }
 }
 
-/// The reader's end.
+/// The reader's side of a tap.
 struct LookReader {
     batches: Receiver<(NodeId, Rows)>,
     unseen: Arc<SkippedRecords>,
     told: Option<Instant>,
     shown: BTreeMap<NodeId, NodeDisplay>,
-    /// One of so many is shown.
+    /// One in this many records is shown.
     sample: u64,
     passed: u64,
-    /// Of the batch at hand, the rows that are still to be shown.
+    /// The current batch and its remaining selected rows.
     at_hand: Option<(NodeId, Rows, VecDeque<u32>)>,
     allowance: ReaderQuota,
 }
 
-/// How many records a reader may be shown now.
+/// A token bucket that limits the reader's record rate.
 struct ReaderQuota {
     per_second: f64,
     left: f64,
@@ -109,18 +110,18 @@ struct ReaderQuota {
 }
 
 impl ReaderQuota {
-    /// For a reader who may want fewer than anybody gets.
+    /// Creates a quota with the requested rate, capped at the global maximum.
     fn new(wanted: Option<u32>) -> ReaderQuota {
         let per_second = wanted.map_or(SHOWN_PER_SECOND, |wanted| f64::from(wanted).clamp(1.0, SHOWN_PER_SECOND));
         ReaderQuota { per_second, left: per_second, at: Instant::now() }
     }
 
-    /// A pause is over.
+    /// Refills the bucket after a pause.
     fn renew(&mut self) {
         (self.left, self.at) = (SHOWN_AT_ONCE.min(self.per_second * PAUSE.as_secs_f64() + self.left), Instant::now());
     }
 
-    /// May it be shown one more?
+    /// Takes one token, and returns whether one was available.
     fn take(&mut self) -> bool {
         let passed = self.at.elapsed();
         self.at += passed;
@@ -131,13 +132,13 @@ impl ReaderQuota {
     }
 }
 
-/// How the records of one node are shown.
+/// The encoder and filter for one node's records.
 struct NodeDisplay {
     encoder: ResultEncoder,
     conditions: Vec<RecordCondition>,
 }
 
-/// Begins to look at what comes in, or at one stream or operator; says what is wrong with a request.
+/// Starts tapping the input, a stream or an operator. Returns an error message for an invalid request.
 pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
     let nodes = match glance.operator {
         Some(operator) if operator as usize >= plan.nodes.len() => {
@@ -158,7 +159,7 @@ pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<d
     Ok(Box::new(LookReader::new(batches, unseen, shown, glance)))
 }
 
-/// The nodes whose records are meant: all inputs, or those of a stream or an event type.
+/// Returns the node of the named stream or event type, or all input nodes if there is no name.
 fn nodes(plan: &Plan, name: Option<&str>) -> Result<Vec<NodeId>, String> {
     let inputs = (0..).zip(&plan.nodes).filter_map(|(id, node)| match node.op {
         Op::Input(input) => Some((&*plan.inputs[input as usize].event, id)),
@@ -176,14 +177,14 @@ fn nodes(plan: &Plan, name: Option<&str>) -> Result<Vec<NodeId>, String> {
     }
 }
 
-/// A condition on the columns of other rows than those that it was compiled for.
+/// A compiled condition, with its columns mapped to the tapped rows' layout.
 struct RecordCondition {
     kernel: Kernel,
-    /// For each column that it reads, where that is.
+    /// The index in the tapped rows of each column that the condition reads.
     columns: Vec<usize>,
 }
 
-/// What an expression of the language asks of records with this layout.
+/// Compiles a VPL filter expression for records with this layout.
 fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, String> {
     let compiled = compile(&format!("stream Shown = Passing\n    .where({text}\n)\n"), &CompileOptions::default());
     let wrong = || {
@@ -243,7 +244,7 @@ impl LookReader {
         LookReader { batches, unseen, told: None, shown, sample, passed: 0, at_hand: None, allowance }
     }
 
-    /// What was missed, if it is time to say so.
+    /// Returns the number of missed records, if a report is due.
     fn told(&mut self) -> Option<LogItem> {
         if self.told.is_some_and(|told| told.elapsed() < TELL) {
             return None;
@@ -255,7 +256,7 @@ impl LookReader {
         })
     }
 
-    /// The next record of the batch at hand.
+    /// Encodes the next record of the current batch.
     fn shown(&mut self) -> Option<LogItem> {
         let (node, rows, left) = self.at_hand.as_mut()?;
         let row = left.pop_front()?;
@@ -264,7 +265,7 @@ impl LookReader {
         Some(LogItem::Line(String::from_utf8_lossy(&line).trim_end().into()))
     }
 
-    /// Lets records go by for a while: the next that are shown are new.
+    /// Skips records for a while, so that the next ones shown are fresh.
     async fn pause(&mut self) {
         self.unseen.is_pausing.store(true, Ordering::Relaxed);
         self.unseen.add(self.at_hand.take().map_or(0, |(_, _, left)| left.len()));

@@ -1,7 +1,7 @@
-//! Passes the outputs of a pipeline to users who watch it, and to callers who have injected events and wait for the
-//! outputs that these cause. Keeps the last few of each stream.
+//! Delivers a pipeline's outputs to subscribers and to callers waiting on injected events, and retains the latest
+//! results of each stream.
 //!
-//! Invariants: it never blocks, and it encodes only those few while nobody watches or waits.
+//! Invariants: it never blocks, and without subscribers or waiters it encodes only the retained results.
 
 use super::latest_results::RecentLines;
 use super::logs::LogSender;
@@ -18,23 +18,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 pub struct Tap {
-    /// By node; the nodes whose rows are outputs of the pipeline.
+    /// Indexed by node. Only output nodes have an encoder.
     encoders: Vec<Option<ResultEncoder>>,
     log: LogSender,
     /// The id of the pipeline's retention, if it has one.
     retention: OnceLock<u64>,
-    /// By the same nodes, with the names of their streams.
+    /// The stream name and latest results of each output node.
     latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
-    /// By chunk, who waits for what it causes, and how many dead letters it has caused so far.
+    /// The callback and dead-letter count of each awaited chunk.
     expected: Mutex<BTreeMap<u64, (CausedHook, u64)>>,
 }
 
-/// What a chunk, or several, have caused.
+/// The outputs and dead letters caused by one or more chunks.
 #[derive(Debug, Default)]
 pub struct Caused {
-    /// What was put out.
     pub outputs: Vec<InjectedRecord>,
-    /// Dead letters.
+    /// The number of dead letters.
     pub dead: u64,
 }
 
@@ -42,7 +41,7 @@ pub struct Caused {
 pub type CausedHook = Box<dyn FnOnce(Caused) + Send>;
 
 impl Tap {
-    /// Shows outputs of this plan.
+    /// Creates a tap for a plan's outputs.
     pub fn new(plan: &Plan, log: LogSender) -> Tap {
         let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.gives_results());
         let latest =
@@ -65,7 +64,7 @@ impl Tap {
         pipeline.observe(self.clone());
     }
 
-    /// What was put out last.
+    /// Returns the latest results of each stream.
     pub fn latest(&self) -> LatestResults {
         let latest = self.latest.lock();
         let streams = latest.values().map(|(stream, lines)| StreamResults {
@@ -90,17 +89,17 @@ impl Tap {
         self.expected.lock()
     }
 
-    /// Somebody waits for what a chunk will cause.
+    /// Registers a callback for a chunk's outputs.
     pub fn expect(&self, chunk: u64, waiting: CausedHook) {
         self.expected().insert(chunk, (waiting, 0));
     }
 
-    /// Nothing more will be caused: nobody waits any longer.
+    /// Drops all pending callbacks, since no more chunks will complete.
     pub fn close(&self) {
         self.expected().clear();
     }
 
-    /// Shows rows to those who watch.
+    /// Broadcasts rows to subscribers.
     fn log(&self, OutputRows { node, rows }: &OutputRows) {
         let Some(encoder) = &self.encoders[*node as usize] else { return };
         let mut line = Vec::new();
@@ -111,7 +110,7 @@ impl Tap {
         }
     }
 
-    /// Rows for those who have caused them.
+    /// Converts rows to records for an injection's response.
     fn caused(&self, OutputRows { node, rows }: &OutputRows) -> Vec<InjectedRecord> {
         let Some(encoder) = &self.encoders[*node as usize] else { return Vec::new() };
         let record = |row| {

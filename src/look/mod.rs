@@ -1,7 +1,7 @@
-//! `rarog look`: shows what comes, before there is a program, and writes the declarations that fit it.
+//! `rarog look`: shows incoming messages and infers VPL declarations for them.
 //!
 //! ```text
-//! broker, file, posts ─► source ─► records ─► seen: by topic and type ─► view, while it comes
+//! broker, file, posts ─► source ─► records ─► seen: by topic and type ─► view: live display
 //!                                                      └──────► program: VPL, at the end
 //! ```
 
@@ -29,10 +29,10 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 use view::LiveView;
 
-/// Between two looks at what has come.
+/// Interval between display updates.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Looks until it is told to end, and writes what it has learned.
+/// Reads messages until stopped, then prints the inferred declarations.
 pub fn main(args: &LookArgs) -> Result<(), Failure> {
     let (wake, wakes) = sync_channel(1);
     let stop = Arc::new(Stop::default());
@@ -60,7 +60,7 @@ pub fn main(args: &LookArgs) -> Result<(), Failure> {
             break failure;
         }
         if came == Ok(false) {
-            // Whatever wakes it, the loop finds out what it was.
+            // The next iteration determines the cause of the wakeup.
             _ = wakes.recv_timeout(left);
         }
     };

@@ -1,4 +1,4 @@
-//! How times are written that are not in RFC 3339: without a zone, or as people write them.
+//! Infers the format and time zone of timestamps that are not RFC 3339.
 
 use rarog_lang::eval::text::to_text;
 use rarog_lang::eval::written_time::{TimeNotation, TimeReader};
@@ -7,8 +7,8 @@ use rarog_lang::value::Value;
 use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Formats that differ in every time: `None` is RFC 3339 without a zone. Days and months are in one order alone where the other one
-/// does not fit.
+/// The candidate formats, where `None` is RFC 3339 without a zone. The order of day and month is inferred only if the
+/// other order fails to parse.
 const FORMATS: [Option<&str>; 10] = [
     None,
     Some("%d.%m.%Y %H:%M:%S"),
@@ -22,18 +22,18 @@ const FORMATS: [Option<&str>; 10] = [
     Some("%m/%d/%Y %H:%M"),
 ];
 
-/// How far a time may be from its arrival and still be taken for the present, in seconds.
+/// How far a timestamp may differ from its arrival time and still count as current.
 const TOLERANCE_S: i64 = 180;
 /// UTC offsets range from -12:00 to +14:00.
 const OFFSETS_S: RangeInclusive<i64> = -12 * 3600 - TOLERANCE_S..=14 * 3600 + TOLERANCE_S;
 const NS_PER_S: i64 = 1_000_000_000;
 
-/// What the texts of a field say about how they are written.
+/// The formats that match a field's values so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FittingFormats {
-    /// The formats that all of them fit, as bits.
+    /// A bit set of the formats that match all values.
     formats: u16,
-    /// By format: how far the freshest of them, read as UTC, was ahead of its arrival, in seconds.
+    /// For each format, the maximum lead of a value (parsed as UTC) over its arrival time, in seconds.
     leads: [Option<i64>; FORMATS.len()],
 }
 
@@ -53,7 +53,7 @@ fn epoch_seconds(time: SystemTime) -> i64 {
 }
 
 impl FittingFormats {
-    /// Leaves the formats that a text fits.
+    /// Eliminates the formats that do not match `text`.
     pub fn see(&mut self, text: &str, arrival: SystemTime) {
         for (bit, format) in FORMATS.iter().enumerate() {
             let fits = self.formats & 1 << bit != 0 && text.parse::<f64>().is_err();
@@ -64,7 +64,7 @@ impl FittingFormats {
         }
     }
 
-    /// Leaves those that are left in both.
+    /// Keeps the formats that match in both sets.
     pub fn join(&mut self, other: FittingFormats) {
         self.formats &= other.formats;
         for (lead, other) in self.leads.iter_mut().zip(other.leads) {
@@ -72,8 +72,8 @@ impl FittingFormats {
         }
     }
 
-    /// What `.from` has to say of the texts, if they can be times in one way alone. The times of live records are those
-    /// of their arrival.
+    /// Returns the `.from` parameters if exactly one format matches. Live records are assumed to be stamped with their
+    /// arrival time.
     pub fn parameters(self, is_live: bool) -> Option<String> {
         let bit = self.formats.checked_ilog2().filter(|_| self.formats.count_ones() == 1)? as usize;
         let format = FORMATS[bit].map(|format| format!("time_format: \"{format}\", ")).unwrap_or_default();
@@ -86,7 +86,7 @@ impl FittingFormats {
     }
 }
 
-/// Returns the UTC offset that times with this lead have, if it cannot be that of this machine.
+/// Returns the UTC offset implied by `lead`, if it contradicts the local offset.
 fn other_offset(lead: i64, own: i64, is_live: bool) -> Option<i64> {
     let nearest = (lead + 450).div_euclid(900) * 900;
     let is_future = lead > own + TOLERANCE_S;
@@ -107,7 +107,7 @@ fn own_offset(zone: &str) -> Option<i64> {
     Some(now - read(text.trim_end_matches('Z'), None, zone)?)
 }
 
-/// The time zone of this machine, if it has a name.
+/// Returns the name of the local time zone, or UTC if it has none.
 fn own_zone() -> String {
     let linked = || {
         let zone = std::fs::read_link("/etc/localtime").ok()?;
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn zone_does_not_contradict_the_data() {
         const HOUR: i64 = 3600;
-        // The lead of the times over UTC, the offset of this machine, whether they are live, and the proposed offset.
+        // The timestamps' lead over UTC, the local offset, whether they are live, and the expected offset.
         for (lead, own, is_live, expected) in [
             (2 * HOUR - 5, 0, true, Some(2 * HOUR)),
             (2 * HOUR - 5, 2 * HOUR, true, None),

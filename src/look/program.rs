@@ -1,6 +1,7 @@
-//! What came, as VPL: the connector, an event for each kind of record, and the `.from` by which they come.
+//! Generates VPL for the observed records: the connector, and an event and a `.from` for each kind of record.
 //!
-//! Invariant: names, topics and values of others stand in texts and comments alone, and end neither.
+//! Invariant: untrusted names, topics and values appear only in string literals and comments, and cannot break out of
+//! them.
 
 use super::printable::printable;
 use super::shape::SeenValues;
@@ -13,35 +14,35 @@ use rarog_runtime::reporter::is_unseen;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Fields that a first program shows of an event.
+/// Maximum fields per event in the generated `.emit`.
 const SHOWN_FIELDS: usize = 8;
-/// The format whose records have the same fields at all topics.
+/// The format whose records have the same fields on all topics.
 pub const SPARKPLUG: &str = "sparkplug";
 const SPARKPLUG_FIELDS: &str = "group, node, device, kind, name";
-/// Words that are no names.
+/// Keywords that cannot be identifiers.
 const RESERVED: [&str; 11] = ["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];
-/// Parameters that no program says aloud.
+/// Credential parameters, which are omitted from the generated program.
 const SECRETS: [&str; 5] = ["username", "password", "sasl_username", "sasl_password", "token"];
 
-/// What a program is written of.
+/// The observations from which a program is generated.
 pub struct FoundEvents<'f> {
-    /// The connector by which they came.
+    /// The connector that was read.
     pub connector: &'f Connector,
-    /// The topic to subscribe for each, if the connector has topics, and what came.
+    /// The kinds of records found, each with its topic if the connector has topics.
     pub events: Vec<FoundEvent>,
 }
 
 /// A kind of record.
 pub struct FoundEvent {
-    /// The event type that the records say themselves.
+    /// The event type given in the records, if any.
     pub named: Option<String>,
-    /// Where they came and what they are.
+    /// The records' topic and shape.
     pub records: TopicRecords,
     /// The connector has topics.
     pub has_topic: bool,
 }
 
-/// Writes the program: declarations, and for a `whole` one also what it puts out.
+/// Generates the declarations and, if `whole` is set, the output streams.
 pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
     let mut names = Vec::new();
     let mut text = connector(found.connector);
@@ -83,7 +84,7 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
     text
 }
 
-/// A topic whose levels have names where they differ.
+/// A topic template with named placeholders for the levels that vary.
 struct NamedTopic {
     levels: Vec<Result<String, String>>,
     separator: &'static str,
@@ -103,22 +104,23 @@ impl NamedTopic {
     }
 }
 
-/// A value that a first program puts out.
+/// A value that the generated program emits.
 struct ShownItem {
     name: String,
-    /// How the program reads it.
+    /// The VPL expression for the value.
     value: String,
-    /// A number that is no time.
+    /// Whether it is a number other than a timestamp.
     is_measured: bool,
 }
 
 impl FoundEvent {
-    /// The topic. A level is called after the one before it if that says what there are several of: `rooms/{room}`.
+    /// Returns the topic template. A placeholder is named after the preceding level if that is a plural:
+    /// `rooms/{room}`.
     fn topic(&self) -> NamedTopic {
         let mut names = Vec::new();
         let mut levels: Vec<Result<String, String>> = Vec::new();
         for level in &self.records.levels {
-            // Braces in a topic would be taken for a name.
+            // Literal braces would be parsed as a placeholder.
             let Some(level) = level.as_ref().filter(|level| !level.contains(['{', '}'])) else {
                 let before = levels.last().and_then(|before| before.as_ref().ok());
                 let one = before.and_then(|many| many.strip_suffix('s')).map(str::to_lowercase);
@@ -132,7 +134,7 @@ impl FoundEvent {
         NamedTopic { levels, separator: self.records.syntax.marks().0 }
     }
 
-    /// A name for the event: the one that it says, else the last word of its topic.
+    /// Returns the event's name: the type in its records, or else the last word of its topic.
     fn name(&self) -> String {
         if let Some(name) = &self.named {
             return name.clone();
@@ -206,14 +208,14 @@ impl FoundEvent {
         text
     }
 
-    /// The fields of its records, but for the one that says its type, and those whose names nobody can declare.
+    /// Returns the fields to declare, excluding the type field and names that cannot be declared.
     fn fields(&self) -> impl Iterator<Item = (&str, &SeenValues)> {
         let is_type = |name: &str| self.named.is_some() && ["event_type", "type"].contains(&name);
         let is_declared = move |name: &str| !is_type(name) && !name.is_empty() && !name.ends_with(' ');
         self.records.shape.fields().filter(move |(name, _)| is_declared(name))
     }
 
-    /// The field that tells the time in a way that the program has to name, and how it does.
+    /// Returns the timestamp field that needs an explicit format or zone, with its `.from` parameters.
     fn written_time(&self) -> Option<(&str, String)> {
         let has_other = self.records.is_plain()
             || self.is_sparkplug()
@@ -223,7 +225,7 @@ impl FoundEvent {
             .filter(|_| !has_other)
     }
 
-    /// The simple values of its records, also those inside of objects.
+    /// Returns the records' scalar values, including those in nested objects.
     fn items(&self, event: &str) -> Vec<ShownItem> {
         let item = |name: &str| ShownItem { name: name.into(), value: name.into(), is_measured: false };
         if self.is_sparkplug() {
@@ -263,7 +265,7 @@ impl FoundEvent {
         if shown.is_empty() { "    .emit(came: true)\n".into() } else { format!("    .emit({})\n", shown.join(", ")) }
     }
 
-    /// A summary per minute of the first number, if there is one.
+    /// Generates a per-minute summary of the first numeric field, if there is one.
     fn means(&self, event: &str, topic: &NamedTopic, names: &mut Vec<String>) -> String {
         let Some(ShownItem { name, value, .. }) = self.items(event).into_iter().find(|item| item.is_measured) else {
             return String::new();
@@ -281,7 +283,7 @@ impl FoundEvent {
     }
 }
 
-/// The declaration of the connector, without who reads there, unless the password is only the name of a variable.
+/// Generates the connector declaration. Credentials are omitted unless the password is a variable reference.
 fn connector(connector: &Connector) -> String {
     let is_named = |(name, value): &(Arc<str>, Value)| match value {
         Value::Str(text) => (name.ends_with("password") || &**name == "token") && is_variable(text),
@@ -297,14 +299,14 @@ fn connector(connector: &Connector) -> String {
     format!("connector {} = {}({})\n", connector.name, connector.kind, parameters.join(", "))
 }
 
-/// Can a program write this as a name?
+/// Returns whether `text` is a valid VPL identifier.
 pub fn is_name(text: &str) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let begins = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     begins && text.chars().all(is_word) && !RESERVED.contains(&text)
 }
 
-/// A name made of another text: `temp_c` of `Temp. (°C)`.
+/// Converts text to an identifier: `Temp. (°C)` becomes `temp_c`.
 fn word(text: &str) -> String {
     if is_name(text) {
         return text.into();
@@ -313,7 +315,7 @@ fn word(text: &str) -> String {
     words.collect::<Vec<_>>().join("_").to_lowercase()
 }
 
-/// A text of the language.
+/// Formats a VPL string literal.
 fn quoted(text: &str) -> String {
     let letter = |c: char| match c {
         '"' | '\\' => format!("\\{c}"),
@@ -323,12 +325,12 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.chars().map(letter).collect::<String>())
 }
 
-/// `living room` as `LivingRoom`; empty if nothing is left that a name can begin with.
+/// Converts `living room` to `LivingRoom`. Empty if no valid identifier remains.
 fn capitalised(text: &str) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let word = |word: &str| {
         let (first, rest) = word.split_at(1);
-        // Words in capitals alone are words all the same.
+        // Convert all-caps words to title case too.
         let rest = if rest.chars().any(|c| c.is_ascii_lowercase()) { rest.into() } else { rest.to_lowercase() };
         first.to_uppercase() + &rest
     };
@@ -336,7 +338,7 @@ fn capitalised(text: &str) -> String {
     name.trim_start_matches(|c: char| c.is_ascii_digit()).into()
 }
 
-/// The name, or with a number if it is taken already.
+/// Reserves and returns `name`, with a numeric suffix if it is already taken.
 fn free(name: String, taken: &mut Vec<String>) -> String {
     let numbered = (2..).map(|number| format!("{name}{number}"));
     let free = std::iter::once(name.clone()).chain(numbered).find(|name| !taken.contains(name)).unwrap_or(name);

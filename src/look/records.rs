@@ -1,4 +1,4 @@
-//! Records out of an open source, one by one, as JSON, whatever the source gives.
+//! Reads individual records from any open source, converting text formats to JSON.
 
 use super::source::LookedAt;
 use crate::failure::Failure;
@@ -14,32 +14,32 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the goodbye to a broker may take.
+/// Timeout for disconnecting from a broker.
 const GOODBYE: Duration = Duration::from_secs(1);
-/// Messages that are taken at once.
+/// Maximum messages per receive call.
 const MESSAGES: u64 = 1000;
 
 pub enum RecordReader {
-    /// Messages of a connector, and the filters by which they come.
+    /// A message source and its topic filters.
     Messages(Arc<dyn MessageSource>, Vec<String>),
     Text(Box<TextRecords>),
 }
 
-/// The records of a text.
+/// Splits a text source into records.
 pub struct TextRecords {
     text: TextSource,
     cutter: ChunkCutter,
-    /// Knows formats. Without inputs it takes columns as they are.
+    /// Decodes the text formats. Its plan has no inputs, so columns pass through unchanged.
     decoder: Decoder,
     name: String,
     /// Whether the first bytes have been checked for the payloads of a codec.
     is_detected: bool,
-    /// The records that have not been taken.
+    /// Decoded records that have not been consumed yet.
     records: VecDeque<Vec<u8>>,
 }
 
 impl RecordReader {
-    /// Reads what was opened.
+    /// Creates a reader for an open source.
     pub fn new(looked_at: &LookedAt, source: OpenConnectorSource) -> Result<RecordReader, Failure> {
         Ok(match source {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
@@ -65,8 +65,8 @@ impl RecordReader {
         })
     }
 
-    /// Gives up to so many records that have come: topic, the filter by which they came, payload. False: there are no more at the
-    /// moment. The error says why it cannot be read.
+    /// Passes up to `limit` available records to `visit` as topic, matching filter and payload. Returns `false` if none
+    /// are available, or an error if the source cannot be read.
     pub fn take(&mut self, limit: u64, mut see: impl FnMut(&str, &str, &[u8])) -> Result<bool, String> {
         match self {
             RecordReader::Messages(source, filters) => {
@@ -82,7 +82,7 @@ impl RecordReader {
         }
     }
 
-    /// Will nothing more come?
+    /// Returns whether the source is exhausted.
     pub fn has_ended(&self) -> bool {
         match self {
             RecordReader::Messages(source, _) => source.state().is_final(),
@@ -90,7 +90,7 @@ impl RecordReader {
         }
     }
 
-    /// Ends it.
+    /// Closes the source.
     pub fn close(&self) {
         if let RecordReader::Messages(source, _) = self {
             source.close(GOODBYE);
@@ -109,7 +109,7 @@ impl TextRecords {
         Ok(true)
     }
 
-    /// Reads on until there are lines; false: nothing has come, or nothing will.
+    /// Reads until records are available. Returns `false` if no input is ready or the input has ended.
     fn fill(&mut self) -> Result<bool, String> {
         while !self.cutter.is_empty() {
             let cut = self.cutter.cut(true, || None).map_err(|cause| format!("cannot read {}: {cause}", self.name))?;

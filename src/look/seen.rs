@@ -1,6 +1,6 @@
-//! What has come so far, by topic and type.
+//! Statistics of the received records, by topic and type.
 //!
-//! Memory is bounded: beyond a number of topics, what comes at others is counted alone.
+//! Memory is bounded: beyond the topic limit, records on new topics are only counted.
 
 use super::printable::printable;
 use super::program::{FoundEvent, SPARKPLUG, is_name};
@@ -13,57 +13,57 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Topics that are told apart.
+/// Maximum number of tracked topics.
 const TOPICS_LIMIT: usize = 5000;
-/// Characters that are shown of a record.
+/// Maximum characters shown per record.
 const SHOWN_CHARS: usize = 160;
 
 #[derive(Default)]
 pub struct SeenRecords {
-    /// By event type, if the records say it, and topic.
+    /// Keyed by the records' event type, if any, and topic.
     topics: BTreeMap<(Option<String>, String), SeenTopic>,
-    /// All records.
+    /// The total number of records.
     pub count: u64,
-    /// Records at topics beyond the limit.
+    /// The number of records on untracked topics.
     pub others: u64,
-    /// Do records come at topics?
+    /// Whether the source has topics.
     has_topics: bool,
     syntax: TopicSyntax,
-    /// What records without a topic and a type are called: the name of their file.
+    /// The file's stem, which names records that have neither topic nor type.
     name: String,
     detector: FormatDetector,
 }
 
-/// What came at one topic.
+/// The statistics of one topic.
 struct SeenTopic {
     records: TopicRecords,
-    /// The last one, for people.
+    /// A printable preview of the latest record.
     last: String,
 }
 
-/// A row of what is shown while records come.
+/// A row of the live table.
 pub struct TopicRow<'s> {
     /// The topic, or the type.
     pub name: String,
-    /// Records.
     pub count: u64,
-    /// The last one.
+    /// A preview of the latest record.
     pub last: &'s str,
 }
 
 impl SeenRecords {
-    /// Nothing so far. `source`: the path or address.
+    /// Creates empty statistics. `source` is the path or address.
     pub fn new(syntax: TopicSyntax, source: &str) -> SeenRecords {
         let name = Path::new(source).file_stem().unwrap_or_default().to_string_lossy().into_owned();
         SeenRecords { has_topics: syntax != TopicSyntax::Path, syntax, name, ..SeenRecords::default() }
     }
 
-    /// Do records come at topics?
+    /// Returns whether the source has topics.
     pub fn has_topics(&self) -> bool {
         self.has_topics
     }
 
-    /// Adds what came at a topic, by this filter; true if it is the first there. An array of objects is a record for each.
+    /// Adds a message, and returns whether it is the first on its topic. Each element of an array of objects counts as
+    /// a record.
     pub fn see(&mut self, topic: &str, filter: &str, payload: &[u8]) -> bool {
         let is_json = matches!(payload.trim_ascii_start().first(), Some(b'{' | b'[')) && !topic.starts_with("spBv1.0/");
         if !is_json && let Some((codec, mut records)) = self.detector.decode(topic, payload) {
@@ -119,8 +119,8 @@ impl SeenRecords {
         seen.records.count == 1
     }
 
-    /// The event type that a record says. At a topic, and where it is no name, `type` is a field like any other: devices use it for
-    /// what they are.
+    /// Returns the event type given in a record. `type` is an ordinary field if the source has topics or its value is
+    /// not an identifier, because devices often use it for their device type.
     fn event_type(&self, record: &IndexMap<String, Value>) -> Option<String> {
         let text = |name: &str| record.get(name).and_then(Value::as_str).map(String::from);
         text("event_type").or_else(|| text("type").filter(|of| !self.has_topics && is_name(of)))
@@ -138,7 +138,7 @@ impl SeenRecords {
         rows
     }
 
-    /// The events that it was, topics of the same kind together.
+    /// Returns the inferred events, merging similar topics.
     pub fn events(self) -> Vec<FoundEvent> {
         let mut by_type: BTreeMap<Option<String>, Vec<TopicRecords>> = BTreeMap::new();
         for ((event, _), seen) in self.topics {

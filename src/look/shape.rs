@@ -1,6 +1,6 @@
-//! What records have in common: the fields that came, and a declared type that takes all of their values.
+//! Infers a schema from records: their fields, and a type for each that covers all observed values.
 //!
-//! Invariant: a record that was seen fits the declaration that comes of it.
+//! Invariant: every observed record matches the inferred declaration.
 
 use super::notation::FittingFormats;
 use indexmap::IndexMap;
@@ -8,39 +8,39 @@ use rarog_lang::eval::time::parse_rfc3339;
 use serde_json::Value;
 use std::time::SystemTime;
 
-/// Fields of a record that are remembered.
+/// Maximum number of tracked fields.
 const FIELDS_LIMIT: usize = 200;
-/// Seconds since 1970 of the years 2001 to 2100, which may also be written in smaller units: other numbers are no times.
+/// Unix seconds from 2001 to 2100. Only numbers in this range, possibly in smaller units, can be timestamps.
 const EPOCH_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
-/// Parts of the names of fields that are times.
+/// Words that mark a field name as a timestamp.
 const TIME_NAMES: [&str; 4] = ["time", "date", "ts", "at"];
 
-/// The fields of some records, in the order in which they came first.
+/// The fields of a set of records, in order of first appearance.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RecordShape {
     fields: IndexMap<String, SeenValues>,
-    /// There are more fields than are remembered.
+    /// Whether the field limit was exceeded.
     pub has_more: bool,
 }
 
-/// What the values of a field were.
+/// The kinds of values observed in a field.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeenValues {
     is_bool: bool,
     is_int: bool,
     is_float: bool,
-    /// An integer that takes more than 64 bits, or the sign's.
+    /// An integer outside the `i64` range.
     is_long: bool,
-    /// A text that is no time.
+    /// A string that is not an RFC 3339 timestamp.
     is_text: bool,
-    /// A text that is a time.
+    /// An RFC 3339 timestamp.
     is_time: bool,
-    /// A number that is no time.
+    /// A number that cannot be a timestamp.
     is_count: bool,
     is_nested: bool,
-    /// The formats of times that its texts fit.
+    /// The time formats that match all string values.
     formats: FittingFormats,
-    /// The fields of its objects.
+    /// The fields of nested objects.
     inside: Option<Box<RecordShape>>,
 }
 
@@ -60,7 +60,7 @@ impl RecordShape {
         self.fields.entry(name.into()).or_default().see(value, goes_inside);
     }
 
-    /// Adds what others have seen.
+    /// Merges another shape into this one.
     pub fn join(&mut self, other: &RecordShape) {
         self.has_more |= other.has_more;
         for (name, seen) in &other.fields {
@@ -72,17 +72,17 @@ impl RecordShape {
         }
     }
 
-    /// The fields with what their values were.
+    /// Returns the fields and their observed values.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &SeenValues)> {
         self.fields.iter().map(|(name, seen)| (&**name, seen))
     }
 
-    /// Is there a field of this name?
+    /// Returns whether a field with this name was observed.
     pub fn has(&self, name: &str) -> bool {
         self.fields.contains_key(name)
     }
 
-    /// Does at least half of the fields of the shorter one stand in the other, too?
+    /// Returns whether at least half of the smaller shape's fields are also in the other.
     pub fn is_like(&self, other: &RecordShape) -> bool {
         let common = self.fields.keys().filter(|name| other.has(name)).count();
         common * 2 >= self.fields.len().min(other.fields.len())
@@ -141,14 +141,14 @@ impl SeenValues {
         }
     }
 
-    /// The declared type of a field of this name.
+    /// Returns the VPL type to declare for the field `name`.
     pub fn declared(&self, name: &str) -> &'static str {
         let is_number = self.is_int || self.is_float || self.is_long;
         let is_epoch = is_number && !self.is_count && is_time_name(name);
         match (self.is_nested, self.is_bool, is_number, self.is_text || self.is_time) {
             (false, true, false, false) => "bool",
             (false, false, true, false) if is_epoch => "timestamp",
-            // A text has all digits.
+            // A string preserves all digits.
             (false, false, true, false) if self.is_long => "str",
             (false, false, true, false) => {
                 if self.is_float {
@@ -168,24 +168,24 @@ impl SeenValues {
         }
     }
 
-    /// What `.from` has to say so that all values are times, if they are texts that need it.
+    /// Returns the `.from` parameters needed to parse the string values as timestamps, if any.
     pub fn time_parameters(&self, name: &str, is_live: bool) -> Option<String> {
         let is_text = self.is_text && !self.is_time && self.declared(name) == "str";
         self.formats.parameters(is_live).filter(|_| is_text)
     }
 
-    /// Were all values numbers that are no times?
+    /// Returns whether all values were numbers other than timestamps.
     pub fn is_measured(&self, name: &str) -> bool {
         matches!(self.declared(name), "int" | "float")
     }
 
-    /// The fields of its objects, if there were some.
+    /// Returns the shape of the nested objects, if there were any.
     pub fn inside(&self) -> Option<&RecordShape> {
         self.inside.as_deref()
     }
 }
 
-/// Does a word of the name say that the field is a time?
+/// Returns whether a field name suggests a timestamp.
 fn is_time_name(name: &str) -> bool {
     let mut words = name.split(|c: char| !c.is_alphanumeric()).map(str::to_lowercase);
     words.any(|word| TIME_NAMES.iter().any(|time| word == *time || time.len() > 2 && word.ends_with(time)))

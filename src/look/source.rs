@@ -1,7 +1,7 @@
-//! Opens what is to be looked at, so that nobody else notices.
+//! Opens a source for inspection without affecting its other consumers.
 //!
-//! At a broker that is a session which ends with its connection, under an id that nobody else has, and without acknowledgements. What
-//! is sent to the machine itself (HTTP, TCP) is acknowledged, so that senders go on.
+//! A broker connection uses a non-persistent session, a unique client id and no acknowledgements. Data sent directly to
+//! this host (HTTP, TCP) is acknowledged, so that senders continue.
 
 use crate::args::LookArgs;
 use crate::failure::Failure;
@@ -21,27 +21,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-/// Something that is looked at.
+/// The source being inspected.
 pub struct LookedAt {
-    /// The connector, as a program would name it.
+    /// The connector, as a program would declare it.
     pub connector: Connector,
-    /// What it is called: an address or a path.
+    /// The display name: an address or a path.
     pub name: String,
-    /// The topics, if it has topics.
+    /// The topic filters, if the source has topics.
     pub filters: Vec<String>,
     pub syntax: TopicSyntax,
-    /// Why it has ended, if it has failed.
+    /// The source's failure, if any.
     pub failure: Arc<Mutex<Option<Failure>>>,
 }
 
 impl LookedAt {
-    /// Why it has ended, once.
+    /// Takes the source's failure, if any.
     pub fn take_failure(&self) -> Option<Failure> {
         self.failure.lock().take()
     }
 }
 
-/// Opens it; `wake` hears of everything that happens.
+/// Opens the source. `wake` is notified of new data and failures.
 pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConnectorSource), Failure> {
     let connector = connector(&args.source).map_err(Failure::usage)?;
     let declared = rarog_connectors::kind(&connector.kind).map(|kind| kind.declaration().topic_syntax);
@@ -71,7 +71,7 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
     let of_use = uses.iter().map(|params| settings::of_use(&filled, params)).collect::<Result<Vec<_>, _>>();
     let (kinds, uses): (Vec<_>, Vec<_>) = of_use.map_err(PipelineError::from)?.into_iter().unzip();
     let planned = kinds[0].sources(&uses, &ClientIdentity::of_observer(), &mut Warnings::default());
-    // One connector is one connection, whatever the topics are.
+    // A connector uses one connection for all topics.
     let planned = planned.map_err(|error| Failure::usage(secrets.hidden(&error.to_string())))?.into_iter().next();
     let mut setup = planned.ok_or_else(|| Failure::usage("nothing can be read there"))?.setup;
     setup.set_schema_compiler(rarog_runtime::schemas::compile);
@@ -87,7 +87,7 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
     Ok((LookedAt { connector, name, filters, syntax, failure }, source))
 }
 
-/// Says when a connection comes and goes, and keeps why it has ended.
+/// Returns hooks that log connection changes and record the first failure.
 fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<()>, secrets: Secrets) -> SourceHooks {
     let keep = |failure: &Arc<Mutex<Option<Failure>>>, wake: &SyncSender<()>| {
         let failure = failure.clone();
@@ -111,17 +111,17 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
             ConnectionState::Connecting | ConnectionState::Closed => {}
         }),
         failed: Box::new(move |error| of_text(Failure::usage(error.to_string()))),
-        // Whoever looks wants to see messages, whatever becomes of the others.
+        // Ignore notices: only the messages matter here.
         notice: Arc::new(|_| ()),
         lost: Box::new(|lost| {
             say_line!("{} messages arrived faster than they can be shown, and are not counted", lost.count)
         }),
-        // A wake that finds another one waiting says nothing new.
+        // If the channel is full, a wakeup is already pending.
         wake: Arc::new(move || _ = wake.try_send(())),
     }
 }
 
-/// The connector of a URL, of a file, or of `-`.
+/// Returns the connector for a URL, a file path or `-`.
 fn connector(source: &str) -> Result<Connector, String> {
     let path = Path::new(source);
     let is_url = source
@@ -145,7 +145,7 @@ fn connector(source: &str) -> Result<Connector, String> {
     }
 }
 
-/// Devices post to this machine: the URL says where it listens.
+/// Returns an HTTP connector that listens at `url` for requests from devices.
 fn served(url: &str) -> Result<Connector, String> {
     let way_out = "rarog listens for requests from clients; specify a local address with a port, such as http://localhost:8080/events";
     let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url}: {way_out}"))?;

@@ -1,4 +1,4 @@
-//! Topics that differ in the name of a device alone, as one topic with that name in braces.
+//! Merges topics that differ only in a device name into one topic template.
 //!
 //! ```text
 //! tele/kitchen/SENSOR {"Time", "AM2301"} ─┐
@@ -10,23 +10,23 @@ use super::shape::RecordShape;
 use rarog_lang::topic::TopicSyntax;
 use std::collections::BTreeMap;
 
-/// What came at a topic, or at several.
+/// The records observed on one or more topics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicRecords {
-    /// Levels; `None`: it differs.
+    /// The topic's levels, with `None` where they vary.
     pub levels: Vec<Option<String>>,
     pub syntax: TopicSyntax,
-    /// What their records have in common.
+    /// The records' inferred schema.
     pub shape: RecordShape,
-    /// Messages that were no objects but single values.
+    /// The number of messages that were single values rather than objects.
     pub plain: u64,
-    /// Some of these were no text.
+    /// Whether any of those were binary.
     pub is_binary: bool,
-    /// Those of them that are well-formed protobuf.
+    /// The number of binary messages that are well-formed protobuf.
     pub protobuf: u64,
-    /// The codec that has decoded them.
+    /// The codec that decoded the messages.
     pub format: Option<&'static str>,
-    /// All messages.
+    /// The total number of messages.
     pub count: u64,
     /// One of the topics.
     pub example: String,
@@ -35,7 +35,7 @@ pub struct TopicRecords {
 }
 
 impl TopicRecords {
-    /// Nothing so far at a topic. Its levels where `filter` has a `+` are those that the user wants to differ.
+    /// Creates an empty entry for a topic. Levels matched by a `+` in `filter` are treated as varying.
     pub fn new(topic: &str, filter: &str, syntax: TopicSyntax) -> TopicRecords {
         let (separator, any, _) = syntax.marks();
         let mut of_filter = filter.split(separator);
@@ -56,12 +56,12 @@ impl TopicRecords {
         }
     }
 
-    /// Are they single values, not records?
+    /// Returns whether most messages are single values rather than objects.
     pub fn is_plain(&self) -> bool {
         self.plain * 2 > self.count
     }
 
-    /// Adds what came at another topic.
+    /// Merges another topic's statistics into these.
     fn join(&mut self, other: TopicRecords) {
         self.shape.join(&other.shape);
         self.plain += other.plain;
@@ -81,7 +81,8 @@ impl TopicRecords {
     }
 }
 
-/// Joins topics that differ in one level and have similar records. Later levels are tried last: they rather say what it is that comes.
+/// Merges topics that differ in one level and have similar records. Later levels are tried last, since they usually
+/// name the message type.
 pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
     let mut same: BTreeMap<(Vec<Option<String>>, Option<&str>), TopicRecords> = BTreeMap::new();
     for topic in topics {
@@ -119,7 +120,7 @@ pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
     absorbed(all)
 }
 
-/// A topic with names in it gets all that it matches: whatever that is belongs together.
+/// Merges into each template all topics that it matches, whatever their shape.
 fn absorbed(mut all: Vec<TopicRecords>) -> Vec<TopicRecords> {
     let open = |topic: &TopicRecords| topic.levels.iter().filter(|level| level.is_none()).count();
     all.sort_by_key(|topic| std::cmp::Reverse(open(topic)));
@@ -138,7 +139,7 @@ fn absorbed(mut all: Vec<TopicRecords>) -> Vec<TopicRecords> {
 mod tests {
     use super::*;
 
-    /// The topics that come of these, with `+` where they differ.
+    /// Returns the merged topics, with `+` for varying levels.
     fn topics(filter: &str, messages: &[(&str, &str)]) -> Vec<String> {
         let records = messages.iter().map(|(topic, payload)| {
             let mut records = TopicRecords::new(topic, filter, TopicSyntax::Mqtt);

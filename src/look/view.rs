@@ -1,4 +1,4 @@
-//! What comes, for people: a table that is drawn anew on a terminal; else a line on stderr for each topic when it first says something.
+//! The live display: a redrawn table on a terminal, and otherwise a line on stderr for each new topic.
 
 use super::printable::printable;
 use super::seen::SeenRecords;
@@ -6,9 +6,9 @@ use crate::client::{TerminalScreen, table};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-/// Between two drawings.
+/// Minimum interval between redraws.
 const REDRAW: Duration = Duration::from_millis(250);
-/// Characters of a record on a line of its own.
+/// Maximum characters shown per record in line mode.
 const SHOWN_CHARS: usize = 120;
 
 pub struct LiveView {
@@ -17,12 +17,12 @@ pub struct LiveView {
 }
 
 impl LiveView {
-    /// On the terminal, if results go to one.
+    /// Uses the table if stdout is a terminal.
     pub fn new() -> LiveView {
         LiveView { screen: io::stdout().is_terminal().then(TerminalScreen::default), drawn: None }
     }
 
-    /// The first record of a topic has come.
+    /// Prints a topic's first record in line mode.
     pub fn begins(&self, topic: &str, payload: &[u8]) {
         if self.screen.is_none() {
             let start = &payload[..payload.len().min(SHOWN_CHARS * 4)];
@@ -36,7 +36,7 @@ impl LiveView {
         }
     }
 
-    /// Draws the table if it is time to; false: nobody looks any more.
+    /// Redraws the table if that is due. Returns `false` if stdout is closed.
     pub fn show(&mut self, seen: &SeenRecords) -> bool {
         match self.drawn {
             Some((at, count)) if at.elapsed() < REDRAW || count == seen.count => true,
@@ -52,7 +52,7 @@ impl LiveView {
         screen.draw(&table([if seen.has_topics() { "TOPIC" } else { "TYPE" }, "RECORDS", "LAST"], &rows))
     }
 
-    /// The last picture, and how much it was.
+    /// Draws the final table and reports records on untracked topics.
     pub fn end(&mut self, seen: &SeenRecords) {
         self.draw(seen);
         if seen.others > 0 {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 const REFERENCE: &str = include_str!("../../docs/language.md");
 
-/// By `.operator` or `function`.
+/// Documentation keyed by `.operator` or `function`.
 static ENTRIES: LazyLock<HashMap<&str, String>> = LazyLock::new(|| {
     let paragraphs: Vec<&str> = REFERENCE.split("\n\n").collect();
     let sections = paragraphs.windows(2).filter_map(|pair| Some((pair[0].strip_prefix("### ")?, pair[1])));

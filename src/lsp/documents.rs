@@ -19,7 +19,7 @@ pub struct OpenDocument {
     version: Option<i64>,
     /// Canonical, if the file exists.
     path: PathBuf,
-    /// Those of the `group.toml` beside it.
+    /// The connectors from the `group.toml` in the same directory.
     connectors: Vec<Connector>,
 }
 
@@ -54,7 +54,7 @@ impl Documents {
         }
     }
 
-    /// Any document may import a file that was saved.
+    /// Rechecks all documents after a save, since any of them may import the saved file.
     pub fn reload(&mut self) {
         for document in self.by_uri.values_mut() {
             document.connectors = group_connectors(&document.path);

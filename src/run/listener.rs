@@ -1,4 +1,4 @@
-//! A port on which a run answers HTTP, from a thread of its own.
+//! An HTTP server for `rarog run`, on its own thread.
 
 use crate::failure::Failure;
 use axum::Router;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-/// A port that is taken, before there is anything to tell.
+/// A bound port that is not serving yet.
 pub struct RunListener {
     runtime: Runtime,
     listener: Box<dyn Listener>,
@@ -18,13 +18,13 @@ pub struct RunListener {
     pub address: String,
 }
 
-/// Goes on until it is dropped.
+/// A running server, which stops when dropped.
 pub struct RunServer {
     _running: watch::Sender<bool>,
 }
 
 impl RunListener {
-    /// Listens on a port of this machine, or on `HOST:PORT`, as an option says.
+    /// Binds a loopback port or `HOST:PORT`. `option` names the command-line option in errors.
     pub fn listen(option: &str, address: &str) -> Result<RunListener, Failure> {
         let whole = if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
         let runtime = Builder::new_current_thread().enable_all().build();
@@ -36,12 +36,12 @@ impl RunListener {
         Ok(RunListener { runtime, listener, address })
     }
 
-    /// Has something done beside the answers, for as long as they are given.
+    /// Spawns a task that runs as long as the server does.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(work);
     }
 
-    /// Answers from now on.
+    /// Starts serving `router`.
     pub fn serve(self, router: Router) -> Result<RunServer, Failure> {
         let RunListener { runtime, listener, .. } = self;
         let (running, ended) = watch::channel(false);

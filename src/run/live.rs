@@ -1,4 +1,4 @@
-//! A live run: programs on their connectors, until it is stopped or all its inputs have ended.
+//! Runs programs live on their connectors, until stopped or until all inputs have ended.
 
 use super::listener::RunListener;
 use super::progress_bar::on_stderr;
@@ -23,7 +23,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Time between checkpoints, unless the run says otherwise.
+/// The default checkpoint interval.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 const WHY_MIB: u32 = 512;
@@ -91,7 +91,7 @@ pub fn run(
     run_in(&context, options, args.threads, pipelines, RunViews { metrics, ui, steps: args.steps })
 }
 
-/// Refuses the options for files that end where they would have no effect.
+/// Rejects `--sort` and `--end` where they would have no effect.
 fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
     if args.files.sort && args.checkpoint_dir.is_some() {
         return Err(Failure::usage("--sort with --checkpoint-dir needs the files as --input"));
@@ -106,7 +106,7 @@ fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Fai
     Ok(())
 }
 
-/// What a run shows of itself.
+/// The observability options of a run.
 pub struct RunViews {
     /// `--steps`.
     pub steps: bool,
@@ -116,17 +116,16 @@ pub struct RunViews {
     pub ui: Option<UiListener>,
 }
 
-/// A program that runs.
 struct StartedPipeline {
     name: String,
     pipeline: Arc<LivePipeline>,
     run: PipelineRun,
     steps: Arc<StepWatch>,
-    /// If there are pages.
+    /// Set if the web UI is enabled.
     watched: Option<Arc<WatchedPipeline>>,
 }
 
-/// Runs programs in given surroundings until they are stopped or all inputs have ended.
+/// Runs programs in `context` until they are stopped or all inputs have ended.
 pub fn run_in(
     context: &RunContext,
     options: PipelineOptions,
@@ -170,8 +169,8 @@ pub fn run_in(
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
 }
 
-/// Opens the ends of a program, outlets at once and inlets when all outlets are connected, so that taking over from another
-/// run cuts its outputs before its inputs; and starts it.
+/// Opens and starts a pipeline. Sources connect only after all sinks have, so that a takeover disconnects the previous
+/// run's outputs before its inputs.
 fn start(
     workers: &WorkerPool,
     context: &RunContext,
@@ -206,8 +205,8 @@ fn start(
     Ok(StartedPipeline { name, pipeline, run, steps, watched })
 }
 
-/// Waits until all programs have ended. Each is closed when it ends: one that has failed is not to hold its connections while
-/// others go on.
+/// Waits for all pipelines. Each is closed as soon as it ends, so that a failed one does not hold its connections while
+/// the others continue.
 fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> Vec<Failure> {
     let wait = |StartedPipeline { name, pipeline, run, watched, .. }: StartedPipeline| {
         let ended = signals::ended(&name, run.wait(), &context.stop, &context.reporter);
@@ -218,7 +217,7 @@ fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> V
             watched.ended(failure.as_ref().map(|failure| &*failure.message));
         }
         if let (Some(failure), true) = (&failure, several) {
-            // The run ends with the last of them, which may be never.
+            // Report it now, because the remaining pipelines may run forever.
             context.reporter.report(&format!("rarog run: {name} has ended: {}", failure.message));
         }
         failure

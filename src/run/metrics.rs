@@ -1,4 +1,4 @@
-//! `--metrics`: what a live run does, for Prometheus and for health checks, under the names that `rarog server` has.
+//! `--metrics`: Prometheus metrics and health checks for a live run, with the same names as in `rarog server`.
 
 use super::listener::{RunListener, RunServer};
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ struct ShownPipelines {
     began: Instant,
 }
 
-/// Tells of these pipelines from now on.
+/// Starts serving these pipelines' metrics.
 pub fn offer(
     listener: RunListener,
     pipelines: Vec<Arc<LivePipeline>>,
@@ -55,7 +55,7 @@ async fn metrics(State(shown): MetricsState) -> impl IntoResponse {
     ([("content-type", "text/plain; version=0.0.4")], text)
 }
 
-/// How each pipeline is, and whether all run.
+/// Returns each pipeline's status, and whether all are running.
 fn pipelines(shown: &ShownPipelines) -> (Vec<Value>, bool) {
     let mut all_run = true;
     let pipeline = |pipeline: &Arc<LivePipeline>| {
@@ -73,7 +73,7 @@ fn pipelines(shown: &ShownPipelines) -> (Vec<Value>, bool) {
     (pipelines, all_run)
 }
 
-/// The process answers: whatever its brokers do, it need not be started again.
+/// The liveness probe. It ignores broker outages, which a restart would not fix.
 async fn health(State(shown): MetricsState) -> Json<Value> {
     Json(json!({
         "status": "healthy", "role": "run", "version": env!("CARGO_PKG_VERSION"),
@@ -81,7 +81,7 @@ async fn health(State(shown): MetricsState) -> Json<Value> {
     }))
 }
 
-/// Every pipeline runs, and all its connectors are connected.
+/// The readiness probe: succeeds if every pipeline is running with all connectors connected.
 async fn ready(State(shown): MetricsState) -> Response {
     let (pipelines, all_run) = pipelines(&shown);
     if all_run {

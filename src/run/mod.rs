@@ -21,12 +21,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A program that is to run.
+/// A compiled program to run.
 pub struct NamedPlan {
     /// Its name: `--name`, else the program's file name without extension.
     pub name: String,
     pub plan: Arc<Plan>,
-    /// Its text, without what it imports.
+    /// The source text, without imports.
     pub source: Arc<str>,
 }
 
@@ -69,7 +69,7 @@ fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     }
 }
 
-/// Where checkpoints go, if there are to be any; `interval`: from one to the next, unless the command line says another one.
+/// Returns the checkpoint settings if checkpoints are enabled. `interval` is the default interval.
 fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings> {
     Some(CheckpointSettings {
         dir: args.checkpoint_dir.clone()?,
@@ -80,7 +80,7 @@ fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings>
     })
 }
 
-/// The file of dead letters is written to: it must be none that is read.
+/// Checks that the dead-letter file would not overwrite an input.
 fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let Some(dead) = args.dead_letters.as_deref().and_then(|dead| dead.canonicalize().ok()) else { return Ok(()) };
     match programs
@@ -98,7 +98,7 @@ fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     }
 }
 
-/// One name per program, all different: it is who a pipeline is towards brokers and in the summary.
+/// Returns a unique name for each program, which identifies it at brokers and in the summary.
 fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     if let Some(name) = &args.name {
         if programs.len() > 1 {

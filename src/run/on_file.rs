@@ -1,6 +1,6 @@
 //! A run on a file or standard input, which replaces every `.from` and the timers' clock.
 //!
-//! Each program reads the file for itself, side by side with the others. The end of the file ends event time, unless it is a
+//! Programs read the file independently and concurrently. The end of the file ends event time, unless it is a
 //! recording.
 
 use super::progress_bar::{InputBar, InputProgress, MovingBar};
@@ -31,7 +31,7 @@ struct FileRun {
     steps: Arc<StepWatch>,
 }
 
-/// Time between checkpoints, unless the run says otherwise.
+/// The default checkpoint interval.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the programs to the end of the input.
@@ -86,7 +86,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
         run.pipeline.report.summary(&run.pipeline.counters, elapsed);
         run.steps.report(&context.reporter, (runs.len() > 1).then_some(&run.name));
     }
-    // Before a checkpoint there may have been records that could be used.
+    // Skip resumed runs, which may have had usable records before their checkpoint.
     let mut whole = runs.iter().filter(|run| !run.pipeline.is_resumed && !args.accept_unusable);
     let unusable = whole.find_map(|run| run.pipeline.report.unusable_input(&run.pipeline.counters));
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
@@ -107,10 +107,10 @@ fn file_inputs(args: &RunArgs) -> Result<FileInputs, Failure> {
     Ok(inputs)
 }
 
-/// The file of dead letters, cut back to the checkpoint if one program alone writes to it.
+/// Opens the dead-letter file, truncating it to the checkpoint if only one program writes to it.
 fn open_dead(args: &RunArgs, begun: &[(NamedPlan, LiveStart)], reporter: &Reporter) -> Result<DeadFile, Failure> {
     let path = args.dead_letters.as_deref();
-    // Nothing is left to do, or there is something to go on with: what is in the file stays.
+    // Keep the existing contents if any program resumes, or if all have already finished.
     if !begun.is_empty() && begun.iter().all(|(_, start)| start.checkpointed_at.is_none()) {
         return DeadFile::create(path).map_err(Failure::usage);
     }
@@ -133,7 +133,7 @@ fn open(
     if several && args.files.input.iter().any(|input| files::is_stdin(input)) {
         return Err(Failure::usage("several programs cannot share standard input; put the events into a file"));
     }
-    // What the file is taken for is said once.
+    // Report the detected file format only once.
     let mut reporter = Some(context.reporter.clone());
     let open = |(NamedPlan { name, plan, .. }, start)| {
         let mut programs = args.file.iter().chain(&args.programs);
@@ -148,7 +148,7 @@ fn open(
     begun.into_iter().map(open).collect()
 }
 
-/// All start before the first is waited for.
+/// Starts all pipelines, then waits for them.
 fn start_and_wait(
     args: &RunArgs,
     runs: &[Arc<FileRun>],

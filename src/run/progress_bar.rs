@@ -1,4 +1,4 @@
-//! What a run says on stderr: lines, and on a terminal a bar that shows how far the input has been read and how fast.
+//! A run's stderr output: messages and, on a terminal, a progress bar for the input.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rarog_runtime::reporter::{Reporter, abbreviated};
@@ -7,38 +7,38 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Between two drawings of the bar.
+/// Interval between redraws.
 const REDRAW: Duration = Duration::from_millis(100);
-/// With a size that is known: how much of it.
+/// The template for an input of known size.
 const SIZED: &str = "{bar:30} {bytes}/{total_bytes} {msg}, {eta} left";
-/// Of a pipe nobody knows the end.
+/// The template for an input of unknown size, such as a pipe.
 const ENDLESS: &str = "{spinner} {bytes} {msg}";
 
-/// Lines on stderr.
+/// Returns a reporter that prints to stderr.
 pub fn on_stderr() -> Reporter {
     Reporter::new(|line| say_line!("{line}"))
 }
 
 /// How far an input has been read.
 pub struct InputProgress {
-    /// Bytes read, and of how many if that is known.
+    /// Bytes read, and the total size if known.
     pub bytes: (u64, Option<u64>),
     /// Records so far.
     pub records: u64,
 }
 
-/// A bar, if there is a terminal for it.
+/// A progress bar, if a terminal is available.
 pub struct InputBar(Option<ProgressBar>);
 
 impl InputBar {
-    /// With a bar, if stderr is a terminal and results do not go to the same one.
+    /// Enables the bar if stderr is a terminal that does not also receive the results.
     pub fn new(results_on_stdout: bool) -> InputBar {
         let shares_terminal = results_on_stdout && io::stdout().is_terminal();
         let has_bar = io::stderr().is_terminal() && !shares_terminal;
         InputBar(has_bar.then(|| ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr())))
     }
 
-    /// Lines on stderr, above the bar.
+    /// Returns a reporter that prints above the bar.
     pub fn reporter(&self) -> Reporter {
         match self.0.clone() {
             Some(bar) => Reporter::new(move |line| bar.suspend(|| say_line!("{line}"))),
@@ -46,7 +46,7 @@ impl InputBar {
         }
     }
 
-    /// Keeps the bar moving until what is given back is dropped; `None` without a bar.
+    /// Updates the bar until the returned guard is dropped. Returns `None` if there is no bar.
     pub fn follow(&self, progress: impl Fn() -> InputProgress + Send + 'static) -> Option<MovingBar> {
         let bar = self.0.clone()?;
         let (done, ended) = channel::<()>();
@@ -74,7 +74,7 @@ fn draw(bar: &ProgressBar, progress: &InputProgress, elapsed: Duration) {
     bar.set_position(read);
 }
 
-/// A bar that moves until it is dropped.
+/// A guard that updates the bar until it is dropped.
 pub struct MovingBar {
     bar: ProgressBar,
     done: Option<Sender<()>>,

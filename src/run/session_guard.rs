@@ -1,16 +1,17 @@
-//! Keeps runs of different programs with one name apart, on one machine and at one broker.
+//! Prevents different programs with the same name on one host from sharing a broker session.
 //!
-//! A broker knows a run by its name, which is that of the program's file unless `--name` gives another. Of two programs with the
-//! same file name each would take the other's session, with the messages in it.
+//! A broker identifies a run by its name, which is the program's file name unless `--name` is given. Two programs with
+//! the same file name would steal each other's session and queued messages.
 //!
 //! ```text
-//!  rarog-run/SESSION/FILE-FILE/PID    a socket without a file, one for each session and each address of its broker
-//!  rarog-run/gate                     held while a process looks who else is there: of two that start together, one goes on
+//!  rarog-run/SESSION/FILE-FILE/PID    an abstract socket for each session and each address of its broker
+//!  rarog-run/gate                     a lock held while scanning for other runs, so only one of two concurrent starts wins
 //! ```
-//! A run whose connection is closed by a broker looks there whether a later one has its name (see `SuccessorCheck`).
+//! When a broker closes a run's connection, the run checks these sockets for a later run with its name (see
+//! `SuccessorCheck`).
 //!
-//! The sockets have no content. Everybody on the machine sees their names, whoever started the run, and the kernel removes them
-//! with their process, however it ends. Invariant: a run that is refused here has connected to nothing.
+//! The sockets carry no data. Their names are visible to all users on the host, and the kernel removes them when their
+//! process exits. Invariant: a run that is rejected here has not opened any connection.
 
 use super::NamedPlan;
 use crate::exit;
@@ -30,21 +31,21 @@ use std::time::Duration;
 use std::{process, thread};
 
 const PREFIX: &str = "rarog-run/";
-/// How long the name of a broker is looked up. Without an answer the name itself counts.
+/// Timeout for resolving a broker's host name. On failure, the name itself is used.
 const LOOK_UP: Duration = Duration::from_secs(2);
 
-/// What a run holds at brokers, for others to see until it is dropped.
+/// Advertises a run's broker sessions to other processes until dropped.
 #[derive(Default)]
 pub struct SessionGuard {
     _sockets: Vec<UnixDatagram>,
-    /// By client id.
+    /// Session hashes by client id.
     sessions: BTreeMap<String, Vec<u64>>,
-    /// Processes that held something before.
+    /// The processes that already held sessions when this run started.
     earlier: BTreeSet<u32>,
 }
 
 impl SessionGuard {
-    /// Tells the process of a later run that holds the session of a client id, too.
+    /// Returns a check that finds the PID of a later run holding a client id's session.
     pub fn successor(&self) -> SuccessorCheck {
         let sessions = self.sessions.clone();
         let earlier = self.earlier.clone();
@@ -57,16 +58,17 @@ impl SessionGuard {
     }
 }
 
-/// A program by its file: as it was named, and where that really is.
+/// Identifies a program by both its given path and its canonical path.
 ///
-/// A link that is set to another version of a program is the same program, as is a file by whatever link it is named.
+/// A symlink retargeted to a new version counts as the same program, and so does one file reached through different
+/// links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ProgramFile {
     named: u64,
     real: u64,
 }
 
-/// A socket of a run.
+/// A session advertised by a run's socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HeldSession {
     session: u64,
@@ -75,7 +77,7 @@ struct HeldSession {
 }
 
 impl ProgramFile {
-    /// One that is no file, such as standard input, is known by its content.
+    /// A program that is not a file, such as standard input, is identified by its content.
     fn of(program: &Path, pipeline: &NamedPlan) -> ProgramFile {
         let real = program.canonicalize().ok().filter(|path| path.is_file());
         let named = std::path::absolute(program).unwrap_or_else(|_| program.into());
@@ -111,8 +113,8 @@ fn hash(text: &str) -> u64 {
     hash128(text.as_bytes()).0
 }
 
-/// Shows others what the runs hold at brokers. If the names are those of the files, refuses them when another program is known
-/// to a broker by one of them. Where sockets have no names, nothing is known of others.
+/// Advertises the pipelines' broker sessions. If they use their default names, fails when a different program already
+/// holds one of those sessions. Without abstract sockets, other runs cannot be detected.
 pub fn hold(
     programs: &[PathBuf],
     pipelines: &[NamedPlan],
@@ -165,7 +167,7 @@ pub fn hold(
     })
 }
 
-/// The sessions that a program makes. What is wrong with its connectors is said when they are opened.
+/// Returns a program's broker sessions. Connector errors are reported later, when the connectors are opened.
 fn sessions_of(pipeline: &NamedPlan, secrets: &Secrets) -> Vec<BrokerSession> {
     let Ok(wiring) = wire(&ClientIdentity::of_run(&pipeline.name), secrets, &pipeline.plan) else { return Vec::new() };
     let sources = wiring.sources.iter().filter_map(|end| end.setup.session());
@@ -173,14 +175,14 @@ fn sessions_of(pipeline: &NamedPlan, secrets: &Secrets) -> Vec<BrokerSession> {
     sources.chain(sinks).collect()
 }
 
-/// By what a server is known: all names of this machine are one.
+/// Resolves a server to the addresses that identify it. All loopback addresses are treated as one.
 fn addresses(host: &str, port: u16) -> BTreeSet<String> {
     let (found, answer) = channel();
     let asked = host.to_owned();
-    // The thread ends when the system gives up.
+    // The thread exits when the resolver times out.
     let started = thread::Builder::new().name("look-up".into()).spawn(move || {
         let addresses = (&*asked, port).to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-        // Nobody may be waiting any more.
+        // The caller may have timed out.
         _ = found.send(addresses.unwrap_or_default());
     });
     let found = started.ok().and_then(|_| answer.recv_timeout(LOOK_UP).ok()).unwrap_or_default();
@@ -191,7 +193,7 @@ fn addresses(host: &str, port: u16) -> BTreeSet<String> {
     found.iter().map(|address| format!("{} {port}", of(address.ip()))).collect()
 }
 
-/// Sockets that have a name and no file.
+/// Abstract Unix sockets.
 #[cfg(target_os = "linux")]
 mod names {
     use super::{HeldSession, PREFIX, UnixDatagram};
@@ -201,15 +203,15 @@ mod names {
     use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
     use std::time::{Duration, Instant};
 
-    /// How long the gate may be closed.
+    /// Timeout for acquiring the gate.
     const PATIENCE: Duration = Duration::from_secs(5);
 
-    /// Takes a name for as long as the socket lives.
+    /// Binds a name for the lifetime of the socket.
     pub fn hold(name: &str) -> io::Result<UnixDatagram> {
         UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?)
     }
 
-    /// Waits until no other process looks around, but not for one that hangs.
+    /// Acquires the lock that serializes scans, giving up if its holder hangs.
     pub fn gate() -> Option<UnixListener> {
         let name = SocketAddr::from_abstract_name(format!("{PREFIX}gate")).ok()?;
         let deadline = Instant::now() + PATIENCE;
@@ -222,7 +224,7 @@ mod names {
             if left.is_zero() {
                 return None;
             }
-            // Whoever holds it answers nothing, and the connection ends with it.
+            // The holder never responds, so the read returns when it releases the lock.
             if let Ok(mut holder) = UnixStream::connect_addr(&name) {
                 holder.set_read_timeout(Some(left)).ok()?;
                 _ = holder.read(&mut [0]);
@@ -230,7 +232,7 @@ mod names {
         }
     }
 
-    /// What the runs on this machine hold.
+    /// Lists the sessions held by all runs on this host.
     pub fn held() -> Vec<HeldSession> {
         let sockets = fs::read("/proc/net/unix").unwrap_or_default();
         let sockets = String::from_utf8_lossy(&sockets);

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM end the intake of a run; what is under way is finished, if that does not take too long.
+//! Ctrl-C and SIGTERM stop a run's intake and drain in-flight work, within a time limit.
 
 use crate::failure::Failure;
 use crate::signals;
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// How long a run that is stopped may take to finish what is under way.
+/// How long a stopped run may drain.
 const GRACE: Duration = Duration::from_secs(6);
-/// How long what no longer waits for anybody may take to end by itself.
+/// Extra time for pipelines to exit after they stop waiting for their connections.
 const LAST: Duration = Duration::from_secs(1);
 
-/// Sees to it that a run that is stopped ends, whatever its pipelines evaluate or wait for.
+/// Ensures that a stopped run exits, even if its pipelines are busy or blocked.
 pub fn limit_stopping(
     stop: &Stop,
     runs: Vec<Arc<RunOutcome>>,
@@ -23,7 +23,7 @@ pub fn limit_stopping(
     stop.on_request(move || {
         let runs = runs.clone();
         let stop_waiting = stop_waiting.clone();
-        // Without the thread the run finishes what is under way, which a second signal ends.
+        // If the thread cannot start, the run drains without a time limit. A second signal still exits.
         _ = thread::Builder::new().name("grace".into()).spawn(move || {
             thread::sleep(GRACE);
             stop_waiting();
@@ -35,7 +35,7 @@ pub fn limit_stopping(
     });
 }
 
-/// How a pipeline ended. One that was given up because the run was stopped has not failed, and it is said what that means.
+/// Maps a pipeline's result. Being abandoned during shutdown is reported, but is not a failure.
 pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Reporter) -> Result<(), Failure> {
     match ended {
         Err(RunError::Dropped) if stop.is_requested() => {
@@ -47,7 +47,7 @@ pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Re
     }
 }
 
-/// Lets signals ask a run to stop, and says that they were heard.
+/// Requests a stop on the first signal and prints a notice.
 pub fn stop_by(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
     let stop = stop.clone();
     let reporter = reporter.clone();

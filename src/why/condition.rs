@@ -1,4 +1,4 @@
-//! Says which part of a condition was not true, with the values that it had.
+//! Explains which part of a condition failed, with the values involved.
 
 use super::reader::{TraceReader, value_text};
 use rarog_dataflow::trace::RowId;
@@ -43,7 +43,7 @@ fn describe(condition: &Expr, outcome: &Value, names: &ExprNames, eval: &dyn Fn(
             let text = format!("{} is {}", names.expr(part), value_text(value));
             values.extend((!values.contains(&text)).then_some(text));
         }
-        // Of a computed operand, the parts are of interest only if one of them is missing.
+        // Descend into a computed operand only if it is null, to find the missing value.
         if is_test || value == Some(Value::Null) {
             let is_logic = is_test && matches!(part, Expr::And(..) | Expr::Or(..) | Expr::Unary(UnOp::Not, _));
             open.extend(operands.into_iter().rev().map(|operand| (operand, is_logic)));

@@ -1,4 +1,4 @@
-//! Why a record has found no partner in a join.
+//! Explains why a record has no match in a join.
 
 use super::condition::failure;
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text};
@@ -24,7 +24,7 @@ impl TraceReader<'_> {
         self.step(node, outcome, detail)
     }
 
-    /// Returns what is wrong with the nearest record of another input, or `None` if that one fits.
+    /// Returns why the nearest record of another input does not match, or `None` if it does.
     fn near_miss(&self, node: NodeId, join: &Join, port: u32, other: u32, id: RowId) -> Option<(StepOutcome, String)> {
         let side =
             |group: &[(u32, Expr)], input: u32| group.iter().find(|(of, _)| *of == input).map(|(_, expr)| expr.clone());

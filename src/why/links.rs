@@ -1,4 +1,4 @@
-//! Links the output rows of an operator that passes records on to its input rows.
+//! Links a pass-through operator's output rows to its input rows.
 //!
 //! Rows carry no identity. Within a chunk they are matched by position, and where that is ambiguous by their values.
 //! Rows that agree in all of these are interchangeable, and are matched in order.
@@ -28,7 +28,7 @@ impl LinkTable {
 }
 
 impl TraceReader<'_> {
-    /// Returns the input row that a row was made of.
+    /// Returns the input row from which a row was derived.
     pub fn parent(&self, id: RowId) -> Option<RowId> {
         if self.is_one_to_one(id.node) {
             return Some(RowId { node: self.node(id.node).inputs[0], ..id });
@@ -37,7 +37,7 @@ impl TraceReader<'_> {
         direct.or_else(|| self.delayed_links(id.node)?.parents.get(&id).copied())
     }
 
-    /// Returns the rows that a node has made of an input row.
+    /// Returns the rows that a node derived from an input row.
     pub fn children(&self, node: NodeId, id: RowId) -> Vec<RowId> {
         if self.is_one_to_one(node) {
             return Some(RowId { node, ..id }).filter(|child| self.has(*child)).into_iter().collect();
@@ -141,7 +141,7 @@ impl TraceReader<'_> {
         }
     }
 
-    /// Calls the function of a `.process` again, to learn how many records each input has become.
+    /// Reruns a `.process` function to count the records that each input produced.
     fn link_calls(&self, table: &mut LinkTable, node: NodeId, mut outputs: &[RowId], inputs: &[RowId]) {
         let Op::Process { function, args, .. } = &self.node(node).op else { return };
         let mut evaluator = rarog_lang::eval::interpreter::Evaluator::new(&self.plan.functions[..]);

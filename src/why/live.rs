@@ -97,7 +97,7 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         _ => request.fail("the response was not retained"),
     });
     let is_story = matches!(question.subject, Subject::Key { .. });
-    // Tables of a group are shared with the pipelines that run.
+    // Leave the group, because its tables are shared with the running pipelines.
     let replay = Arc::new(TracedReplay::new(
         Arc::new(Plan { group: None, ..plan.clone() }),
         Counters::new(plan),

@@ -1,4 +1,4 @@
-//! Follows a result back to the input events that have made it.
+//! Traces a result back to the input events that produced it.
 
 use super::reader::{TraceReader, time_text};
 use rarog_control::api::types::{EventStory, Explanation, RecordOrigin};
@@ -6,7 +6,7 @@ use rarog_dataflow::trace::RowId;
 use rarog_lang::plan::Op;
 use std::collections::{BTreeSet, HashSet};
 
-/// The tree has at most this multiple of the limit for one record.
+/// The tree's total size is capped at this multiple of the per-record limit.
 const TREE_FACTOR: usize = 10;
 
 /// A record with its role; `None` if it is older than the trace.
@@ -53,7 +53,8 @@ impl TraceReader<'_> {
         explanation
     }
 
-    /// Goes upstream to the first row that is an input event or is made of several records, and returns these too.
+    /// Walks upstream to the first row that is an input event or combines several records, and returns it with those
+    /// records.
     fn made_of(&self, mut id: RowId) -> (Option<RowId>, Vec<Parent>) {
         let named = |role: &str, rows: Vec<RowId>| {
             rows.into_iter().map(|row| (role.to_string(), Some(row))).collect::<Vec<_>>()
@@ -95,7 +96,7 @@ impl TraceReader<'_> {
         }
     }
 
-    /// Says why the records below a row may not be all that it depends on.
+    /// Returns a note if the records listed for a row may be incomplete.
     fn caveat(&self, id: RowId) -> Option<String> {
         let node = self.node(id.node);
         let (first, oldest) = self.trace.chunks.first_key_value()?;

@@ -16,7 +16,7 @@ pub enum Subject {
         field: String,
         value: String,
     },
-    /// From 1.
+    /// The result with this one-based number.
     Numbered(u64),
     Last,
     Row(RowId),

@@ -112,7 +112,7 @@ impl<'t> TraceReader<'t> {
         self.trace.chunks.keys().flat_map(move |chunk| self.in_chunk(*chunk, node))
     }
 
-    /// Returns the rows of a node that the same input record has caused as `cause`.
+    /// Returns a node's rows that stem from the same input record as `cause`.
     pub fn caused_with(&self, cause: RowId, node: NodeId) -> impl DoubleEndedIterator<Item = RowId> + use<> {
         let chunk = cause.chunk;
         let record = self.place(cause).1 >> phase::BITS;
@@ -179,7 +179,7 @@ impl<'t> TraceReader<'t> {
         Some(self.time(id)).filter(|time| *time != TIMELESS).map(time_text)
     }
 
-    /// Returns all fields that are known of a row.
+    /// Returns all known fields of a row.
     pub fn fields(&self, id: RowId) -> Arc<Map> {
         let record = self.record(id);
         let node = self.node(id.node);
@@ -208,7 +208,7 @@ impl<'t> TraceReader<'t> {
         }
     }
 
-    /// Returns the place of a node. An implicit one takes that of the operator that it belongs to.
+    /// Returns a node's source location. An implicit node uses that of its owning operator.
     pub fn operator(&self, node: NodeId) -> OperatorPlace {
         let owner = match self.node(node).op {
             Op::Emit => self.node(node).inputs.first().copied(),
@@ -240,7 +240,7 @@ pub fn is_same_key(a: &[Value], b: &[Value]) -> bool {
     a.iter().zip(b).all(|(a, b)| same_key(a, b))
 }
 
-/// A text that is equal for keys that differ only in case, surrounding white space, or being a number or a string.
+/// Normalizes a key, ignoring case, surrounding white space and the difference between numbers and strings.
 pub fn loose(key: &[Value]) -> String {
     let of_value = |value: &Value| {
         let text = to_text(value).trim().to_lowercase();

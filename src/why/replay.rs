@@ -1,4 +1,4 @@
-//! Runs a plan on one thread without sending anything, and keeps what a question or a trial needs.
+//! Runs a plan on one thread without sending outputs, and collects the data for a `why` query or a trial.
 
 use super::question::{Question, Subject, result_nodes};
 use super::reader::TraceReader;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Results and log lines that are kept as text, and the bytes of each.
+/// Limits on the number of retained results and log lines, and on the size of each.
 const SHOWN: usize = 100;
 const SHOWN_BYTES: usize = 4096;
 const DEAD_LETTERS: usize = 10_000;
@@ -29,7 +29,7 @@ pub struct TracedReplay {
     pub plan: Arc<Plan>,
     pub counters: Arc<Counters>,
     question: Option<Question>,
-    /// The memory that the trace may take.
+    /// The trace's memory limit.
     trace_bytes: usize,
     result_nodes: Vec<NodeId>,
     encoders: Vec<Option<ResultEncoder>>,
@@ -45,7 +45,7 @@ pub struct Findings {
     pub result_count: u64,
     /// The number of each result in the trace.
     pub numbers: BTreeMap<RowId, u64>,
-    /// The result that was asked for.
+    /// The requested result.
     result: Option<RowId>,
     pub first_results: Vec<String>,
     pub dead: Vec<DeadRecord>,

@@ -1,4 +1,4 @@
-//! What a sequence has done with a record, and how the runs that it started have ended.
+//! Explains how a sequence handled a record, and how the runs that the record started ended.
 
 use super::condition::failure;
 use super::reader::{TraceReader, is_same_key, key_text, loose, time_text};
@@ -10,22 +10,22 @@ use rarog_lang::plan::{Expr, NodeId, Sequence, SequenceEvent, StepGraph};
 use rarog_lang::value::Value;
 use std::collections::{HashMap, HashSet};
 
-/// Runs that are described for one record.
+/// Maximum number of runs described per record.
 const RUNS: usize = 3;
-/// Changes of runs, and records, that are searched for a near miss.
+/// Maximum number of run changes or records searched for a near miss.
 const SEARCHED: usize = 4096;
 
 type Finding = (StepOutcome, String);
 
-/// The changes of the runs of a sequence.
+/// The run changes of one sequence, indexed for lookup.
 #[derive(Default)]
 pub struct RunHistory<'t> {
     graph: StepGraph,
     reads: Vec<Expr>,
     by_record: HashMap<RowId, Vec<&'t RunEvent>>,
-    /// By its first record, the latest change of each run.
+    /// The latest change of each run, keyed by the run's first record.
     by_first: HashMap<RowId, HashMap<(u64, u64), &'t RunEvent>>,
-    /// By [`loose`] key, in order of time.
+    /// Changes by [`loose`] key, in time order.
     by_key: HashMap<String, Vec<&'t RunEvent>>,
 }
 
@@ -97,7 +97,7 @@ impl<'t> RunExplainer<'_, 't> {
         format!("the run of {}", self.reader.label(run.first))
     }
 
-    /// Describes what a record has done to runs.
+    /// Describes a record's effects on runs.
     fn effects(&self, id: RowId, changes: &[&RunEvent]) -> Vec<Finding> {
         let mut groups: Vec<(&RunEvent, usize)> = Vec::new();
         for change in changes {
@@ -188,7 +188,7 @@ impl<'t> RunExplainer<'_, 't> {
         step.event.equalities.iter().all(|(own, captured)| value(own) == value(captured))
     }
 
-    /// Returns the runs of a similar key that were open or had expired when a record came, newest first.
+    /// Returns the runs with a similar key that were open or expired when a record arrived, newest first.
     fn runs_before(&self, key: &[Value], id: RowId) -> Vec<&'t RunEvent> {
         let time = self.reader.time(id);
         let place = self.reader.place(id);

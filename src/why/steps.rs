@@ -1,5 +1,5 @@
-//! Counts per step: the records that have entered and left each operator, the runs of sequences, and the values that
-//! were compared with a text in vain.
+//! Per-step statistics: each operator's input and output counts, sequence run counts, and the values seen by string
+//! comparisons that never matched.
 
 use super::reader::{loose, value_text};
 use parking_lot::Mutex;
@@ -20,24 +20,24 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The values of this many records are counted for a comparison, and this many different ones.
+/// Limits on the sampled records and distinct values per comparison.
 const SAMPLED_RECORDS: usize = 20_000;
 const SAMPLED_VALUES: usize = 200;
 const SHOWN_VALUES: usize = 5;
-/// Comparisons that are watched in one program.
+/// Maximum number of watched comparisons per program.
 const COMPARISONS: usize = 100;
 
-/// A comparison with a text that has not been true so far.
+/// A string comparison that has not matched yet.
 struct TextComparison {
     node: NodeId,
     input: NodeId,
     condition: Expr,
     subject: Expr,
     texts: Vec<Value>,
-    /// Compiled when the first record comes.
+    /// Compiled on the first record.
     kernels: Option<[Kernel; 2]>,
     sampled: usize,
-    /// By their text, how often values have occurred, and whether they are similar to a wanted one.
+    /// For each value's text: whether it resembles an expected value, and its count.
     values: HashMap<String, (bool, u64)>,
 }
 
@@ -62,7 +62,7 @@ impl RecordObserver for StepWatch {
         self.comparisons.lock().retain_mut(|comparison| comparison.input != node || !comparison.see(&self.plan, rows));
     }
 
-    /// Rows of other workers are not sent for it.
+    /// Empty, so that other workers do not forward rows to this observer.
     fn nodes(&self) -> &[NodeId] {
         &[]
     }
@@ -73,7 +73,7 @@ impl RecordObserver for StepWatch {
 }
 
 impl TextComparison {
-    /// Returns whether it is true for one of the rows.
+    /// Samples the rows, and returns whether any of them matches.
     fn see(&mut self, plan: &Plan, rows: &Rows) -> bool {
         let layout = &plan.layouts[plan.nodes[self.input as usize].layout as usize];
         let compile = |expr| Kernel::compile(expr, layout, plan.functions.clone().into());
@@ -129,7 +129,7 @@ fn conditions(node: &Node) -> Vec<(NodeId, &Expr)> {
     by_port.into_iter().filter_map(|(port, condition)| Some((node.inputs[port as usize], condition?))).collect()
 }
 
-/// Returns what a condition compares with which texts.
+/// Returns a string comparison's subject and the constants that it is compared with.
 fn compared_texts(condition: &Expr) -> Option<(&Expr, Vec<Value>)> {
     use Builtin::{Contains, EndsWith, Like, Matches, StartsWith};
     let (subject, constant) = match condition {
@@ -230,7 +230,7 @@ impl StepWatch {
         steps.into_iter().map(|(_, step)| step).collect()
     }
 
-    /// Continues the summary of a run. `name` is that of the pipeline, if there are several.
+    /// Appends the steps to a run's summary. `name` is the pipeline's name if there are several.
     pub fn report(&self, reporter: &Reporter, name: Option<&str>) {
         let label = name.map(|name| format!("{name}: ")).unwrap_or_default();
         for line in &self.summary() {

@@ -14,14 +14,14 @@ use rarog_lang::plan::{Join, NodeId, Op, Sequence};
 use rarog_lang::value::Value;
 use std::collections::{BTreeSet, HashSet};
 
-/// The results of one operator that are followed for one record.
+/// Maximum number of an operator's results that are followed per record.
 const BRANCHES: usize = 3;
 const STEPS_PER_EVENT: usize = 40;
-/// Values and fields that are remembered for hints.
+/// Maximum number of values and fields sampled for hints.
 const SAMPLES: usize = 1000;
 const LISTED: usize = 8;
 
-/// What the input has instead of the wanted key.
+/// Samples of non-matching fields and values, used for hints.
 #[derive(Default)]
 struct KeySamples {
     fields: BTreeSet<String>,
@@ -142,7 +142,7 @@ impl TraceReader<'_> {
         !matches!(node.op, Op::Late { .. } | Op::View(_) | Op::Changes(_)) && node.record_inputs().contains(&input)
     }
 
-    /// Returns what a node has done with a row, and the rows that have come of it.
+    /// Returns the steps that describe how a node handled a row, and the resulting rows.
     fn enter(&self, node: NodeId, id: RowId, relevant: &BTreeSet<NodeId>) -> (Vec<StoryStep>, Vec<RowId>) {
         let op = &self.node(node).op;
         let one = |outcome, detail: String| vec![self.step(node, outcome, detail)];
@@ -211,7 +211,7 @@ impl TraceReader<'_> {
         }
     }
 
-    /// Runs are merged, so only the conditions on the event itself can be told apart.
+    /// Runs are merged, so only conditions on the event itself can be explained.
     fn enter_trends(&self, node: NodeId, sequence: &Sequence, id: RowId) -> (Vec<StoryStep>, Vec<RowId>) {
         let results = self.results_with(node, id);
         let inputs = &self.node(node).inputs;
@@ -238,7 +238,7 @@ impl TraceReader<'_> {
         (vec![self.step(node, StepOutcome::Taken, detail)], results)
     }
 
-    /// Explains why an operator has not passed a row on.
+    /// Explains why an operator did not forward a row.
     fn dropped(&self, node: NodeId, id: RowId) -> Option<StoryStep> {
         let of = self.node(node);
         let (outcome, detail) = match &of.op {

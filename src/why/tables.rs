@@ -1,4 +1,4 @@
-//! Which row a lookup has found, or why it has found none.
+//! Explains which row a lookup found, or why it found none.
 //!
 //! A row of a table is represented by the input record that has stored it.
 
@@ -80,8 +80,8 @@ impl<'t> TraceReader<'t> {
             .or_else(|| arrived.min_by_key(|row| row.time))
     }
 
-    /// Returns the name of the table, and the record that has stored the row in the result of a lookup. That is `None`
-    /// if it was stored before the trace began.
+    /// Returns the table's name and the record that stored the row in a lookup's result. The record is `None` if it
+    /// predates the trace.
     pub fn looked_up(&self, result: RowId, input: Option<RowId>) -> Option<(&'t str, Option<RowId>)> {
         let of = self.lookup(result.node)?;
         let record = self.record(result);
@@ -106,7 +106,7 @@ impl<'t> TraceReader<'t> {
         self.is_live || self.found.has_earlier_input
     }
 
-    /// Returns whether a lookup can have passed a record on, as far as the trace shows.
+    /// Returns whether the trace allows that a lookup forwarded the record.
     pub fn can_find_row(&self, node: NodeId, id: RowId) -> bool {
         let Some(of) = self.lookup(node).filter(|of| !of.lookup.outer && !self.has_untraced_rows()) else {
             return true;
@@ -115,7 +115,7 @@ impl<'t> TraceReader<'t> {
         self.versions(&of, &key).iter().any(|row| is_same_key(&row.key, &key))
     }
 
-    /// Explains why a lookup has not passed a record on.
+    /// Explains why a lookup did not forward a record.
     pub fn missing_row(&self, node: NodeId, id: RowId) -> Option<StoryStep> {
         let of = self.lookup(node)?;
         let key = self.values(&of.lookup.key, id);
@@ -177,7 +177,7 @@ impl<'t> TraceReader<'t> {
         failure(of.lookup.residual.as_ref()?, &names, &|expr| self.eval(&expr.map(&bound), id))
     }
 
-    /// Says what a table has done with a record.
+    /// Describes how a table handled a record.
     pub fn stored(&self, node: NodeId, table: &Table, id: RowId) -> StoryStep {
         let key: Vec<Value> = table.key.iter().map(|part| self.eval(&part.value, id)).collect();
         match table.condition.as_ref().and_then(|condition| self.failure(condition, id)) {

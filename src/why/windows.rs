@@ -1,4 +1,4 @@
-//! Which records are in which window, derived from the keys and bounds of the results.
+//! Reconstructs window membership from the keys and bounds of the results.
 
 use super::reader::{KeyedRow, TraceReader, is_same_key};
 use rarog_dataflow::batch::Released;
@@ -12,7 +12,7 @@ use std::collections::HashMap;
 /// A window firing of one key: its chunk and position, and its bounds.
 type Firing = ((u64, u64), i64, i64);
 
-/// The records of the sessions or state windows of a key.
+/// The records in each session or state window of one key.
 pub type Segments = HashMap<Firing, Vec<RowId>>;
 
 impl TraceReader<'_> {
@@ -36,7 +36,7 @@ impl TraceReader<'_> {
         self.with_similar_key(node, exprs, key).iter().filter(|row| is_same_key(&row.key, key)).cloned().collect()
     }
 
-    /// Returns the input rows of a node that have the key of one of them, and precede it.
+    /// Returns a node's input rows that precede `id` and have the same key.
     pub fn earlier_of_key(&self, node: NodeId, id: RowId) -> Vec<RowId> {
         let exprs = self.keys(node).0;
         self.of_key(id.node, &exprs, &self.values(&exprs, id))
@@ -105,7 +105,7 @@ impl TraceReader<'_> {
         }
     }
 
-    /// Each record is in one such window: the first that fires after it and covers it.
+    /// Assigns each record to the first window that fires after it and covers it.
     fn assign_segments(&self, node: NodeId, window: &Window, key: &[Value]) -> Segments {
         let (of_input, of_output) = self.keys(node);
         let mut arriving = self.of_key(self.node(node).inputs[0], &of_input, key).into_iter().peekable();

@@ -1,4 +1,4 @@
-//! Compares a project with the group that runs.
+//! Compares a project with the deployed group.
 
 use crate::client::names::base;
 use crate::client::project::{DeployGroup, known_connectors};
@@ -18,7 +18,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What becomes of something.
+/// The kind of change to a pipeline or connector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PipelineChange {
@@ -27,50 +27,49 @@ pub enum PipelineChange {
     Removed,
 }
 
-/// What becomes of a group.
+/// The changes to a group.
 #[derive(Debug, Serialize)]
 pub struct GroupDiff {
     pub group: String,
     pub is_new: bool,
-    /// Do injected events go elsewhere?
+    /// Whether the routes for injected events change.
     pub other_routes: bool,
     pub connectors: Vec<ConnectorDiff>,
     pub pipelines: Vec<PipelineDiff>,
 }
 
-/// What becomes of a connector.
 #[derive(Debug, Serialize)]
 pub struct ConnectorDiff {
     pub connector: String,
     pub change: PipelineChange,
 }
 
-/// What becomes of a pipeline.
+/// The changes to a pipeline.
 #[derive(Debug, Serialize)]
 pub struct PipelineDiff {
     pub pipeline: String,
     pub change: PipelineChange,
-    /// What that does to it where it runs.
+    /// The effects on the running pipeline.
     pub effects: Vec<String>,
-    /// Operators that keep something of earlier records.
+    /// The stateful operators and the effect on their state.
     pub operators: Vec<StatefulOperator>,
-    /// The change of the program as `diff -u` shows it.
+    /// A unified diff of the program.
     pub program: String,
-    /// May no operator lose what it holds?
+    /// Whether state loss is forbidden (`state = "required"`).
     #[serde(skip)]
     is_required: bool,
 }
 
-/// A pipeline as it runs.
+/// The deployed version of a pipeline.
 struct RunningVersion {
     wanted: PipelineSpecView,
     source: String,
-    /// The workers that have it.
+    /// The names of the workers that run it.
     on: String,
 }
 
 impl GroupDiff {
-    /// From the group that runs, if it does, to what a project says.
+    /// Computes the diff from the deployed group, if any, to the project.
     pub fn of(
         project: &DeployGroup,
         plans: &BTreeMap<Arc<str>, Plan>,
@@ -106,14 +105,15 @@ impl GroupDiff {
         })
     }
 
-    /// The operators that lose what they hold and may not, each with its pipeline: those whose state is required, or `all`.
+    /// Returns the operators that would lose state, each with its pipeline. Unless `all` is set, only pipelines with
+    /// required state are included.
     pub fn lost(&self, all: bool) -> impl Iterator<Item = (&str, &StatefulOperator)> {
         let kept = self.pipelines.iter().filter(move |it| all || it.is_required);
         let operators = kept.flat_map(|it| it.operators.iter().map(|operator| (it.pipeline.as_str(), operator)));
         operators.filter(|(_, operator)| operator.is_lost())
     }
 
-    /// Is everything as it should be?
+    /// Returns whether there are no differences.
     pub fn is_none(&self) -> bool {
         !self.is_new && !self.other_routes && self.connectors.is_empty() && self.pipelines.is_empty()
     }
@@ -131,7 +131,7 @@ fn running(mut group: GroupView) -> Vec<RunningVersion> {
 }
 
 impl RunningVersion {
-    /// Is this its program? Whoever may only look is shown it without its secrets.
+    /// Returns whether `source` is the deployed program. Viewers receive that with its secrets redacted.
     fn runs(&self, source: &str) -> bool {
         self.source == source || self.source == redaction::program(source)
     }
@@ -196,7 +196,7 @@ fn changed(
     })
 }
 
-/// What a change does to a pipeline; nothing: it is none.
+/// Describes the effects of a change on a pipeline. Empty if nothing changes.
 fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &PipelineRequest) -> Vec<String> {
     let RunningVersion { wanted, on, .. } = old;
     let settings_before = wanted.settings();
@@ -253,7 +253,7 @@ fn of_state(state: StateSetting) -> &'static str {
     }
 }
 
-/// Secrets are not shown by clusters, so two that differ in nothing else count as the same.
+/// Clusters redact secrets, so connectors that differ only in secrets compare equal.
 fn of_connector(new: &ConnectorSpec, of_cluster: &[ConnectorView]) -> Option<ConnectorDiff> {
     let connector = new.name.clone();
     let Some(old) = of_cluster.iter().find(|old| old.name == new.name) else {

@@ -1,4 +1,4 @@
-//! `rarog diff`: what `rarog apply` would change, what that does to running pipelines, and which state goes with it.
+//! `rarog diff`: previews `rarog apply`, with its effects on running pipelines and their state.
 
 mod compare;
 
@@ -16,7 +16,7 @@ use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
 use serde::Serialize;
 
-/// Compares; `false`: there are differences.
+/// Prints the diff. Returns `false` if there are differences.
 pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let projects = project::read(args.files.all())?;
     let client = ClusterClient::of(&args.cluster)?;
@@ -32,7 +32,7 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     Ok(diff.groups.iter().all(GroupDiff::is_none))
 }
 
-/// The operators of a program that lose what they hold when another one takes its place.
+/// Returns the operators that lose their state when `new` replaces `old`.
 pub fn lost_by_reload(old: &str, new: &Plan) -> Vec<StatefulOperator> {
     let options = CompileOptions { codecs: rarog_dataflow::codec::infos(), ..CompileOptions::default() };
     let old = compile(old, &options).plan.unwrap_or_default();

@@ -1,9 +1,9 @@
-//! What folders and programs say is to run: a folder is a group with a pipeline for each of its programs, a program by itself a
+//! Loads the desired groups from disk. A directory is a group with one pipeline per program, and a single program is a
 //! group of one.
 //!
 //! ```text
 //!   sensors/hot.vpl ───────┐
-//!   sensors/rooms.vpl ─────┼──> Project: a group, and connectors that it brings along
+//!   sensors/rooms.vpl ─────┼──> Project: a group and its connectors
 //!   sensors/group.toml ────┘
 //! ```
 //! Everything is read and checked here before anything is sent.
@@ -30,17 +30,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A group that is to run.
+/// A group to deploy.
 pub struct DeployGroup {
-    /// As the cluster wants it.
     pub group: GroupRequest,
-    /// What has to be registered first.
+    /// The connectors to register first.
     pub connectors: Vec<ConnectorSpec>,
-    /// By pipeline, where its program is.
+    /// Each pipeline's program file.
     files: BTreeMap<Arc<str>, PathBuf>,
 }
 
-/// Reads everything that is named.
+/// Loads the groups at the given paths.
 pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGroup>, Failure> {
     read_with(paths, &environment)
 }
@@ -86,7 +85,7 @@ pub fn read_with<'p>(
     }
 }
 
-/// The folder, or the folders in it, that have programs.
+/// Returns `folder` if it contains programs, or else its subdirectories that do.
 fn folders(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !programs(folder)?.is_empty() {
         return Ok(vec![folder.into()]);
@@ -105,7 +104,7 @@ fn folders(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(found)
 }
 
-/// What is in a folder, by name; what is hidden is left out.
+/// Returns a directory's non-hidden entries, sorted by name.
 fn entries(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = fs::read_dir(folder).map_err(|error| Failure::usage(files::cannot_read(folder, &error)))?;
     let is_shown = |path: &PathBuf| path.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
@@ -119,7 +118,7 @@ fn programs(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(entries(folder)?.into_iter().filter(is_program).collect())
 }
 
-/// Every program of a folder, or of the folders in it, with the connectors that its group brings along.
+/// Returns the programs in a directory or its subdirectories, each with its group's connectors.
 pub fn programs_in(folder: &Path) -> Result<Vec<(PathBuf, Vec<plan::Connector>)>, Failure> {
     let mut found = Vec::new();
     for folder in folders(folder)? {
@@ -133,7 +132,7 @@ fn of_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Fai
     let programs = programs(folder)?;
     let flat = programs.into_iter().map(|path| Ok((path.clone(), sources::flat(&path)?)));
     let mut programs = flat.collect::<Result<Vec<(PathBuf, FlatProgram)>, Failure>>()?;
-    // A file that another one imports is a part of that one.
+    // Imported files are not pipelines of their own.
     let parts: BTreeSet<PathBuf> = programs.iter().flat_map(|(_, flat)| flat.parts.clone()).collect();
     programs.retain(|(path, _)| path.canonicalize().is_ok_and(|path| !parts.contains(&path)));
     // `.` has a name only when it is resolved.
@@ -187,8 +186,7 @@ fn of_programs(
 }
 
 impl DeployGroup {
-    /// The plans of its pipelines, with its connectors and those of the cluster. What is wrong with programs is said on stderr,
-    /// with their lines.
+    /// Compiles the group's pipelines with its own and the cluster's connectors. Prints diagnostics to stderr.
     pub fn compile(&self, of_cluster: &[ConnectorView]) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
         let known = known_connectors(of_cluster, &self.connectors)?;
         let mut plans = BTreeMap::new();
@@ -209,7 +207,7 @@ impl DeployGroup {
     }
 }
 
-/// The connectors that programs may name: those of the cluster, and in their place those that a project brings along.
+/// Returns the connectors available to programs. The project's connectors override the cluster's.
 pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> Result<Vec<plan::Connector>, Failure> {
     let mut known = BTreeMap::new();
     for ConnectorView { name, connector_type, params, .. } in of_cluster {
@@ -217,7 +215,7 @@ pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> 
         let connector_type = connector_type.clone();
         let params = params.clone();
         let spec = ConnectorSpec { name, connector_type, params, description: None };
-        // One that this version does not know is as good as missing: the program that names it says so.
+        // Skip connectors that this version does not support. A program that uses one gets a diagnostic.
         known.extend(registered(connector_kinds::all(), &spec).ok().map(|connector| (spec.name, connector)));
     }
     for spec in own {

@@ -1,7 +1,7 @@
-//! `group.toml`, or `group.json`: what the files of a folder cannot say.
+//! `group.toml` or `group.json`: a group's deployment settings.
 //!
-//! Secrets need not stand in it: `$NAME` as a whole parameter is a variable of this environment, and `$$` at the beginning is a `$`.
-//! `${NAME}` goes to the cluster as it is: workers fill it in.
+//! Secrets can stay out of the file. A parameter that is exactly `$NAME` is read from the client's environment, and a
+//! leading `$$` is a literal `$`. `${NAME}` is sent unchanged and expanded by the workers.
 
 use crate::failure::Failure;
 use crate::files;
@@ -16,35 +16,34 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectFile {
-    /// The group's; by default the folder's.
+    /// The group's name. Defaults to the directory's name.
     pub name: Option<String>,
-    /// By name.
+    /// Settings by pipeline name.
     pub pipelines: BTreeMap<String, ProjectPipeline>,
     /// Where injected events go.
     pub routes: Vec<RouteSpec>,
     connectors: BTreeMap<String, ProjectConnector>,
-    /// Where it was read from.
+    /// The path of the settings file.
     #[serde(skip)]
     pub file: PathBuf,
 }
 
-/// What is said of a pipeline.
+/// One pipeline's settings.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectPipeline {
     pub workers: Option<u16>,
     pub threads: Option<u16>,
-    /// How many there are to be.
     pub replicas: Option<u16>,
-    /// The field by which records are divided among them.
+    /// The field by which records are partitioned across replicas.
     pub partition_key: Option<String>,
-    /// The worker that it is to run on if that is possible.
+    /// The preferred worker.
     pub affinity: Option<String>,
-    /// What becomes of its state.
+    /// The state's durability mode.
     pub state: Option<StateSetting>,
     /// Time between two checkpoints.
     pub checkpoint_interval: Option<CheckpointInterval>,
-    /// What the state of each replica may take.
+    /// The state size limit per replica.
     pub max_state: Option<ByteSize>,
 }
 
@@ -57,7 +56,7 @@ struct ProjectConnector {
     params: BTreeMap<String, ProjectParameter>,
 }
 
-/// The cluster takes all of them as texts.
+/// A connector parameter. All values are sent to the cluster as strings.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum ProjectParameter {
@@ -68,7 +67,7 @@ enum ProjectParameter {
 }
 
 impl ProjectFile {
-    /// Those of a folder; without a file there are none.
+    /// Loads a directory's settings, or the defaults if it has no settings file.
     pub fn of(folder: &Path) -> Result<ProjectFile, Failure> {
         let files = ["group.toml", "group.json"].map(|name| folder.join(name));
         let mut there = files.into_iter().filter(|file| file.exists());
@@ -88,7 +87,7 @@ impl ProjectFile {
         Ok(ProjectFile { file, ..settings })
     }
 
-    /// The connectors, with what the environment says of them.
+    /// Returns the connectors, with environment variables expanded.
     pub fn connectors(&self, variable: super::VariableLookup) -> Result<Vec<ConnectorSpec>, Failure> {
         let spec = |(name, of): (&String, &ProjectConnector)| {
             let text = |(param, value): (&String, &ProjectParameter)| {
@@ -110,7 +109,7 @@ impl ProjectFile {
     }
 }
 
-/// The text of a parameter, or the variable that it lacks.
+/// Returns a parameter's value, or the name of the unset variable.
 fn resolve(param: &ProjectParameter, variable: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     match param {
         ProjectParameter::Int(number) => Ok(number.to_string()),
@@ -119,7 +118,7 @@ fn resolve(param: &ProjectParameter, variable: &dyn Fn(&str) -> Option<String>) 
         ProjectParameter::Text(text) => match text.strip_prefix('$') {
             None => Ok(text.clone()),
             Some(rest) if rest.starts_with('{') => Ok(text.clone()),
-            // What is known here is not to be filled in again.
+            // Escape resolved values, so that workers do not expand them again.
             Some(rest) if rest.starts_with('$') => Ok(escaped(rest)),
             Some(name) => variable(name).map(|value| escaped(&value)).ok_or_else(|| name.to_owned()),
         },

@@ -1,4 +1,4 @@
-//! Programs in one piece: coordinators have no files, so imports and schemas are inlined before a program is sent.
+//! Inlines imports and schemas before a program is sent, because coordinators cannot read the client's files.
 
 use crate::failure::Failure;
 use crate::program::Imports;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// A program without imports.
 pub struct FlatProgram {
     pub text: String,
-    /// The files that it was put together from, the program itself aside.
+    /// The inlined imports, excluding the program itself.
     pub parts: BTreeSet<PathBuf>,
 }
 
@@ -22,7 +22,7 @@ pub fn source(path: &Path) -> Result<String, Failure> {
     flat(path).map(|flat| flat.text)
 }
 
-/// Reads a program and what it imports.
+/// Reads a program and inlines its imports.
 pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
     let text = files::read_program(path).map_err(Failure::usage)?;
     let name = program::shown(path);
@@ -33,7 +33,7 @@ pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
     Ok(FlatProgram { text, parts: seen.iter().filter_map(|part| Path::new(part).canonicalize().ok()).collect() })
 }
 
-/// Each file stands where it is imported first. A text with errors stays as it is: who compiles it says what is wrong.
+/// Inlines each file at its first import. Invalid text is left unchanged for the compiler to report.
 fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
     let text = with_files(name, text)?;
     let (tree, _) = parse(&text, 0);
@@ -42,7 +42,7 @@ fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet
     for item in &tree.items {
         let Item::Import(import) = item else { continue };
         let before = text[at..import.span.start as usize].trim_end();
-        // The string's place is known, the word before it is found.
+        // The span covers only the path, so strip the preceding keyword.
         let Some(before) = before.strip_suffix("import") else { continue };
         let (part, of_part) = imports
             .read(name, &import.path)

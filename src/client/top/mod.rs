@@ -1,4 +1,4 @@
-//! `rarog top`: which pipelines do most, cost most, or are most behind.
+//! `rarog top`: ranks pipelines by throughput, resource usage or lag.
 
 mod view;
 
@@ -21,10 +21,10 @@ use view::View;
 #[derive(Serialize)]
 struct Top {
     pipelines: Vec<TopRow>,
-    /// All of them, also those that are not shown.
+    /// All rows, before filtering.
     #[serde(skip)]
     all: Vec<TopRow>,
-    /// What keys do.
+    /// The keyboard help line.
     #[serde(skip)]
     keys: String,
     /// Workers that did not answer, and why.
@@ -37,10 +37,10 @@ struct TopRow {
     worker: Option<String>,
     events_in_per_second: f64,
     events_out_per_second: f64,
-    /// Processors that it keeps busy.
+    /// CPU usage in cores.
     cpu: f64,
     state_bytes: Option<u64>,
-    /// What its next placement begins with.
+    /// The latest checkpoint, from which the next placement would resume.
     checkpoint: Option<CheckpointView>,
     watermark_lag_ms: Option<i64>,
     dead_letters: u64,
@@ -50,7 +50,7 @@ struct TopRow {
     spread: Option<SpreadRates>,
 }
 
-/// Shows them, or those that are asked for, once or until Ctrl-C.
+/// Shows the matching pipelines once, or until Ctrl-C.
 pub fn top(args: &TopArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let path = if client.is_of_worker() { "/api/v1/flows" } else { "/api/v1/cluster/flows" };

@@ -1,18 +1,18 @@
-//! Which pipelines `top` shows, and in what order: its options first, then what keys make of them.
+//! The filter and sort order of `top`, initialized from its options and changed by key presses.
 
 use crate::args::SortOrder;
 
 #[derive(Clone, Debug)]
 pub struct View {
     pub order: SortOrder,
-    /// Part of the names of all that are shown.
+    /// A substring filter on pipeline names.
     pub only: String,
     has_keys: bool,
-    /// Are keys letters of `only`?
+    /// Whether key presses currently edit the filter.
     is_typing: bool,
 }
 
-/// The keys that sort.
+/// The key bindings for sorting.
 const ORDERS: [(char, SortOrder, &str); 5] = [
     ('e', SortOrder::Events, "events"),
     ('c', SortOrder::Cpu, "CPU"),
@@ -26,7 +26,7 @@ impl View {
         View { order, only, has_keys, is_typing: false }
     }
 
-    /// Takes a key; `false`: it means nothing here.
+    /// Handles a key press. Returns `false` if the key is unbound.
     pub fn press(&mut self, key: char) -> bool {
         if self.is_typing {
             self.write(key);
@@ -52,7 +52,7 @@ impl View {
         }
     }
 
-    /// What keys there are, if any, and what they did.
+    /// Returns the help line with the key bindings and current settings, or an empty string without a keyboard.
     pub fn line(&self) -> String {
         if !self.has_keys {
             return String::new();

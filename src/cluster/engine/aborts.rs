@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
-/// How long the process lives on.
+/// How long the abort is delayed.
 const REPORT_TIME: Duration = Duration::from_secs(2);
 
 /// The owner of the first thread that has aborted, or 0.
@@ -33,7 +33,7 @@ pub fn delay_aborts() -> io::Result<()> {
     unsafe { low_level::register(SIGABRT, handler) }.map(drop)
 }
 
-/// Returns whose work has aborted the process, which is about to end.
+/// Returns the owner of the thread that aborted, if the process is about to exit.
 pub(super) fn culprit() -> Option<ThreadOwner> {
     Some(ThreadOwner(CULPRIT.load(Ordering::Acquire))).filter(|owner| owner.0 != 0)
 }

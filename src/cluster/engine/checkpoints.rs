@@ -82,7 +82,7 @@ impl CheckpointStorage for PlacementCheckpoints {
                 CheckpointOutcome::Committed => stored(Ok(())),
                 CheckpointOutcome::Failed(why) => stored(Err(StorageError::Unavailable(why))),
                 CheckpointOutcome::Overruled => {
-                    // What is not acknowledged is for the new owner.
+                    // Unacknowledged input is redelivered to the new owner.
                     if let Some(supervisor) = supervisor.upgrade() {
                         supervisor.order(SupervisorCommand::Stop(StopMode::Now));
                     }

@@ -1,4 +1,4 @@
-//! The dead letters of the pipelines that an engine has, or had.
+//! Access to the dead letters of an engine's current and former pipelines.
 
 use super::LiveEngine;
 use crate::inspection::inject;

@@ -1,4 +1,4 @@
-//! Lets the worker's REST interface look into the pipelines of an engine.
+//! Implements the worker API's inspection traits for the engine.
 
 use super::LiveEngine;
 use crate::inspection::{flow, logs};

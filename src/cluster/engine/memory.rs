@@ -1,21 +1,21 @@
-//! Keeps the worker alive when a pipeline outgrows its memory: the one with the largest state waits or ends, and the others go on.
+//! Protects the worker from running out of memory by pausing or stopping the pipeline with the largest state.
 
 use std::fs;
 use std::path::Path;
 
-/// From this share on it is found out how large states are.
+/// The fraction of the memory limit above which state sizes are measured.
 pub const WEIGHING_SHARE: f64 = 0.6;
-/// Below this share no pipeline is held back any more.
+/// The fraction of the memory limit below which paused pipelines resume.
 pub const RELIEF_SHARE: f64 = 0.8;
-/// From this share on a pipeline has to end.
+/// The fraction of the memory limit at which a pipeline is stopped.
 const ENDING_SHARE: f64 = 0.85;
-/// What is free again shows late. Only if this much more is used does another pipeline have to end.
+/// Freed memory shows up with a delay, so another pipeline is stopped only if usage grows by this fraction.
 const GROWTH: f64 = 0.03;
 
 /// The address space of a thread's stack.
 const STACK_BYTES: u64 = 2 << 20;
 
-/// What the process may use, in bytes.
+/// The process's memory limits, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryLimit {
     resident: Option<u64>,
@@ -42,7 +42,7 @@ impl MemoryUse {
 }
 
 impl MemoryLimit {
-    /// What is configured, or the least of what the machine, its control groups and `ulimit -v` leave to the process.
+    /// Returns the configured limit, or the lowest of the host's memory, the cgroup limits and `ulimit -v`.
     pub fn of_process(configured: Option<u64>) -> MemoryLimit {
         let machine = number_of("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -70,7 +70,7 @@ impl MemoryLimit {
     }
 }
 
-/// The number behind a name in a file of the kernel.
+/// Reads the number that follows `name` in a `/proc` file.
 fn number_of(file: &str, name: &str) -> Option<u64> {
     number_in(&fs::read_to_string(file).ok()?, name)
 }
@@ -80,7 +80,7 @@ fn number_in(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// The least that a control group and those around it allow, from its line in `/proc/self/cgroup`.
+/// Returns the lowest limit of a cgroup and its ancestors, given its line in `/proc/self/cgroup`.
 fn of_group(line: &str) -> Option<u64> {
     let (root, file, path) = match line.split(':').collect::<Vec<_>>()[..] {
         ["0", "", path] => ("/sys/fs/cgroup", "memory.max", path),
@@ -94,10 +94,10 @@ fn of_group(line: &str) -> Option<u64> {
     Path::new(path).ancestors().filter_map(limit).min()
 }
 
-/// Decides which pipeline has to end.
+/// Selects the pipeline to stop under memory pressure.
 #[derive(Debug, Default)]
 pub struct MemoryWatch {
-    /// The share that was used when the last one had to.
+    /// The memory usage when a pipeline was last stopped.
     ended_at: Option<f64>,
 }
 
@@ -107,7 +107,7 @@ impl MemoryWatch {
         self.ended_at = Some(used);
     }
 
-    /// The place of the pipeline that has to end, among the sizes of all states.
+    /// Returns the index of the pipeline to stop, given all state sizes.
     pub fn judge(&mut self, used: f64, states: &[u64]) -> Option<usize> {
         if used < ENDING_SHARE {
             self.ended_at = None;

@@ -1,4 +1,4 @@
-//! What the pipelines of an engine do, in numbers.
+//! Collects the metrics of an engine's pipelines.
 
 use super::EngineShared;
 use super::supervisor::PipelineSupervisor;
@@ -9,7 +9,6 @@ use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What all pipelines do.
 pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
     let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
     let running = supervisors.iter().filter(|supervisor| supervisor.phase() == Phase::Running).count();

@@ -1,12 +1,13 @@
-//! The engine of a worker: what a coordinator orders, run on the dataflow and the connectors of this process.
+//! The worker's engine: executes coordinator orders with this process's dataflow and connectors.
 //!
 //! ```text
 //!  install ──> PipelineSupervisor ──> LivePipeline ──────> brokers
-//!  stop    ──────^   │ judges its connections │
+//!  stop    ──────^   │ checks its connections │
 //!                    └─> EngineEvent::Phase   └── permit <── OwnershipCheck
 //! ```
-//! Invariants: those of [`rarog_control::agent::engine`]. A supervisor starts only when the one before it for the same
-//! pipeline is gone. No hook is called under a lock. An idle pipeline has no thread and wakes none.
+//! In addition to the invariants of [`rarog_control::agent::engine`]: a supervisor starts only after its predecessor
+//! for the same pipeline has stopped; hooks are never called under a lock; an idle pipeline has no thread and causes no
+//! wakeups.
 
 mod aborts;
 mod checkpoints;
@@ -61,28 +62,27 @@ use std::time::{Duration, Instant};
 use supervisor::{PipelineSupervisor, SupervisorCommand};
 use tokio::sync::{Notify, Semaphore, broadcast};
 
-/// Pipelines at the most: each of their connections is an open file.
+/// Maximum number of pipelines. Each of their connections uses a file descriptor.
 const PIPELINES_LIMIT: usize = 1024;
-/// How long an engine that is dropped waits for its pipelines.
+/// How long dropping the engine waits for its pipelines to stop.
 const DROP_LIMIT: Duration = Duration::from_secs(8);
 
 /// The default budget for retained input.
 const WHY_BYTES: u64 = 512 << 20;
 
-/// What is set for an engine.
 #[derive(Clone, Debug, Default)]
 pub struct EngineSettings {
-    /// Where dead letters are kept; `None`: they are counted, with samples in the log.
+    /// The dead-letter store. With `None`, dead letters are only counted and sampled in the log.
     pub dead_letters: Option<Arc<DeadLetterFolders>>,
-    /// The folder of files with secrets that programs may name; `None`: they may name none.
+    /// The directory of secret files that programs may refer to. With `None`, such references are rejected.
     pub secrets_dir: Option<PathBuf>,
     /// Where standalone pipelines record their topic filters.
     pub filter_folder: Option<PathBuf>,
-    /// Bytes of memory that the process may use; `None`: what the system leaves to it.
+    /// The process's memory limit in bytes. `None` uses the system's limit.
     pub max_memory: Option<u64>,
     /// Bytes for the retained input of all pipelines; `None`: a share of the memory limit.
     pub why_memory: Option<u64>,
-    /// What programs may use.
+    /// The files, hosts and ports that programs may access.
     pub policy: AccessPolicy,
 }
 
@@ -93,7 +93,7 @@ impl EngineSettings {
         (bytes > 0).then(|| Arc::new(RetentionBudget::new(usize::try_from(bytes).unwrap_or(usize::MAX))))
     }
 
-    /// What programs may read of this worker. It is read anew each time that something is opened.
+    /// Returns the secrets available to programs. They are reread on every open.
     fn secrets(&self) -> Secrets {
         Secrets::of_worker(self.secrets_dir.clone())
     }
@@ -101,10 +101,10 @@ impl EngineSettings {
 
 pub struct LiveEngine(Arc<EngineShared>);
 
-/// Told what becomes of things.
+/// The callback for engine events.
 type Hook = Box<dyn Fn(EngineEvent) + Send + Sync>;
 
-/// What the threads of an engine share.
+/// State shared by the engine's threads.
 struct EngineShared {
     settings: EngineSettings,
     workers: WorkerPool,
@@ -112,16 +112,16 @@ struct EngineShared {
     /// Set if the worker belongs to a cluster.
     peers: OnceLock<PeerLinks>,
     held: Mutex<HeldPipelines>,
-    /// The last pipeline is gone.
+    /// Notified when the last pipeline has stopped.
     emptied: Condvar,
-    /// Pipelines that may be opened at a time.
+    /// Limits how many pipelines open concurrently.
     opening: Semaphore,
     logs: Logs,
     retention: Option<Arc<RetentionBudget>>,
     session_remover: SessionRemover,
-    /// Held by whoever takes a state over for a pipeline that is to come.
+    /// Held while preloading the state of an incoming pipeline.
     preparing: tokio::sync::Mutex<()>,
-    /// Records of pipelines that are gone.
+    /// The number of records processed by pipelines that have since stopped.
     retired: AtomicU64,
     memory: MemoryLimit,
     /// Notified when a pipeline starts to open.
@@ -129,11 +129,11 @@ struct EngineShared {
     disk_problem: Mutex<Option<String>>,
 }
 
-/// What there is, and was.
+/// The running pipelines and the epochs seen so far.
 #[derive(Default)]
 struct HeldPipelines {
     supervisors: BTreeMap<PipelineKey, Arc<PipelineSupervisor>>,
-    /// The newest epoch seen, of pipelines that are gone as well.
+    /// The newest epoch of each pipeline, including stopped ones.
     newest: NewestEpochs,
     secondaries: Secondaries,
 }
@@ -148,7 +148,7 @@ impl HeldPipelines {
         self.supervisors.is_empty() && self.secondaries.running.is_empty()
     }
 
-    /// Refuses orders that have been overruled.
+    /// Rejects orders with a stale epoch.
     fn admit(&mut self, pipeline: &PipelineKey, given: EpochNumber) -> Result<(), Refused> {
         self.newest.admit(pipeline, given, |key| self.supervisors.contains_key(key)).map(|_| ())
     }
@@ -164,7 +164,7 @@ impl EngineShared {
         self.peers.get().map(|peers| &peers.worker)
     }
 
-    /// Says what has become of something.
+    /// Reports an event to the hook.
     fn tell(&self, event: EngineEvent) {
         if let Some(hook) = self.hook.get() {
             hook(event);
@@ -175,7 +175,7 @@ impl EngineShared {
         self.held().supervisors.get(pipeline).cloned()
     }
 
-    /// A supervisor has ended; its successor stays.
+    /// Unregisters a finished supervisor, unless a successor has replaced it.
     fn forget(&self, supervisor: &Arc<PipelineSupervisor>) {
         let mut held = self.held();
         if held.supervisors.get(&supervisor.pipeline).is_some_and(|other| Arc::ptr_eq(other, supervisor)) {
@@ -224,14 +224,15 @@ impl LiveEngine {
         }
     }
 
-    /// What a pipeline puts out from now on, in JSON Lines, as far as the reader keeps up; `None`: there is no such pipeline.
+    /// Subscribes to a pipeline's outputs as JSON lines. A slow reader misses outputs. Returns `None` for an unknown
+    /// pipeline.
     pub fn subscribe(&self, pipeline: &PipelineKey) -> Option<broadcast::Receiver<Arc<str>>> {
         self.0.supervisor(pipeline)?;
         Some(self.0.logs.subscribe(pipeline))
     }
 
-    /// Cuts all pipelines and waits until they are gone, up to a deadline. Those that are still at work then are said and left alone:
-    /// they end with the process.
+    /// Stops all pipelines immediately and waits for them until `deadline`. Any that are still busy are logged and left
+    /// to exit with the process.
     pub fn end(&self, deadline: Instant) {
         let supervisors = self.0.held().all();
         for supervisor in &supervisors {
@@ -258,7 +259,7 @@ impl LiveEngine {
 
 impl Engine for LiveEngine {
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>) {
-        // A second hook has no meaning: the first goes on.
+        // Only the first hook is kept.
         _ = self.0.hook.set(hook);
     }
 
@@ -287,7 +288,7 @@ impl Engine for LiveEngine {
     ) -> Pending<'static, Result<Option<PreparedPlacement>, Refused>> {
         let shared = self.0.clone();
         Box::pin(async move {
-            // One at a time: what runs here comes first.
+            // Prepare one state at a time, so that running pipelines have priority.
             let _turn = shared.preparing.lock().await;
             let of_task = shared.clone();
             let prepared = tokio::task::spawn_blocking(move || open::prepare(&of_task, order, state)).await;
@@ -370,7 +371,7 @@ impl Engine for LiveEngine {
         events: Vec<InjectedRecord>,
     ) -> Pending<'static, Result<Vec<InjectedRecord>, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
-        // Whoever waits holds nothing of the pipeline, which may end meanwhile.
+        // Hold no reference to the pipeline while waiting, since it may stop in the meantime.
         let answer = supervisor.and_then(|supervisor| supervisor.inject(events));
         Box::pin(async move {
             let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
@@ -394,7 +395,7 @@ mod tests {
     fn an_engine_ends_whatever_its_pipelines_do() {
         let engine = LiveEngine::new(EngineSettings::default());
         let pipeline = PipelineKey::new(Uuid::nil(), "busy", 0);
-        // Nobody runs it, so it never ends.
+        // This supervisor is never started, so it never finishes.
         let busy = Arc::new(PipelineSupervisor::new(pipeline.clone(), 1, None));
         engine.0.held().supervisors.insert(pipeline, busy);
         engine.end(Instant::now());

@@ -1,5 +1,4 @@
-//! Looks at all pipelines of a worker now and then: whether one of them keeps its thread busy with one part of its input,
-//! whether checkpoints cannot be stored, and whether they outgrow the memory.
+//! Periodically checks a worker's pipelines for long-running steps, failing checkpoints and excessive memory use.
 
 use super::memory::{MemoryUse, MemoryWatch, RELIEF_SHARE, WEIGHING_SHARE};
 use super::supervisor::PipelineSupervisor;
@@ -14,23 +13,24 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 const LOOK: Duration = Duration::from_millis(250);
-/// The interval while memory may run out between two ordinary looks.
+/// The interval used while memory could run out between two regular checks.
 const QUICK_LOOK: Duration = Duration::from_millis(10);
-/// How long looks are quick after a pipeline was opened: what has killed its last worker is redelivered first.
+/// How long checks stay fast after a pipeline opens, because input that killed its previous worker is redelivered
+/// first.
 const ALERT: Duration = Duration::from_secs(3);
-/// Looks are quick during a step that has taken this share of the memory limit.
+/// Checks are fast during a step that has allocated this fraction of the memory limit.
 const SUSPICIOUS_SHARE: f64 = 0.02;
 /// A step that has taken this share is a runaway, which pausing the input would not stop.
 const RUNAWAY_SHARE: f64 = 0.25;
 /// Above this share of the memory limit, retained input is dropped.
 const RETENTION_SHARE: f64 = 0.7;
 const WAY_OUT: &str = "give the worker more memory (--max-memory sets its limit)";
-/// An operator that takes longer for a part of the input is said.
+/// An operator step that takes longer than this is reported.
 pub const LONG_TURN: Duration = Duration::from_secs(3);
-/// A checkpoint that could not be stored for longer is said.
+/// A checkpoint that cannot be stored for this long is reported.
 pub const OVERDUE: Duration = Duration::from_secs(5);
 
-/// Looks until the engine is gone. `alert` is notified when a pipeline starts to open.
+/// Runs the checks until the engine is dropped. `alert` is notified when a pipeline starts to open.
 pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
     let mut memory = MemoryMonitor::default();
     let mut looked = Instant::now();
@@ -71,7 +71,7 @@ struct MemoryMonitor {
     /// For each pipeline that is in the middle of a step, by how much the process has grown during that step. State sizes do
     /// not show that memory yet.
     growth: BTreeMap<PipelineKey, u64>,
-    /// The number of failed pipelines at the last look.
+    /// The number of failed pipelines at the last check.
     failed: usize,
 }
 
@@ -157,13 +157,13 @@ impl MemoryMonitor {
     }
 }
 
-/// Has it failed, and released its memory?
+/// Returns whether the pipeline has failed and released its memory.
 fn is_gone(supervisor: &PipelineSupervisor) -> bool {
     let phase = supervisor.phase();
     matches!(phase, Phase::Failed { .. }) && phase.danger().is_none()
 }
 
-/// How large the state of a pipeline was when it was last weighed; asks for it to be weighed again. One that is gone has none.
+/// Returns a pipeline's last measured state size, or 0 if it has released its memory, and requests a new measurement.
 fn state_bytes(supervisor: &PipelineSupervisor) -> u64 {
     let open = supervisor.open().filter(|_| !is_gone(supervisor));
     open.map_or(0, |open| {

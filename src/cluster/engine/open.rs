@@ -1,4 +1,4 @@
-//! Opens what an order asks for: both ends of a pipeline, and its dataflow between them.
+//! Opens the pipeline of an install order: its sources, sinks and dataflow.
 
 use super::checkpoints::{initial_state, shared_content, stored_content};
 use super::dead_letters::FolderLease;
@@ -43,24 +43,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A pipeline that is open.
 pub struct OpenPipeline {
     pub order: Arc<InstallOrder>,
-    /// Its ends.
+    /// The sources and sinks.
     pub pipeline: Arc<LivePipeline>,
-    /// Its dataflow.
+    /// The running dataflow.
     pub run: PipelineRun,
-    /// Shows what it puts out.
+    /// Publishes the outputs to subscribers.
     pub tap: Arc<Tap>,
-    /// Does it wait for the replicas before it?
+    /// Whether it is on standby, waiting for its predecessor replicas.
     pub stands_by: bool,
-    /// Does it end for others at a marker?
+    /// Whether it stops at a marker so that new replicas can take over.
     pub ends_at_marker: bool,
     /// Whether it drains sessions whose topics move to others.
     pub(super) drains_sessions: bool,
     /// See [`order::confirmed_clients`]; `None` once they are reported.
     confirmed: Mutex<Option<order::Clients>>,
-    /// By connector, how many messages had come when they were last counted, and since when it was no more.
+    /// Each connector's last observed message count, and when that count last changed.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
     pub(super) membership: Option<Membership>,
     _letters: Option<FolderLease>,
@@ -105,7 +104,7 @@ impl OpenPipeline {
         Some(PipelineSpread { threads, workers: shares.into_iter().map(load).collect(), shortage, hot_key })
     }
 
-    /// A connector has got so many messages so far: for how long not one more.
+    /// Returns how long a connector's message count has stayed at `received`.
     pub fn silence(&self, connector: &str, received: u64) -> Duration {
         let mut arrivals = self.arrivals.lock();
         let arrival = arrivals.entry(connector.to_owned()).or_insert_with(|| (received, Instant::now()));
@@ -134,7 +133,7 @@ struct PipelineParts {
     beginning: LiveStart,
 }
 
-/// Opens it. Brokers are not waited for.
+/// Opens a pipeline without waiting for its brokers.
 pub(super) fn open(
     shared: &Arc<EngineShared>,
     assignment: &Assignment,
@@ -147,7 +146,7 @@ pub(super) fn open(
     let confirmed = Mutex::new(order::confirmed_clients(order, &wiring, &secrets));
     let drains_sessions = !order.is_paused && wiring.sources.iter().any(|end| end.setup.is_retiring());
     if order.stands_by() {
-        // It puts nothing out.
+        // A standby replica emits nothing.
         wiring.sinks.clear();
     }
     let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
@@ -261,7 +260,7 @@ fn start(
     })
 }
 
-/// Tells the sources that an earlier placement has left them sessions. Without a checkpoint they would not know.
+/// Makes the sources expect the sessions of an earlier placement. Without a checkpoint they would not know about them.
 fn expect_sessions(order: &InstallOrder, wiring: &mut Wiring) {
     for end in wiring.sources.iter_mut().filter(|_| order.last_run.is_some()) {
         if end.setup.session().is_some_and(|session| order.clients.contains_key(&session.client_id)) {
@@ -270,7 +269,7 @@ fn expect_sessions(order: &InstallOrder, wiring: &mut Wiring) {
     }
 }
 
-/// What the program of an order opens.
+/// Resolves the sources and sinks of an order's program.
 pub(super) fn wiring(
     shared: &EngineShared,
     order: &InstallOrder,
@@ -281,13 +280,13 @@ pub(super) fn wiring(
     let mut wiring = wiring.map_err(|refused| refused.to_string())?;
     divisible(order, &wiring)?;
     if wiring.idle.len() == wiring.plan.table_sources.len() && !has_timer(&wiring.plan) {
-        // No event comes in by itself, but some can be injected.
+        // The pipeline has no event source, but events can be injected.
         wiring.idle.push(DEFAULT_IDLE);
     }
     Ok(wiring)
 }
 
-/// Takes over the state of a pipeline that is to come here.
+/// Preloads the state of a pipeline that is migrating to this worker.
 pub(super) fn prepare(
     shared: &EngineShared,
     order: Arc<InstallOrder>,
@@ -306,7 +305,7 @@ pub(super) fn prepare(
     Ok(Some(PreparedPlacement { order, segments, state: Arc::new(prepared) }))
 }
 
-/// Takes what is for the replica of an order out of the states that those before it have left.
+/// Extracts this replica's share from its predecessors' states.
 pub(super) fn redistribute(
     shared: &EngineShared,
     order: &InstallOrder,
@@ -328,7 +327,7 @@ pub(super) fn redistribute(
     }))
 }
 
-/// Can what comes in be divided among the replicas of an order?
+/// Checks that the input can be partitioned among the order's replicas.
 fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
     if let Some(why) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
         return Err(why);
@@ -342,13 +341,13 @@ fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
     }
 }
 
-/// A pipeline for people: `group/name`, and which replica if there are several.
+/// Formats a pipeline as `group/name`, with the replica number if there are several.
 fn shown(order: &InstallOrder) -> String {
     let replica = if order.replicas > 1 { format!("#{}", order.pipeline.replica) } else { String::new() };
     format!("{}/{}{replica}", order.group_name, order.pipeline.name)
 }
 
-/// Lines for people go into the log of the process.
+/// Returns a reporter that writes to the process log.
 fn reporter(name: &str) -> Reporter {
     let name = name.to_owned();
     Reporter::with_levels(move |level, line| match level {
@@ -362,7 +361,7 @@ fn reporter(name: &str) -> Reporter {
     })
 }
 
-/// Does a line tell of a connection, which it calls by its URL? All others are what programs print.
+/// Returns whether a line is a connection message, which contains a URL. All other lines are program output.
 fn is_of_connection(line: &str) -> bool {
     [" (in): ", " (out): "].iter().any(|end| line.contains(end))
 }

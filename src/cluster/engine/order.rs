@@ -1,6 +1,7 @@
-//! From an order to a program with its connectors, and to the sessions that it makes at brokers.
+//! Derives a pipeline's plan, connectors and broker sessions from its install order.
 //!
-//! Pure. Invariant: client ids are those of [`rarog_control::model::names`], so whoever gets the order next has the same.
+//! This module is pure. Invariant: client ids come from [`rarog_control::model::names`], so every owner uses the same
+//! ones.
 
 use super::{EngineSettings, replica};
 use crate::connector_kinds;
@@ -23,13 +24,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long brokers keep the sessions of a pipeline that nobody runs.
+/// How long brokers keep the sessions of a pipeline that is not running.
 pub const SESSION_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
 
-/// Among the recorded filters of a session, says that the broker has not confirmed it yet.
+/// A sentinel filter that marks a recorded session as not yet confirmed by the broker.
 const UNCONFIRMED: &str = "";
 
-/// The plan of an order, with the connectors of the cluster as they really are.
+/// Returns the order's plan with the unredacted cluster connectors filled in.
 pub fn plan(order: &InstallOrder) -> Result<Plan, String> {
     let mut plan = Plan { group: Some(order.pipeline.group.to_string().into()), ..(*order.plan).clone() };
     for connector in &mut plan.connectors {
@@ -40,7 +41,7 @@ pub fn plan(order: &InstallOrder) -> Result<Plan, String> {
     Ok(plan)
 }
 
-/// A connector of the cluster as programs have them.
+/// Converts a cluster connector to its plan representation.
 pub fn connector(spec: &ConnectorSpec) -> Result<Connector, String> {
     let params = spec.params.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let read = registered_connector(connector_kinds::all(), &spec.name, &spec.connector_type, params);
@@ -54,7 +55,7 @@ pub struct ConnectingMember {
     pub member: usize,
 }
 
-/// What a program opens on this worker, which has to allow it. Everything that an order runs is opened from here.
+/// Resolves a program's sources and sinks and applies this worker's access policy. Every order goes through here.
 pub fn wiring(
     order: &InstallOrder,
     plan: &Plan,
@@ -69,7 +70,7 @@ pub fn wiring(
     Ok(wiring)
 }
 
-/// Who the pipeline is.
+/// Builds the pipeline's identity at brokers.
 fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<ConnectingMember>) -> ClientIdentity {
     let id = order.id;
     let incarnation = order.incarnation;
@@ -108,7 +109,8 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
     }
 }
 
-/// The topic filters of a session as the broker has them. One whose variables are gone is left to the broker.
+/// Expands a session's recorded topic filters. Filters whose variables no longer exist are skipped and stay at the
+/// broker.
 pub fn filters(secrets: &Secrets, written: &[String]) -> Vec<String> {
     written
         .iter()
@@ -117,10 +119,10 @@ pub fn filters(secrets: &Secrets, written: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Sessions by client id. The cluster keeps them, so they are without secrets.
+/// Sessions by client id. They contain no secrets, because the cluster stores them.
 pub type Clients = BTreeMap<String, ClientSession>;
 
-/// Returns what has to be recorded before a pipeline connects.
+/// Returns the sessions to record before a pipeline connects.
 pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<Clients, Refused> {
     let plan = plan(order).map_err(Refused::Cannot)?;
     let secrets = settings.secrets();
@@ -128,7 +130,7 @@ pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<Client
     Ok(possible_clients(order, &wiring, &secrets))
 }
 
-/// Returns what has to be recorded once the pipeline has subscribed and has drained its retiring sessions, if that differs.
+/// Returns the sessions to record once the pipeline has subscribed and drained its retiring sessions, if they differ.
 pub fn confirmed_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> Option<Clients> {
     let mut clients = wanted_clients(order, wiring, secrets);
     for session in wiring.sources.iter().filter(|end| end.setup.is_retiring()).filter_map(|end| end.setup.session()) {
@@ -179,7 +181,7 @@ fn wanted_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> C
     sessions.filter_map(client).collect()
 }
 
-/// A connector that a program declares, as one of the cluster.
+/// Converts a connector declared in a program to a cluster connector spec.
 fn spec(connector: &Connector) -> ConnectorSpec {
     let params = connector.params.iter().map(|(name, value)| (name.to_string(), to_text(value).to_string()));
     ConnectorSpec {

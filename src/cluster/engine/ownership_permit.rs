@@ -1,4 +1,4 @@
-//! The right to connect, as connectors ask for it: a [`OwnershipCheck`] for one placement.
+//! Adapts an [`OwnershipCheck`] for one placement to the permit that connectors request before connecting.
 
 use rarog_connectors::mqtt::{Permission, PermissionRequest, Permit};
 use rarog_control::agent::engine::OwnershipCheck;
@@ -7,10 +7,8 @@ use rarog_control::wire::OwnershipVerdict;
 use std::sync::Arc;
 
 pub struct OwnershipPermit {
-    /// Whom to ask.
     pub ownership: Arc<dyn OwnershipCheck>,
     pub pipeline: PipelineKey,
-    /// The placement.
     pub epoch: EpochNumber,
 }
 

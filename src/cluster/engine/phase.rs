@@ -1,6 +1,6 @@
-//! From the state of a pipeline's connections to its phase.
+//! Derives a pipeline's phase from its connection states.
 //!
-//! Pure: time is an argument. Invariant: a pipeline is running only while every one of its connections stands.
+//! This module is pure: time is an argument. Invariant: a pipeline is running only while all its connections are up.
 
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
 use rarog_control::model::state::Phase;
@@ -8,10 +8,10 @@ use rarog_runtime::pipeline::status::EndpointStatus;
 use rarog_runtime::wiring::EndpointName;
 use std::time::Duration;
 
-/// How long a pipeline may take to connect before that is said of it.
+/// How long a pipeline may take to connect before it is reported as degraded.
 pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
-/// The phase of a pipeline that was `before` in this one and has been there for so long.
+/// Returns a pipeline's next phase, given its previous phase and its age.
 pub fn phase(ends: &[EndpointStatus], before: &Phase, age: Duration) -> Phase {
     let reason = |of: fn(&ConnectionState) -> Option<String>| {
         ends.iter().find_map(|end| of(&end.state).map(|why| format!("{}: {why}", shown(&end.name))))
@@ -31,17 +31,17 @@ pub fn phase(ends: &[EndpointStatus], before: &Phase, age: Duration) -> Phase {
     }
 }
 
-/// `mqtt_1 (in)`.
+/// Formats an endpoint as `mqtt_1 (in)`.
 fn shown(name: &EndpointName) -> String {
     format!("{} ({})", name.connector, if name.comes_in { "in" } else { "out" })
 }
 
-/// Can anything come in?
+/// Returns whether any source is connected.
 pub fn take_in(ends: &[EndpointStatus]) -> bool {
     ends.iter().any(|end| end.name.comes_in && end.state == ConnectionState::Connected)
 }
 
-/// Has a newer placement taken one of them over?
+/// Returns whether a newer placement has taken over any connection.
 pub fn are_superseded(ends: &[EndpointStatus]) -> bool {
     ends.iter().any(|end| matches!(end.state, ConnectionState::Failed(ConnectionError::Superseded(_))))
 }

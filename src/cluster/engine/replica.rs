@@ -1,9 +1,9 @@
-//! What one of several replicas takes.
+//! Partitions a pipeline's input among its replicas.
 //!
-//! With a key each replica has a session of its own, gets everything and keeps what is its; without one the broker divides.
-//! Keyed replicas route each record after decoding. Those that earlier versions deployed route whole messages, in one of two ways that
-//! must not change, because their state is partitioned accordingly.
-//! Invariant: of each record exactly one replica thinks that it is its own, whatever is in it.
+//! With a partition key, each replica has its own session, receives all messages and keeps its share. Without one, the
+//! broker distributes them. Keyed replicas route each record after decoding. Replicas deployed by earlier versions
+//! route whole messages, in one of two ways that must not change, because their state is partitioned accordingly.
+//! Invariant: exactly one replica owns each record, whatever its content.
 
 use rarog_connectors::client_identity::{MarkerTopics, PayloadFilter, ReplicaShare};
 use rarog_control::model::names::replica_of;
@@ -14,13 +14,13 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// The records that the replica of an order keeps, if it routes them after decoding.
+/// Returns the replica's partition, if it routes records after decoding.
 pub fn partition(order: &InstallOrder) -> Option<ReplicaPartition> {
     let field = order.partition_key.as_deref().filter(|_| order.routes_records)?;
     Some(ReplicaPartition { field: field.into(), replica: order.pipeline.replica, replicas: order.replicas })
 }
 
-/// The messages that the replica of an order takes, unless it decodes all of them.
+/// Returns the replica's share of the messages, or `None` if it decodes all of them.
 pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
     if order.replicas <= 1 || order.routes_records {
         return None;
@@ -28,7 +28,7 @@ pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
     let pipeline = &order.pipeline;
     let Some(field) = order.partition_key.clone() else {
         let group = format!("rarog-{}-{}-{}", pipeline.group, pipeline.name, pipeline.incarnation);
-        // What a filter gives a meaning cannot be in a name.
+        // A share name cannot contain topic separators or wildcards.
         return Some(ReplicaShare::Group(group.replace(['/', '+', '#'], "-")));
     };
     let replica = pipeline.replica;
@@ -56,7 +56,7 @@ pub fn replica_of_record(
     replica_of_key(key.of_message(&serde_json::to_vec(fields).expect("JSON values can be serialized")), replicas)
 }
 
-/// What separates the records of the replica of an order from those of the replicas before and after it.
+/// Returns the markers that separate this replica's records from those of its predecessors and successors.
 pub fn markers(order: &InstallOrder) -> MarkerTopics {
     let takeover = order.takes_over.as_ref();
     MarkerTopics {
@@ -67,18 +67,18 @@ pub fn markers(order: &InstallOrder) -> MarkerTopics {
     }
 }
 
-/// The value of a field of a message, which may stand within `data`; null if there is none. The first deployments of 0.1.0 and
-/// 0.2.0 are partitioned by it, so it must not change.
+/// Returns a message field, which may be nested in `data`, or null if it is missing. The first deployments of 0.1.0 and
+/// 0.2.0 are partitioned by this function, so it must not change.
 fn key_of(payload: &[u8], field: &str) -> Value {
     let mut json = serde_json::Deserializer::from_slice(payload);
     let found = json.deserialize_map(KeySearch { field, within: true });
     found.ok().flatten().unwrap_or(Value::Null)
 }
 
-/// Looks for a field and reads past all others.
+/// A visitor that extracts one field and skips the rest.
 struct KeySearch<'f> {
     field: &'f str,
-    /// Also within `data`.
+    /// Whether to also search inside `data`.
     within: bool,
 }
 
@@ -132,7 +132,7 @@ mod tests {
             counts[usize::from(replica_of(&json!(format!("s{key}")), 4))] += 1;
         }
         assert!(counts.iter().all(|count| (150..350).contains(count)), "{counts:?}");
-        // Another answer would move keys between replicas at an upgrade of rarog.
+        // Different results would move keys between replicas when rarog is upgraded.
         assert_eq!([json!("s1"), json!(1), json!("1"), Value::Null].map(|key| replica_of(&key, 64)), [16, 49, 49, 52]);
     }
 }

@@ -1,4 +1,4 @@
-//! Removes sessions at their brokers, for pipelines that are gone.
+//! Removes the broker sessions of deleted pipelines.
 //!
 //! Its few threads exist only while there are sessions to remove.
 //!
@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// Sessions that may wait; more are refused, and asked for again.
+/// Maximum number of queued sessions. Further requests are rejected and retried later.
 const QUEUE_LIMIT: usize = 10_000;
-/// Threads at the most: a broker that is gone holds each of its sessions up.
+/// Maximum number of threads. An unreachable broker blocks a thread for each of its sessions.
 const THREADS_LIMIT: usize = 4;
-/// How long one broker is tried.
+/// Timeout for one broker.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -34,13 +34,13 @@ pub struct SessionRemover(Mutex<RemovalQueue>);
 #[derive(Default)]
 struct RemovalQueue {
     waiting: VecDeque<(String, Tombstone)>,
-    /// Those that wait and those that are being removed.
+    /// The queued and in-progress sessions.
     known: BTreeSet<String>,
     threads: usize,
 }
 
 impl SessionRemover {
-    /// The next one; without one the thread that asks ends.
+    /// Dequeues a session. On `None`, the calling thread must exit.
     fn next(&self) -> Option<(String, Tombstone)> {
         let mut sessions = self.0.lock();
         let next = sessions.waiting.pop_front();
@@ -49,7 +49,7 @@ impl SessionRemover {
     }
 }
 
-/// Removes a session, some time.
+/// Queues a session for removal.
 pub(super) fn remove(shared: &Arc<EngineShared>, session: &str, tombstone: &Tombstone) {
     let refused = {
         let mut sessions = shared.session_remover.0.lock();
@@ -70,7 +70,7 @@ pub(super) fn remove(shared: &Arc<EngineShared>, session: &str, tombstone: &Tomb
     }
 }
 
-/// One thread more, if there may be one. Without any the sessions wait for the next that is asked for.
+/// Spawns a thread if below the limit. If no thread can be started, queued sessions wait for the next request.
 fn start(shared: &Arc<EngineShared>, sessions: &mut RemovalQueue) {
     if sessions.threads >= THREADS_LIMIT {
         return;

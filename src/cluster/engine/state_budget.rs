@@ -1,11 +1,11 @@
-//! Keeps the state of a pipeline within what it may take.
+//! Enforces a pipeline's state size limit.
 //!
 //! ```text
-//!  too large ──> takes nothing in ──┬── time frees some, whatever comes in ──> goes on below 90 % of the limit
-//!                                   └── only events would, or nothing ──────> ends, and names the operator
+//!  too large ──> pauses its input ──┬── state expires without input ─────────> resumes below 90 % of the limit
+//!                                   └── it needs events, or never expires ───> fails, and names the operator
 //! ```
-//! Time frees the state of windows and the like by itself only if events have the time of their arrival. If they have times of their
-//! own, what waits would come late once time had passed without it.
+//! Window state and similar state expires without input only if events use arrival time. If they carry their own
+//! timestamps, advancing time would make the paused events late.
 //!
 //! Pure: sizes and time are arguments.
 
@@ -13,43 +13,44 @@ use rarog_dataflow::rt::OperatorCounts;
 use rarog_lang::plan::{Op, Plan};
 use std::time::{Duration, Instant};
 
-/// Below this share of the limit a pipeline goes on.
+/// A paused pipeline resumes below this fraction of the limit.
 const LOW: f64 = 0.9;
-/// What is under way may free some of the state, and its size is an estimate until it is weighed again: so long that is waited for.
+/// The grace period before failing: in-flight work may free some state, and the size is an estimate until it is
+/// measured again.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// Who has set the limit.
+/// The origin of the limit.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LimitSource {
     /// The setting `max_state`.
     Setting,
-    /// The worker, which is short of memory: this says how short.
+    /// The worker is short of memory, as the message describes.
     Worker(String),
 }
 
-/// What a pipeline has to do about its state.
+/// The action required by a pipeline's state size.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BudgetVerdict {
-    /// It goes on.
+    /// Keep running.
     GoesOn,
-    /// It takes nothing in: why.
+    /// Pause the input, for the given reason.
     Rests(String),
-    /// It cannot go on: why.
+    /// Fail the pipeline, for the given reason.
     Ends(String),
 }
 
-/// The state of a pipeline by what it takes as it is stored, and the memory of its views.
+/// A pipeline's serialized state size, plus the memory of its views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateSizes {
     pub all: u64,
-    /// What no time ever frees.
+    /// The size of the state that never expires.
     kept: u64,
-    /// The operator that has most of all, and of what is kept.
+    /// The largest operator overall, and the largest with non-expiring state.
     largest: [Option<(u64, String)>; 2],
 }
 
 impl StateSizes {
-    /// From what the operators of a plan have counted.
+    /// Computes the sizes from the operators' counters.
     pub fn new(plan: &Plan, counts: &[OperatorCounts]) -> StateSizes {
         let mut sizes = StateSizes::default();
         let has_ttl = plan.tables().any(|(.., table)| table.ttl.is_some());
@@ -84,38 +85,38 @@ impl StateSizes {
 #[derive(Debug, Default)]
 pub struct StateBudget {
     limit: Option<(u64, LimitSource)>,
-    /// Since when it takes nothing in.
+    /// When the input was paused.
     rests_since: Option<Instant>,
 }
 
 impl StateBudget {
-    /// A state may take so much, or whatever there is.
+    /// Creates a budget with an optional limit.
     pub fn new(max_state: Option<u64>) -> StateBudget {
         StateBudget { limit: max_state.map(|bytes| (bytes, LimitSource::Setting)), rests_since: None }
     }
 
-    /// Is there a limit at all?
     pub fn is_limited(&self) -> bool {
         self.limit.is_some()
     }
 
-    /// Does it take nothing in?
+    /// Returns whether the input is paused.
     pub fn is_resting(&self) -> bool {
         self.rests_since.is_some()
     }
 
-    /// Does the worker bound it?
+    /// Returns whether the limit comes from the worker's memory pressure.
     pub fn is_bounded_by_worker(&self) -> bool {
         matches!(self.limit, Some((_, LimitSource::Worker(_))))
     }
 
-    /// The worker is short of memory, or no longer: then the setting holds again.
+    /// Sets or clears the worker's limit. When it is cleared, `max_state` applies again.
     pub fn bound(&mut self, by_worker: Option<(u64, String)>, max_state: Option<u64>) {
         let by_worker = by_worker.map(|(bytes, why)| (bytes, LimitSource::Worker(why)));
         self.limit = by_worker.or(max_state.map(|bytes| (bytes, LimitSource::Setting)));
     }
 
-    /// Judges a state. `is_by_arrival`: does time alone move its clocks? `None`: nothing has come so far.
+    /// Checks the state against the limit. `is_by_arrival` is whether the pipeline's clocks advance without events, or
+    /// `None` before the first event.
     pub fn judge(&mut self, sizes: &StateSizes, is_by_arrival: Option<bool>, now: Instant) -> BudgetVerdict {
         let Some((limit, source)) = self.limit.clone() else {
             self.rests_since = None;
@@ -208,7 +209,7 @@ mod tests {
             panic!("it stays")
         };
         assert!(why.contains("the aggregate of stream C has 110.0 MiB, which does not expire"), "{why}");
-        // Events with times of their own would come late if the window closed without them.
+        // Events with their own timestamps would be late if the window closed without them.
         let mut budget = StateBudget::new(Some(100 << 20));
         assert!(matches!(budget.judge(&sizes(110, 1), Some(false), start), BudgetVerdict::Rests(_)));
         let BudgetVerdict::Ends(why) = budget.judge(&sizes(110, 1), Some(false), start + SETTLING) else {

@@ -25,7 +25,7 @@ const RESCALING: &str =
 /// The states of all pipelines on a worker.
 pub struct WorkerStates {
     engine: Arc<EngineShared>,
-    /// Knows the pipelines that wait for their state, which the engine has not been given.
+    /// Tracks the pipelines that are waiting for their state and are not yet installed in the engine.
     agent: Weak<Agent>,
 }
 
@@ -190,7 +190,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     spawn_blocking(work).await.unwrap_or_else(|_| Err("internal error while reading it".into()))
 }
 
-/// Refuses the checkpoint of another pipeline, with which all that this one knows would be lost.
+/// Rejects a checkpoint from a different pipeline, which would discard all of this one's state.
 fn useful(fit: &StateFit) -> Result<(), String> {
     let StateFit { kept, new, dropped } = fit;
     if !kept.is_empty() || (new.is_empty() && dropped.is_empty()) {

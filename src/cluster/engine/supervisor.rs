@@ -1,4 +1,4 @@
-//! Supervises one placement: opens it, watches it, ends it.
+//! Supervises one placement from opening to shutdown.
 //!
 //! ```text
 //!  predecessor gone ──> open ──> watch ──> close or cut ──> Stopped
@@ -42,44 +42,42 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// How long a pipeline may take to finish what is under way before it is cut.
+/// How long a pipeline may drain before it is aborted.
 pub(super) const GRACE: Duration = Duration::from_secs(6);
 /// The shortest time between two starts of a pipeline that keeps losing its workers.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is looked whether a state that is awaited will not come any more.
+/// The poll interval for conditions that send no notification, such as an awaited state that will never arrive.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
-/// The thread of all supervisors, and those for what waits.
+/// The runtime for all supervisors: one worker thread and a blocking pool.
 pub(super) static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     let mut threads = Builder::new_multi_thread();
-    // All pipelines may have to wait for a broker at a time before they can end.
+    // All pipelines may block on a broker simultaneously while stopping.
     threads.worker_threads(1).max_blocking_threads(PIPELINES_LIMIT).thread_name("supervisor").enable_time().build()
 });
 
-/// What a supervisor is told to do.
+/// A command to a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupervisorCommand {
-    /// End it.
     Stop(StopMode),
-    /// End it gracefully, and keep its state.
+    /// Stop gracefully and keep the state for handover.
     Release,
 }
 
 pub struct PipelineSupervisor {
     pub pipeline: PipelineKey,
-    /// The placement.
     pub epoch: EpochNumber,
     state: Mutex<SupervisorState>,
-    /// There is a command, a notice or a state to go on with.
+    /// Notified on a command, a status change or a pending restore.
     changed: Notify,
     open: Mutex<Option<Arc<OpenPipeline>>>,
-    /// What its state may take, as it was ordered.
+    /// The state size limit from the install order.
     pub max_state: Option<u64>,
     budget: Mutex<StateBudget>,
     gone: watch::Sender<bool>,
 }
 
-/// A state that a pipeline is to go on with, and who waits until it does.
+/// A state to restore, and the channel that reports completion.
 struct PendingRestore {
     state: Arc<[u8]>,
     done: oneshot::Sender<Result<(), String>>,
@@ -91,23 +89,23 @@ struct SupervisorState {
     noticed: bool,
     phase: Phase,
     restore: Option<PendingRestore>,
-    /// Why it has to end.
+    /// The reason for a requested failure.
     failure: Option<String>,
-    /// What keeps it from its work although its connections stand.
+    /// Why the pipeline is degraded even though its connections are up.
     trouble: Option<String>,
-    /// Since when it is being opened, which includes restoring its state.
+    /// When opening began. Opening includes restoring the state.
     opening: Option<Instant>,
 }
 
-/// Looks at all pipelines, beside what supervises each.
+/// Spawns a background task on the supervisors' runtime.
 pub(super) fn begin_watching(watch: impl Future<Output = ()> + Send + 'static) {
-    // Without threads no pipeline starts, either, and that is said then.
+    // Without the runtime no pipeline can start either, and the error is reported there.
     if let Ok(threads) = THREADS.as_ref() {
         threads.spawn(watch);
     }
 }
 
-/// Starts to supervise a placement, once its predecessor is gone.
+/// Starts supervising a placement once its predecessor has stopped.
 pub(super) fn start(
     shared: Arc<EngineShared>,
     assignment: Assignment,
@@ -115,7 +113,8 @@ pub(super) fn start(
 ) -> Result<Arc<PipelineSupervisor>, String> {
     let threads = THREADS.as_ref().map_err(|error| format!("cannot start a thread: {error}"))?;
     let InstallOrder { pipeline, epoch, max_state, ends_at, .. } = &*assignment.order;
-    // One that ends at a marker has to take in what comes before that: those that divide its state wait for it.
+    // A replica that stops at a marker must not pause before reaching it, because its successors are waiting for its
+    // state.
     let max_state = max_state.filter(|_| ends_at.is_none());
     let supervisor = Arc::new(PipelineSupervisor::new(pipeline.clone(), *epoch, max_state));
     let of_task = supervisor.clone();
@@ -128,17 +127,17 @@ pub(super) fn start(
     Ok(supervisor)
 }
 
-/// Does something that may wait, or takes its time, on a thread of its own.
+/// Runs blocking or slow work on the blocking pool.
 pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
         Ok(result) => result,
         Err(Ok(panic)) => resume_unwind(panic),
-        // The threads end with the process.
+        // The task is cancelled only when the process exits.
         Err(Err(_)) => pending().await,
     }
 }
 
-/// What comes of something; `None` if it panics.
+/// Awaits a future, returning `None` if it panics.
 pub(super) async fn guarded<T>(work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let poll = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
@@ -149,7 +148,7 @@ pub(super) async fn guarded<T>(work: impl Future<Output = T>) -> Option<T> {
 }
 
 impl PipelineSupervisor {
-    /// Of a pipeline that is still to be opened.
+    /// Creates the supervisor of a pipeline that is not open yet.
     pub(super) fn new(pipeline: PipelineKey, epoch: EpochNumber, max_state: Option<u64>) -> PipelineSupervisor {
         let state = SupervisorState {
             command: None,
@@ -172,7 +171,7 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Gives it something to do. What is more urgent wins.
+    /// Sends a command. A more urgent pending command takes precedence.
     pub fn order(&self, command: SupervisorCommand) {
         let mut state = self.state.lock();
         let is_less = command == SupervisorCommand::Release && state.command.is_some();
@@ -182,18 +181,18 @@ impl PipelineSupervisor {
         drop(state);
         self.changed.notify_one();
         if let (SupervisorCommand::Stop(StopMode::Now), Some(pipeline)) = (command, self.pipeline()) {
-            // It may be waiting for brokers.
+            // The pipeline may be blocked on a broker.
             pipeline.give_up();
         }
     }
 
-    /// A connection has changed, or the dataflow has ended.
+    /// Wakes the supervisor after a connection has changed or the dataflow has ended.
     pub fn notice(&self) {
         self.state.lock().noticed = true;
         self.changed.notify_one();
     }
 
-    /// Ends the pipeline, which has failed.
+    /// Fails the pipeline with `reason`.
     pub fn fail(&self, reason: String) {
         self.state.lock().failure = Some(reason);
         self.notice();
@@ -227,8 +226,8 @@ impl PipelineSupervisor {
         }
     }
 
-    /// The worker is short of memory, and this one has the largest state: it may take no more than it has now. False if it waits for
-    /// its state to shrink already, and that does not help.
+    /// Caps the state at its current size because the worker is short of memory. Returns `false` if the pipeline is
+    /// already paused for that reason, so pausing has not helped.
     pub fn bound_state(&self, bytes: u64, why: String) -> bool {
         let mut budget = self.budget();
         let is_new = !budget.is_resting() || !budget.is_bounded_by_worker();
@@ -238,7 +237,7 @@ impl PipelineSupervisor {
         is_new
     }
 
-    /// The worker has memory again.
+    /// Lifts the cap after memory pressure has eased.
     pub fn unbound_state(&self) {
         let mut budget = self.budget();
         if budget.is_bounded_by_worker() {
@@ -250,11 +249,11 @@ impl PipelineSupervisor {
         self.budget.lock()
     }
 
-    /// Sees whether its state is within what it may take; why it takes nothing in, if it does not.
+    /// Enforces the state size limit. Returns the reason if the input is paused.
     fn judge_state(&self, pipeline: &LivePipeline) -> Option<String> {
         let mut budget = self.budget();
         let intake = pipeline.intake();
-        // What has ended grows no more.
+        // The state stops growing once the input has ended.
         if intake.is_over() || (!budget.is_limited() && !budget.is_resting()) {
             return None;
         }
@@ -272,8 +271,7 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Sees whether one operator has been busy for long with a part of the input, its state takes too much, or its checkpoints are not
-    /// stored.
+    /// Checks for a long-running operator step, an oversized state and overdue checkpoints.
     pub fn look_for_trouble(&self) {
         let open = self.open();
         let stands = |end: &EndpointStatus| end.state == ConnectionState::Connected;
@@ -297,7 +295,7 @@ impl PipelineSupervisor {
         self.state.lock().trouble.clone()
     }
 
-    /// Returns why it was told to [fail](Self::fail), once.
+    /// Takes the reason passed to [fail](Self::fail).
     pub(super) fn take_failure(&self) -> Option<String> {
         self.state.lock().failure.take()
     }
@@ -307,16 +305,16 @@ impl PipelineSupervisor {
     }
 
     pub(super) async fn wait_until_gone(&self) {
-        // It tells so before it is dropped.
+        // The sender is set to `true` before it is dropped.
         _ = self.gone.subscribe().wait_for(|gone| *gone).await;
     }
 
-    /// The phase that was told last.
+    /// The last reported phase.
     pub fn phase(&self) -> Phase {
         self.state.lock().phase.clone()
     }
 
-    /// The pipeline with all that belongs to it; `None`: it is not open.
+    /// Returns the open pipeline with its resources, or `None` if it is not open.
     pub fn open(&self) -> Option<Arc<OpenPipeline>> {
         self.open.lock().clone()
     }
@@ -326,7 +324,7 @@ impl PipelineSupervisor {
         self.open().map(|open| open.pipeline.clone())
     }
 
-    /// Ends the pipeline gracefully and opens it with this state; the answer comes when it is open.
+    /// Stops the pipeline gracefully and reopens it with `state`. The receiver completes once it is open.
     pub fn restore(&self, state: Arc<[u8]>) -> oneshot::Receiver<Result<(), String>> {
         let (done, answer) = oneshot::channel();
         self.state.lock().restore = Some(PendingRestore { state, done });
@@ -334,7 +332,7 @@ impl PipelineSupervisor {
         answer
     }
 
-    /// Lets events in.
+    /// Injects events into the pipeline.
     pub fn inject(&self, events: Vec<InjectedRecord>) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
             return Err(Refused::Cannot("it has not started yet".into()));
@@ -342,7 +340,7 @@ impl PipelineSupervisor {
         inject::inject(&open.pipeline, &open.tap, events)
     }
 
-    /// Lets records in again that could not be used.
+    /// Replays dead letters into the pipeline.
     pub fn send_again(&self, letters: Vec<Letter>, is_routed: bool) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
             return Err(Refused::Cannot("it has not started yet".into()));
@@ -356,7 +354,7 @@ impl PipelineSupervisor {
         let failure = failure.unwrap_or_else(|| Some(MemberError::Failed("internal error in rarog".into())));
         if let Some(error) = failure {
             if let Some(pipeline) = self.pipeline() {
-                // Whatever it was doing. What fails now has failed before.
+                // Abort whatever is in progress. Further errors are consequences of the first.
                 let release = move || {
                     pipeline.cut();
                     if let Some(member) = pipeline.member() {
@@ -388,14 +386,14 @@ impl PipelineSupervisor {
         self.say(shared, Phase::Restarting { reason });
     }
 
-    /// Removes it from the engine.
+    /// Removes this supervisor from the engine.
     pub(super) fn leave(self: &Arc<Self>, shared: &EngineShared) {
         self.retire(shared);
         shared.forget(self);
         self.gone.send_replace(true);
     }
 
-    /// What was open is closed: its records still count.
+    /// Drops the open pipeline and adds its record count to the engine's total.
     fn retire(&self, shared: &EngineShared) {
         if let Some(open) = self.open.lock().take() {
             let member = open.pipeline.member();
@@ -412,7 +410,8 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Opens it and watches it until it is closed, again whenever it is to go on with another state; why it has failed, if it has.
+    /// Opens the pipeline and supervises it until it closes, reopening it for each restore. Returns its failure, if
+    /// any.
     async fn run(self: &Arc<Self>, shared: &Arc<EngineShared>, mut assignment: Assignment) -> Option<MemberError> {
         let mut restored = None::<oneshot::Sender<Result<(), String>>>;
         loop {
@@ -425,7 +424,7 @@ impl PipelineSupervisor {
             };
             self.set_open(open.clone());
             if assignment.state.is_some() && !assignment.order.is_in_memory {
-                // What it goes on with may be stored nowhere else.
+                // The initial state may not be stored anywhere else.
                 open.pipeline.store_state();
             }
             if let Some(done) = restored.take() {
@@ -447,7 +446,7 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Opens it, with a few others at a time: that waits for nobody, but takes a processor.
+    /// Opens the pipeline. This is CPU-bound, so the number of concurrent opens is limited.
     async fn begin(
         self: &Arc<Self>,
         shared: &Arc<EngineShared>,
@@ -485,16 +484,16 @@ impl PipelineSupervisor {
         GatheredMembers { links, membership: Some(membership) }
     }
 
-    /// Watches it until it is closed.
+    /// Supervises the open pipeline until it closes.
     async fn watch(&self, shared: &Arc<EngineShared>, open: &Arc<OpenPipeline>) -> WatchEnd {
         let began = Instant::now();
         let mut ended = false;
         let mut has_left_out = false;
         let failure = loop {
-            // Whatever may change is noticed, but for the time that it takes to connect.
+            // Every change sends a notification, except for the connect timeout.
             let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
             let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(began.elapsed()));
-            // Nobody tells when the last output is confirmed.
+            // Confirmation of the last output sends no notification, so poll.
             let limit = connects_until
                 .into_iter()
                 .chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(LOOK))
@@ -524,7 +523,8 @@ impl PipelineSupervisor {
                 _ = end(open).await;
                 break told;
             }
-            // It has arrived, also if the server of a table is away. That is said a little later.
+            // The pipeline counts as started even if a table's server is unreachable, which is reported after the
+            // connect timeout.
             let all = open.pipeline.ends();
             let ends = if began.elapsed() < CONNECT_LIMIT { open.pipeline.needed_ends() } else { all.clone() };
             has_left_out = ends.len() < all.len();
@@ -543,7 +543,7 @@ impl PipelineSupervisor {
                     _ = end(open).await;
                     break Some(failure);
                 }
-                // All its inputs have ended: nothing more comes, until it is told to stop.
+                // All inputs have ended, so the pipeline idles until it is stopped.
                 close(open, Instant::now() + GRACE).await;
                 if let Some(lost) = lost_member(open) {
                     break Some(lost);
@@ -574,7 +574,7 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Ends it when everything under way is finished, or the time for that is over.
+    /// Stops the pipeline once it has drained or the grace period has expired.
     async fn finish(&self, open: &Arc<OpenPipeline>) -> Option<MemberError> {
         let deadline = Instant::now() + GRACE;
         open.pipeline.stop.request();
@@ -591,13 +591,13 @@ impl PipelineSupervisor {
         None
     }
 
-    /// Ends the pipeline when everything under way is finished, and reports its state. The pipeline keeps running
-    /// instead if a connection is down that the work under way needs, or if its inputs have ended.
+    /// Drains and stops the pipeline, then reports its state. The release is refused if a connection needed for
+    /// draining is down, or if the inputs have ended.
     ///
     /// Once it has begun, it waits as long as it takes: giving up would lose the state.
     async fn release(&self, shared: &EngineShared, open: &Arc<OpenPipeline>, ended: bool) -> ReleaseEnd {
         if let Some(reason) = unfit(open, ended) {
-            // An order to stop may have come meanwhile.
+            // A stop command may have arrived in the meantime.
             self.state.lock().command.take_if(|command| *command == SupervisorCommand::Release);
             self.tell_released(shared, Err(reason));
             return ReleaseEnd::GoesOn;
@@ -642,7 +642,7 @@ impl PipelineSupervisor {
         shared.tell(EngineEvent::Released { pipeline: self.pipeline.clone(), epoch: self.epoch, state });
     }
 
-    /// Waits for another command than the one that is `known`, or a change, at most so long if there is a limit.
+    /// Waits for a notification or a command other than `known`, with an optional timeout.
     pub(super) async fn wait(
         &self,
         limit: Option<Duration>,
@@ -655,7 +655,7 @@ impl PipelineSupervisor {
         if !is_changed {
             let changed = self.changed.notified();
             match limit {
-                // Over or notified: either way it is looked again.
+                // The state is rechecked after both a timeout and a notification.
                 Some(limit) => _ = tokio::time::timeout(limit, changed).await,
                 None => changed.await,
             }
@@ -665,7 +665,7 @@ impl PipelineSupervisor {
         state.command
     }
 
-    /// Tells its phase, if it is another one.
+    /// Reports the phase if it has changed.
     fn say(&self, shared: &EngineShared, phase: Phase) {
         let phase = match phase {
             Phase::Failed { reason } => Phase::Failed { reason: without_url_secrets(&reason) },
@@ -687,7 +687,7 @@ impl PipelineSupervisor {
     }
 }
 
-/// Waits until a restored state would outlive the worker, unless it cannot be stored so soon.
+/// Waits until a restored state is durable, or the grace period expires.
 pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
     let began = Instant::now();
     let is_stored = || open.upgrade().is_none_or(|open| open.pipeline.is_state_stored());
@@ -696,11 +696,11 @@ pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
     }
 }
 
-/// Ends a pipeline at once, which is no failure.
+/// Stops a pipeline immediately. This does not count as a failure.
 pub(super) async fn end(open: &Arc<OpenPipeline>) -> Option<MemberError> {
     let open = open.clone();
     aside(move || {
-        // A record that takes long holds what the connections wait for.
+        // A slow record may hold resources that the connections are waiting for.
         open.run.give_up();
         open.pipeline.cut();
         open.run.drop_now();
@@ -715,23 +715,23 @@ pub(super) async fn close(open: &Arc<OpenPipeline>, deadline: Instant) {
     aside(move || pipeline.close(Some(deadline))).await;
 }
 
-/// Why a pipeline is not watched any more.
+/// Why supervision of an open pipeline ended.
 enum WatchEnd {
-    /// It is closed; why it has failed, if it has.
+    /// The pipeline closed, with its failure if any.
     Closed(Option<MemberError>),
-    /// It is closed, to be opened with another state.
+    /// The pipeline closed and must be reopened with another state.
     Restores(PendingRestore),
 }
 
-/// What became of a release.
+/// The outcome of a release.
 enum ReleaseEnd {
     /// The pipeline runs as before.
     GoesOn,
-    /// It is gone; why it has failed, if it has.
+    /// The pipeline closed, with its failure if any.
     Closed(Option<MemberError>),
 }
 
-/// Why a pipeline cannot be released now. `ended`: all its inputs have.
+/// Returns why a pipeline cannot be released now. `ended` means that all its inputs have ended.
 fn unfit(open: &OpenPipeline, ended: bool) -> Option<String> {
     let ends = open.pipeline.needed_ends();
     let is_busy = open.pipeline.unconfirmed() > 0 || phase::take_in(&ends);
@@ -742,7 +742,7 @@ fn unfit(open: &OpenPipeline, ended: bool) -> Option<String> {
     }
 }
 
-/// Why a pipeline has failed, if it has, given the error of its dataflow.
+/// Returns the pipeline's failure, if any, given its dataflow's error.
 pub(super) async fn failure(open: &OpenPipeline, of_run: Option<RunError>) -> Option<MemberError> {
     if let Some(error) = open.pipeline.failure() {
         return Some(MemberError::Failed(error.to_string()));

@@ -64,7 +64,7 @@ impl ApplyAttempt {
         self.generation == generation
             && match &self.outcome {
                 Ok(applied) => Some(*applied) == revision && self.at.elapsed() < RESYNC,
-                // Each attempt interrupts the program that runs.
+                // Each attempt interrupts the running program.
                 Err(refusal) if refusal.body.code == "start_failed" => self.at.elapsed() < 20 * RESYNC,
                 Err(refusal) => self.at.elapsed() < if refusal.status.is_server_error() { RETRY } else { RESYNC },
             }

@@ -1,7 +1,7 @@
 //! `rarog coordinator --ha`: a coordinator in a StatefulSet.
 //!
-//! Invariant: Raft alone elects the leader, and everything here is optional at run time. Without the API server, a coordinator
-//! starts from the peers that it has stored, and workers are judged by their connections.
+//! Invariant: only Raft elects the leader, and everything here is optional at run time. Without the API server, a
+//! coordinator starts from its stored peers, and worker liveness relies on their connections.
 
 mod api;
 mod groups;
@@ -29,7 +29,7 @@ const PEERS_FILE: &str = "peers.json";
 const LEASE: Duration = Duration::from_secs(15);
 const WORKER_SELECTOR: &str = "app.kubernetes.io/component=worker";
 
-/// This coordinator's place in Kubernetes.
+/// This coordinator's pod and StatefulSet.
 pub struct CoordinatorPod {
     api: KubernetesApi,
     name: String,
@@ -158,7 +158,7 @@ impl CoordinatorPod {
         let target = advice.target_workers;
         let is_due = match advice.action {
             ScalingAction::ScaleUp => target > replicas,
-            // Not while a worker is starting, stopping or down.
+            // Do not scale down while a worker is starting, stopping or down.
             ScalingAction::ScaleDown => advice.current_workers == replicas,
             ScalingAction::Stable => false,
         };

@@ -19,7 +19,7 @@ enum PodVerdict {
     Fine,
     /// It may still run, and can hand its pipelines over.
     Terminating(String),
-    /// A container is down. The kubelet may have restarted it since it said so.
+    /// A container is down. The kubelet may have restarted it since reporting this.
     Restarting(String),
     Gone(String),
 }

@@ -1,25 +1,25 @@
-//! The exact account of numbered readings: which were to come out, which did, which did so twice, and when nothing came.
+//! Tracks numbered readings to count expected, received and duplicate outputs, and gaps in delivery.
 //!
-//! Pure: times go in.
+//! This module is pure: times are arguments.
 
 use std::time::Duration;
 
-/// The pipelines that readings are dealt out to, in turn.
+/// The number of pipelines, to which readings are assigned round-robin.
 pub const PIPELINES: usize = 4;
 
-/// The time in which outputs are counted together.
+/// The width of the time buckets in which outputs are counted.
 pub const BEAT: Duration = Duration::from_millis(20);
 
-/// What became of the readings of one pipeline.
+/// Delivery counts for one pipeline.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AccountRow {
-    /// Outputs that were to come.
+    /// Expected outputs.
     pub due: u64,
-    /// Of these, those that came.
+    /// Expected outputs that were received.
     pub came: u64,
-    /// Outputs beyond the first of a reading.
+    /// Duplicate outputs.
     pub repeated: u64,
-    /// By [`BEAT`], how many of them came.
+    /// Received outputs per [`BUCKET`].
     pub beats: Vec<u32>,
     last: Duration,
 }
@@ -29,10 +29,9 @@ struct PublishedReading {
     has_come: bool,
 }
 
-/// A time for which an output was due and none came.
+/// A period in which an output was due but none arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct OutputGap {
-    /// How long it was.
     pub length: Duration,
     pub pipeline: usize,
 }
@@ -40,16 +39,16 @@ pub struct OutputGap {
 #[derive(Default)]
 pub struct DeliveryAccount {
     readings: Vec<PublishedReading>,
-    /// By pipeline.
+    /// Indexed by pipeline.
     pub rows: [AccountRow; PIPELINES],
-    /// Outputs that no reading explains.
+    /// Outputs that match no reading.
     pub invented: u64,
-    /// The longest since each of the faults.
+    /// The longest gap after each fault.
     pub pauses: Vec<OutputGap>,
 }
 
 impl DeliveryAccount {
-    /// Takes note of the next reading, which is published now; its number.
+    /// Records a published reading and returns its number.
     pub fn publish(&mut self, at: Duration) -> u64 {
         let number = self.readings.len() as u64;
         self.readings.push(PublishedReading { at, has_come: false });
@@ -57,7 +56,7 @@ impl DeliveryAccount {
         number
     }
 
-    /// Takes note of an output.
+    /// Records a received output.
     pub fn arrive(&mut self, number: Option<u64>, at: Duration) {
         let Some(number) = number.filter(|number| is_hot(*number)) else {
             self.invented += 1;
@@ -83,23 +82,22 @@ impl DeliveryAccount {
         }
     }
 
-    /// Something is done to the cluster now: pauses from here on are counted for it.
+    /// Records a fault. Subsequent gaps are attributed to it.
     pub fn strike(&mut self) {
         self.pauses.push(OutputGap::default());
     }
 
-    /// Outputs that are still to come.
+    /// The number of expected outputs not yet received.
     pub fn under_way(&self) -> u64 {
         self.rows.iter().map(|row| row.due - row.came).sum()
     }
 
-    /// How many readings there were.
     pub fn published(&self) -> u64 {
         self.readings.len() as u64
     }
 }
 
-/// The beat of a time.
+/// Returns the index of the bucket that contains `at`.
 pub fn beat(at: Duration) -> usize {
     (at.as_nanos() / BEAT.as_nanos()) as usize
 }
@@ -109,7 +107,8 @@ pub fn pipeline(number: u64) -> usize {
     (number % PIPELINES as u64) as usize
 }
 
-/// Is a reading above the limit? One of two that follow each other for the same pipeline, in no simple order.
+/// Returns whether a reading is above the threshold. This holds for one in each pair of a pipeline's readings, in an
+/// irregular order.
 pub fn is_hot(number: u64) -> bool {
     number.count_ones().is_multiple_of(2)
 }

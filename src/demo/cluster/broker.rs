@@ -1,5 +1,5 @@
-//! mosquitto as a child process. The broker of `rarog demo` forgets the session of a client that goes away, and a worker that takes
-//! over a pipeline goes on with just that session.
+//! Runs mosquitto as a child process. Failover needs persistent sessions, which the built-in broker of `rarog demo`
+//! lacks.
 
 use super::member::ChildProcess;
 use crate::exit;
@@ -11,17 +11,17 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long it may take to listen.
+/// Timeout for the broker to start listening.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it is looked whether it does.
+/// Interval between connection attempts.
 const POLL: Duration = Duration::from_millis(5);
-/// Debian keeps brokers where only root's PATH looks, Homebrew elsewhere.
+/// Extra search paths: Debian and Homebrew install mosquitto in `sbin` directories that may not be in a user's PATH.
 const PLACES: &str = "/usr/sbin:/usr/local/sbin:/opt/homebrew/sbin";
 
 const MISSING: &str = "this needs mosquitto, an MQTT broker with persistent sessions: `apt-get install mosquitto` \
     or `brew install mosquitto`; plain `rarog demo` does not need it";
 
-/// Starts one on this port; its state is in memory.
+/// Starts a broker with in-memory state on `port`.
 pub fn start(folder: &Path, port: u16) -> Result<ChildProcess, Failure> {
     let settings = format!(
         "listener {port} 127.0.0.1\nallow_anonymous true\nuser root\npersistence false\nmax_queued_messages 0\n\

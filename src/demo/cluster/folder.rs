@@ -1,13 +1,13 @@
-//! A temporary folder that goes with this process, however it ends.
+//! A temporary directory that is removed when this process exits, even if it is killed.
 //!
-//! A shell beside it waits for the end of a pipe, which the system closes even if this process is killed.
+//! A helper shell waits for EOF on a pipe, which the kernel closes when this process dies.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::{env, fs, io, process};
 
-/// What the shell does. The processes that write there are gone a moment after this one.
+/// The helper's script. It sleeps because the child processes that write to the directory exit slightly later.
 const CLEAR_UP: &str = r#"read -r gone; sleep 1; rm -rf "$0""#;
 
 pub struct Folder {
@@ -16,7 +16,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// An empty one.
+    /// Creates an empty directory and starts its cleanup helper.
     pub fn new() -> io::Result<Folder> {
         let path = env::temp_dir().join(format!("rarog-demo-{}", process::id()));
         fs::create_dir_all(&path)?;
@@ -32,7 +32,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed now is left to the shell.
+        // If removal fails, the helper shell retries later.
         if fs::remove_dir_all(&self.path).is_ok() {
             _ = self.shell.kill();
             _ = self.shell.wait();

@@ -1,6 +1,6 @@
 //! A child process of the demonstration: a broker, a coordinator or a worker.
 //!
-//! Invariant: none outlives its value, nor this process (see [`tie`]).
+//! Invariant: a child is killed when its handle is dropped or this process exits (see [`tie`]).
 
 use super::tie::tie;
 use crate::failure::Failure;
@@ -16,11 +16,11 @@ pub struct ChildProcess {
 }
 
 impl ChildProcess {
-    /// Starts it; what it says goes to a file in the folder.
+    /// Spawns the process, with its output redirected to a log file in `folder`.
     pub fn start(folder: &Path, name: &str, mut command: Command) -> io::Result<ChildProcess> {
         let log = folder.join(format!("{name}.log"));
         let file = File::create(&log)?;
-        // Its options are all given here; what the environment says is meant for others.
+        // All options are passed explicitly, so do not inherit any from the environment.
         for (variable, _) in std::env::vars_os() {
             let is_option = ["RAROG_", "VARPULIS_"].iter().any(|prefix| variable.to_string_lossy().starts_with(prefix));
             if is_option || variable == "RUST_LOG" {
@@ -32,14 +32,14 @@ impl ChildProcess {
         Ok(ChildProcess { name: name.into(), log, child: command.spawn()? })
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL and reaps it.
     pub fn kill(&mut self) {
-        // One that has ended by itself is gone, too.
+        // It may already have exited.
         _ = self.child.kill();
         _ = self.child.wait();
     }
 
-    /// Fails if it has ended by itself.
+    /// Fails if the process has exited.
     pub fn check(&mut self) -> Result<(), Failure> {
         match self.child.try_wait() {
             Ok(Some(status)) => {

@@ -1,5 +1,5 @@
-//! `rarog demo --cluster`: a cluster of real processes on this machine, a worker and the leader of which are killed while readings
-//! pass; every output is accounted for.
+//! `rarog demo --cluster`: runs a local multi-process cluster, kills a worker and the leader under load, and accounts
+//! for every output.
 //!
 //! ```text
 //! generator ──► mosquitto ──► 4 pipelines on 4 workers ──► mosquitto ──► collector ──► account ──► screen
@@ -37,15 +37,15 @@ use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 use traffic::Traffic;
 
-/// How long readings pass if nobody says.
+/// Default duration of the traffic.
 const SECONDS: u64 = 10;
-/// Readings per second if nobody says.
+/// Default readings per second.
 const RATE: u64 = 2000;
-/// Between two pictures.
+/// Interval between screen updates.
 const FRAME: Duration = Duration::from_millis(100);
-/// How long outputs may take that are to come when the last reading is published.
+/// Timeout for outstanding outputs after the last reading.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Nothing more comes if nothing has come for so long.
+/// The output is considered complete after this much idle time.
 const QUIET: Duration = Duration::from_millis(500);
 /// The exit code of a process that a second signal ended.
 const ENDED_BY_SIGNAL: i32 = 130;
@@ -78,7 +78,7 @@ fn run(args: &DemoArgs) -> Result<bool, Failure> {
     Ok(report.is_well())
 }
 
-/// The first signal ends the traffic, a second one everything at once: children do not outlive this process.
+/// The first signal stops the traffic. A second exits immediately, which also kills the child processes.
 fn stop_by_signals() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -89,10 +89,10 @@ fn stop_by_signals() -> Result<Arc<AtomicBool>, Failure> {
     Ok(stop)
 }
 
-/// What is known, by those who find it out.
+/// State shared by the demo's threads.
 struct DemoRun {
     traffic: Traffic,
-    /// How long readings are to pass.
+    /// Duration of the traffic.
     time: Duration,
     faults: Mutex<Vec<Fault>>,
     places: Mutex<BTreeMap<String, String>>,
@@ -106,7 +106,7 @@ impl DemoRun {
     }
 }
 
-/// Says that something is over also when it panics.
+/// Sets a completion flag on drop, including during a panic.
 struct OverFlag<'a>(&'a AtomicBool);
 
 impl Drop for OverFlag<'_> {
@@ -157,7 +157,7 @@ fn perform(
     })
 }
 
-/// Waits until everything has come and nothing more comes, or for [`PATIENCE`].
+/// Waits until all outputs have arrived and the stream is idle, for at most [`DRAIN_TIMEOUT`].
 fn wait_for_the_last(traffic: &Traffic) {
     let began = Instant::now();
     let mut since = Instant::now();

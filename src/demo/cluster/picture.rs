@@ -1,16 +1,16 @@
-//! A coloured text of a terminal as an SVG: small, and legible on light and dark pages.
+//! Renders coloured terminal output as a small SVG that is legible on light and dark pages.
 //!
-//! Blocks (`▁` to `█`) are drawn as shapes, everything else is text that is stretched to its columns: no font of the reader tears the
-//! picture.
+//! Block characters (`▁` to `█`) are drawn as shapes, and other text is stretched to fit its columns, so the layout
+//! does not depend on the viewer's fonts.
 
 use std::fmt::Write;
 
-/// A character.
+/// The size of a character cell.
 const WIDTH: f64 = 8.4;
 const HEIGHT: f64 = 18.0;
-/// From the top of a line to the feet of its letters.
+/// The baseline's offset from the top of a line.
 const FOOT: f64 = 13.5;
-/// Around the text.
+/// The margin around the text.
 const EDGE: f64 = 14.0;
 
 const STYLE: &str = "\
@@ -20,14 +20,14 @@ text{font:14px ui-monospace,SFMono-Regular,Menlo,Consolas,'DejaVu Sans Mono',mon
 @media(prefers-color-scheme:dark){.p{fill:#0d1117;stroke:#3d444d}.c0,.c1{fill:#f0f6fc}\
 .c31{fill:#f85149}.c32{fill:#3fb950}.c33{fill:#d29922}}";
 
-/// Characters of one colour that follow each other.
+/// A run of characters with the same colour.
 struct ColouredText<'t> {
     colour: &'t str,
     column: usize,
     text: &'t str,
 }
 
-/// Draws it; `title` is for those who cannot see it.
+/// Renders `text` as SVG. `title` is for screen readers.
 pub fn svg(title: &str, text: &str) -> String {
     let text = text.trim_end();
     let columns = text.lines().map(|line| pieces(line).iter().map(|it| it.column + it.text.chars().count()).max());
@@ -51,7 +51,7 @@ pub fn svg(title: &str, text: &str) -> String {
     svg + "</svg>\n"
 }
 
-/// The pieces of a line: between codes for colours, and between gaps of more than one space.
+/// Splits a line into spans at colour codes and at runs of two or more spaces.
 fn pieces(line: &str) -> Vec<ColouredText<'_>> {
     let mut pieces = Vec::new();
     let mut column = 0;
@@ -106,7 +106,7 @@ fn draw(piece: &ColouredText, top: f64, svg: &mut String) {
     svg.push_str("\"/>\n");
 }
 
-/// Eighths of a line that a block fills.
+/// Returns a block character's height in eighths of a line.
 fn level(c: char) -> Option<u32> {
     ('▁'..='█').contains(&c).then(|| u32::from(c) - u32::from('▁') + 1)
 }

@@ -1,4 +1,4 @@
-//! What the demonstration shows while it runs, and at the end: the same screen, and the same as JSON.
+//! The demo's live and final report, as text or JSON.
 
 use super::account::{BEAT, DeliveryAccount, PIPELINES, beat};
 use super::stage::name;
@@ -8,28 +8,27 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What is drawn closely of the time before a fault.
+/// Number of buckets shown before a fault in its detail view.
 const BEFORE: usize = 10;
 
-/// Somebody was killed.
+/// A killed process.
 #[derive(Clone, Debug, Serialize)]
 pub struct Fault {
     victim: String,
     role: &'static str,
-    /// Since the traffic began.
+    /// Time since the traffic started.
     at_ms: u64,
-    /// Until the others knew.
+    /// Time until the failure was detected.
     pub seen_after_ms: Option<u64>,
-    /// Until others did what the victim had done.
+    /// Time until another process took over.
     pub healed_after_ms: Option<u64>,
-    /// The longest time for which a pipeline had something to put out and did not.
+    /// The longest gap in any pipeline's output.
     longest_pause_ms: u64,
-    /// Which pipeline that was.
+    /// The pipeline with that gap.
     pipeline: String,
 }
 
 impl Fault {
-    /// It happens now.
     pub fn new(victim: &str, role: &'static str, at_ms: u64) -> Fault {
         Fault {
             victim: victim.into(),
@@ -42,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// As a sentence.
+    /// Describes the fault in one sentence.
     pub fn told(&self) -> String {
         format!("{}, {}, is killed at {}", self.victim, self.role, seconds(self.at_ms))
     }
@@ -56,7 +55,7 @@ struct PipelineAccount {
     outputs: u64,
     lost: u64,
     repeated: u64,
-    /// By beat, how many came.
+    /// Outputs received per time bucket.
     #[serde(skip)]
     beats: Vec<u32>,
 }
@@ -66,16 +65,15 @@ pub struct DemoReport {
     ms: u64,
     readings: u64,
     outputs_due: u64,
-    /// Different ones.
+    /// Distinct outputs.
     pub outputs: u64,
     lost: u64,
     repeated: u64,
-    /// Those that no reading explains.
+    /// Outputs that match no reading.
     invented: u64,
     pipelines: Vec<PipelineAccount>,
-    /// What was done to the cluster.
     pub faults: Vec<Fault>,
-    /// Beats in a column.
+    /// Time buckets per chart column.
     #[serde(skip)]
     per_column: usize,
     #[serde(skip)]
@@ -83,7 +81,7 @@ pub struct DemoReport {
 }
 
 impl DemoReport {
-    /// How things are. Until it `is_over`, what has not come is under way.
+    /// Builds a report. Until `is_over`, missing outputs count as in flight rather than lost.
     pub fn new(
         account: &DeliveryAccount,
         faults: &[Fault],
@@ -128,7 +126,7 @@ impl DemoReport {
         let over = beat(Duration::from_millis(self.ms));
         let usual = self.readings as f64 / 2.0 / PIPELINES as f64 / over.max(1) as f64;
         let from = over.saturating_sub(COLUMNS * self.per_column);
-        // A column keeps its beats while others are added.
+        // Align to column boundaries, so that columns stay stable as the chart scrolls.
         Timeline { beats, usual, over, from: from - from % self.per_column, per_column: self.per_column }
     }
 
@@ -145,7 +143,7 @@ impl DemoReport {
         (0..COLUMNS).map(mark).collect()
     }
 
-    /// What came out of the pipeline that a fault held up longest, around that time.
+    /// Draws the output of the pipeline that a fault delayed most, around the time of the fault.
     fn closely(&self, fault: &Fault, style: Style) -> String {
         let pipeline = self.pipelines.iter().find(|pipeline| pipeline.name == fault.pipeline);
         let strip = self.strip(pipeline.map_or(&[], |pipeline| &pipeline.beats));
@@ -165,14 +163,14 @@ impl DemoReport {
         table(["PIPELINE", &outputs, "WORKER", "OUTPUTS", "REPEATED"], &rows)
     }
 
-    /// With an empty line behind it; nothing as long as there are none.
+    /// Formats the fault table and a blank line, or nothing if there are no faults.
     fn faults_table(&self, style: Style) -> String {
         if self.faults.is_empty() {
             return String::new();
         }
         let after = |ms: Option<u64>| ms.map_or_else(|| "-".into(), |ms| format!("{ms} ms"));
         let row = |(index, it): (usize, &Fault)| {
-            // As wide as the names of pipelines, so that the strips stand below each other.
+            // Pad to the width of the pipeline names, so that the charts line up.
             let victim = format!("{} {:2$}", style.bad(&(index + 1).to_string()), it.victim, name(0).len() - 2);
             let pause = after(Some(it.longest_pause_ms));
             [victim, self.closely(it, style), after(it.seen_after_ms), after(it.healed_after_ms), pause]
@@ -230,7 +228,7 @@ mod tests {
         for number in 0..4000 {
             account.publish(ms(number));
         }
-        // Pipeline 1 puts nothing out for 200 ms, and readings 3996 and 3999 never come.
+        // Pipeline 1 emits nothing for 200 ms, and readings 3996 and 3999 never arrive.
         for number in (0..3996).filter(|number| is_hot(*number)) {
             if number == 1000 {
                 account.strike();

@@ -1,11 +1,10 @@
-//! Where the report goes while it changes: on a terminal drawn in place, elsewhere as lines on standard error.
+//! Displays the live report: in place on a terminal, and otherwise as lines on stderr.
 
 use super::report::DemoReport;
 use crate::client::{self, Document, Style};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-/// Between two lines of rates.
 const BEAT: Duration = Duration::from_secs(1);
 
 pub enum DemoScreen {
@@ -13,7 +12,7 @@ pub enum DemoScreen {
         style: Style,
         screen: client::TerminalScreen,
     },
-    /// Anything else: what was told so far.
+    /// Line-based output, with the counts reported so far.
     Lines {
         faults: usize,
         outputs: u64,
@@ -22,7 +21,7 @@ pub enum DemoScreen {
 }
 
 impl DemoScreen {
-    /// What standard output takes, unless it is to hold JSON.
+    /// Uses the terminal display if stdout is a terminal and is not needed for JSON.
     pub fn new(is_for_json: bool) -> DemoScreen {
         if io::stdout().is_terminal() && !is_for_json {
             DemoScreen::Terminal { style: Style::of_stdout(), screen: client::TerminalScreen::default() }
@@ -31,15 +30,15 @@ impl DemoScreen {
         }
     }
 
-    /// Does the last thing drawn stay, so that nothing has to be printed at the end?
+    /// Returns whether the last frame stays on screen, so that no final report is needed.
     pub fn is_terminal(&self) -> bool {
         matches!(self, DemoScreen::Terminal { .. })
     }
 
-    /// Shows how things are.
+    /// Displays the current report.
     pub fn draw(&mut self, report: &DemoReport) {
         match self {
-            // Who has stopped reading still wants to know what was lost, by the exit code.
+            // Keep running if stdout is closed: the exit code still reports losses.
             DemoScreen::Terminal { style, screen } => _ = screen.draw(&report.text(*style)),
             DemoScreen::Lines { faults, outputs, at } => {
                 for fault in report.faults.iter().skip(*faults) {

@@ -1,4 +1,4 @@
-//! What is done to the cluster while readings pass: a worker is killed, then the leader.
+//! The demo's fault script: kills a worker, then the leader.
 
 use super::report::Fault;
 use super::stage::{CoordinatorCalls, DemoCluster, name};
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Parts of the whole time after which the worker and the leader die.
+/// When the worker and the leader are killed, as fractions of the total duration.
 const DEATHS: [f64; 2] = [0.3, 0.65];
-/// How long the others may take to notice, and to do what the victim did.
+/// Timeout for detecting a failure and recovering from it.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks while something is awaited.
+/// The poll interval while waiting for recovery.
 const POLL: Duration = Duration::from_millis(1);
-/// Between two looks at the time.
+/// The poll interval while waiting for the next fault.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The pipeline whose worker dies.
 const STRUCK: usize = 1;
 
-/// Plays it, until the time is over or somebody asks to stop.
+/// Runs the script until `time` has elapsed or `stop` is set.
 pub fn play(
     stage: &mut DemoCluster,
     traffic: &Traffic,
@@ -75,7 +75,7 @@ impl FaultScript<'_> {
             match calls.leader() {
                 Some(leader) => break leader,
                 None if began.elapsed() > PATIENCE => return Err(Failure::failed("the cluster has no leader")),
-                // It is being elected.
+                // An election is in progress.
                 None => thread::sleep(POLL),
             }
         };
@@ -93,7 +93,7 @@ impl FaultScript<'_> {
         )
     }
 
-    /// Takes note that somebody is killed now.
+    /// Records a kill and returns its time.
     fn strike(&self, victim: &str, role: &'static str) -> Instant {
         let at_ms = self.traffic.elapsed().as_millis() as u64;
         self.traffic.account().strike();
@@ -101,7 +101,7 @@ impl FaultScript<'_> {
         Instant::now()
     }
 
-    /// Waits until something holds, and takes note of how long that was after the last death.
+    /// Waits for a condition and records the time elapsed since the last kill.
     fn note(
         &self,
         struck: Instant,

@@ -1,5 +1,5 @@
-//! Three coordinators and four workers as child processes, beside a broker; what is asked of them goes over their REST interface,
-//! as from any other client.
+//! Runs three coordinators, four workers and a broker as child processes. The demo controls the cluster through its
+//! ordinary REST API.
 
 use super::account::PIPELINES;
 use super::broker;
@@ -20,16 +20,15 @@ use std::{env, io, thread};
 
 pub const COORDINATORS: usize = 3;
 pub const WORKERS_STARTED: usize = 4;
-/// How long the cluster may take for anything.
+/// Timeout for each startup step.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long an answer may take.
 const ANSWER: Duration = Duration::from_secs(10);
-/// Between two looks at something that is awaited.
+/// The poll interval during startup.
 const POLL: Duration = Duration::from_millis(2);
-/// The program of the pipelines; each has a number in the place of N.
+/// The program template. `N` is replaced with the pipeline's number.
 const PROGRAM: &str = include_str!("filter.vpl");
 
-/// What is first is dropped first: the folder after those who write there.
+/// Fields drop in order, so the directory outlives the processes that write to it.
 pub struct DemoCluster {
     /// Worker `i` is `worker-<i + 1>`.
     pub workers: Vec<ChildProcess>,
@@ -38,13 +37,13 @@ pub struct DemoCluster {
     broker: ChildProcess,
     /// The port of the broker.
     pub port: u16,
-    /// Where the coordinators are.
+    /// The coordinators' URLs.
     pub urls: Vec<String>,
     _folder: Folder,
 }
 
 impl DemoCluster {
-    /// Starts all processes. To be called by the main thread: they live no longer than the thread that starts them.
+    /// Starts all processes. Call it on the main thread, because children die with the thread that spawned them.
     pub fn start() -> Result<DemoCluster, Failure> {
         let failed = |error: io::Error| Failure::failed(format!("cannot start the cluster: {error}"));
         let folder = Folder::new().map_err(failed)?;
@@ -63,7 +62,7 @@ impl DemoCluster {
         let coordinators: Vec<ChildProcess> = coordinators.collect::<io::Result<_>>().map_err(failed)?;
         let workers = of_workers.iter().enumerate().map(|(index, port)| {
             let name = format!("worker-{}", index + 1);
-            // Homes are dealt out in turn.
+            // Assign the preferred coordinators round-robin.
             let mut coordinators = urls.clone();
             coordinators.rotate_left(index % COORDINATORS);
             let coordinators = coordinators.join(",");
@@ -74,7 +73,7 @@ impl DemoCluster {
         Ok(DemoCluster { workers, coordinators, broker, port: broker_port, urls, _folder: folder })
     }
 
-    /// Waits until everybody takes part, and deploys the pipelines; `false`: somebody asked to stop before that was done.
+    /// Waits for the cluster to form and deploys the pipelines. Returns `false` if interrupted.
     pub fn form(&mut self, stop: &AtomicBool) -> Result<bool, Failure> {
         let calls = self.calls(None)?;
         let is_formed = || {
@@ -96,7 +95,7 @@ impl DemoCluster {
         self.wait("the pipelines to run", stop, || calls.places().len() == PIPELINES)
     }
 
-    /// Calls to the coordinators, but for this one.
+    /// Returns clients for all coordinators except `without`.
     pub fn calls(&self, without: Option<usize>) -> Result<CoordinatorCalls, Failure> {
         let with = self.urls.iter().enumerate().filter(|(index, _)| Some(*index) != without);
         let urls: Vec<String> = with.map(|(_, url)| url.clone()).collect();
@@ -123,7 +122,7 @@ impl DemoCluster {
     }
 }
 
-/// What the coordinators say.
+/// Clients for querying the coordinators.
 pub struct CoordinatorCalls {
     client: ClusterClient,
     each: Vec<ClusterClient>,
@@ -139,7 +138,7 @@ impl CoordinatorCalls {
         self.each.iter().find_map(leads).map(|id| id as usize - 1)
     }
 
-    /// By pipeline, the worker that runs it.
+    /// Returns the worker of each running pipeline.
     pub fn places(&self) -> BTreeMap<String, String> {
         let Some(topology) = self.get("/api/v1/cluster/topology") else { return BTreeMap::new() };
         let groups = topology["groups"].as_array().into_iter().flatten();
@@ -149,7 +148,7 @@ impl CoordinatorCalls {
         running.filter_map(|pipeline| Some((text(&pipeline["name"])?, text(&pipeline["worker_id"])?))).collect()
     }
 
-    /// Is a worker as it should be?
+    /// Returns whether a worker is ready, assuming so if the request fails.
     pub fn is_ready(&self, worker: &str) -> bool {
         self.get(&format!("{WORKERS}/{worker}")).is_none_or(|worker| worker["status"] == "ready")
     }
@@ -159,7 +158,7 @@ impl CoordinatorCalls {
     }
 }
 
-/// What a pipeline is called.
+/// Returns the name of the pipeline with this index.
 pub fn name(pipeline: usize) -> String {
     format!("sensor_filter_{}", pipeline + 1)
 }
@@ -168,7 +167,7 @@ fn client(urls: &[String]) -> Result<ClusterClient, Failure> {
     ClusterClient::to(Target::new(urls, None), &TrustArgs::default(), ANSWER)
 }
 
-/// Starts this very program as a server.
+/// Starts the current executable as a server.
 fn server(folder: &Path, name: &str, options: &[&str], state: &str, port: u16) -> io::Result<ChildProcess> {
     let mut command = Command::new(env::current_exe()?);
     command.args(options).args(["--port", &port.to_string(), state]).arg(folder.join(name));

@@ -1,4 +1,4 @@
-//! Ties a child process to this one: however this one ends, even by SIGKILL, the kernel ends the child.
+//! Makes the kernel kill a child process when this process exits, even by SIGKILL.
 //!
 //! Linux sends the signal when the *thread* that started the child ends, so children are started by the main thread.
 #![allow(unsafe_code)]
@@ -6,7 +6,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Has what this command starts end with this process. Elsewhere than on Linux a SIGKILL leaves it running.
+/// Makes the command's process die with this one. On other systems than Linux, it survives if this process gets
+/// SIGKILL.
 #[cfg(target_os = "linux")]
 pub fn tie(command: &mut Command) {
     use std::io::{Error, ErrorKind};
@@ -25,7 +26,7 @@ pub fn tie(command: &mut Command) {
     command.process_group(0);
 }
 
-/// Has what this command starts stay out of the way of Ctrl-C.
+/// Runs the command in its own process group, so that it does not receive Ctrl-C.
 #[cfg(not(target_os = "linux"))]
 pub fn tie(command: &mut Command) {
     command.process_group(0);

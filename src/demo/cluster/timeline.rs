@@ -1,31 +1,31 @@
-//! A line of columns, each as high as what came out in its time.
+//! A sparkline of output counts over time.
 
 use crate::client::Style;
 
-/// Columns of a strip.
+/// The chart's width in columns.
 pub const COLUMNS: usize = 50;
-/// The fourth is what is usual, so that what was caught up with shows, too.
+/// The fourth level is the normal rate, which leaves room to show catch-up bursts.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const USUAL_LEVEL: f64 = 4.0;
-/// Less than this part of what is usual is red.
+/// Columns below this fraction of the normal rate are red.
 const LOW: f64 = 0.25;
 
-/// What is to be drawn.
+/// The data and range of a sparkline.
 pub struct Timeline<'b> {
-    /// How many came, by beat. Beats that are missing at the end had none.
+    /// Outputs per time bucket. Missing trailing buckets are zero.
     pub beats: &'b [u32],
-    /// How many usually come in a beat.
+    /// The normal number of outputs per bucket.
     pub usual: f64,
-    /// Beats that are over.
+    /// The number of completed buckets.
     pub over: usize,
-    /// The first one that is drawn.
+    /// The first bucket to draw.
     pub from: usize,
-    /// Beats in each column.
+    /// Buckets per column.
     pub per_column: usize,
 }
 
 impl Timeline<'_> {
-    /// Draws it, with blanks for what is still to come.
+    /// Draws the sparkline, padded with blanks for future columns.
     pub fn draw(&self, style: Style) -> String {
         let mut text = String::new();
         let mut run = String::new();

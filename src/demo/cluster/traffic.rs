@@ -1,4 +1,4 @@
-//! Numbered readings into the cluster, and what comes out of it.
+//! Publishes numbered readings to the cluster and collects its outputs.
 
 use super::account::{DeliveryAccount, is_hot, pipeline};
 use parking_lot::{Mutex, MutexGuard};
@@ -9,16 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the broker may take for anything.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Readings that are due are published so often.
+/// Interval between batches of published readings.
 const BEAT: Duration = Duration::from_millis(2);
-/// Messages taken at once.
+/// Maximum messages per receive call.
 const TAKE: usize = 1024;
-/// A wait for messages.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// Both ends of the traffic, connected.
+/// The connected generator and collector.
 pub struct Traffic {
     generator: MqttSink,
     collector: MqttSource,
@@ -27,7 +25,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Connects both to the broker on this port.
+    /// Connects to the broker on `port`.
     pub fn connect(port: u16) -> Result<Traffic, String> {
         let mqtt = |client: &str| MqttConfig::new(Address::new("127.0.0.1", port), format!("demo-{client}"));
         let open = || {
@@ -42,17 +40,17 @@ impl Traffic {
         Ok(Traffic { generator, collector, began: Instant::now(), account: Mutex::default() })
     }
 
-    /// The account so far.
+    /// Locks the delivery counts.
     pub fn account(&self) -> MutexGuard<'_, DeliveryAccount> {
         self.account.lock()
     }
 
-    /// How long it has been going on.
+    /// Time since the traffic started.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Publishes at a rate per second until it is told to stop; everything is confirmed then.
+    /// Publishes `rate` readings per second until `stop` is set, then waits for all confirmations.
     pub fn generate(&self, rate: u64, stop: &AtomicBool) -> Result<(), String> {
         let mut sent = 0;
         while !stop.load(Ordering::Acquire) {
@@ -70,7 +68,7 @@ impl Traffic {
         }
     }
 
-    /// Takes what comes out until it is told to stop.
+    /// Receives and counts outputs until `stop` is set.
     pub fn collect(&self, stop: &AtomicBool) -> Result<(), String> {
         while !stop.load(Ordering::Acquire) {
             let messages = self.collector.receive(TAKE, WAIT).map_err(|error| error.to_string())?;

@@ -32,7 +32,7 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     stopped.recv().map_err(|error| Failure::failed(error.to_string()))
 }
 
-/// Refuses what trials would ignore, and input that they cannot read again.
+/// Rejects options that trials would ignore, and input that cannot be reread.
 fn check_options(args: &RunArgs) -> Result<(), Failure> {
     let options = [
         ("--output", args.output.is_some()),

@@ -1,4 +1,4 @@
-//! `--ui`: the pages of a live run, and the part of a worker's REST interface that they read.
+//! `--ui`: the web UI of a live run, and the subset of the worker REST API that it uses.
 
 mod editor;
 mod pipelines;
@@ -19,10 +19,10 @@ use rarog_runtime::reporter::Reporter;
 use rarog_ui::{ProgramDraft, UiSettings};
 use std::sync::Arc;
 
-/// Taken if it is free and no other one is asked for. It is none of those that coordinators and workers take.
+/// The default port, which differs from those of coordinators and workers.
 const PORT: &str = "9180";
 
-/// The port of the pages, before there is anything to show.
+/// The UI's bound port, before it starts serving.
 pub struct UiListener {
     listener: RunListener,
     keys: ApiKeys,
@@ -30,7 +30,7 @@ pub struct UiListener {
 }
 
 impl UiListener {
-    /// For a run with this name: at an address, or else on the usual port or any free one.
+    /// Binds `address`, or else the default port, falling back to any free port.
     pub fn listen(name: &str, address: Option<&str>, key: Option<&str>) -> Result<UiListener, Failure> {
         let keys = key.map_or(Ok(ApiKeys::none()), |key| ApiKeys::none().with_admin(key));
         let keys =
@@ -40,12 +40,12 @@ impl UiListener {
         Ok(UiListener { listener, keys, name: name.into() })
     }
 
-    /// Says where the pages are.
+    /// Returns the message with the UI's URL.
     pub fn invitation(&self) -> String {
         format!("watch it in a browser: http://{}/", self.listener.address)
     }
 
-    /// Shows these pipelines from now on.
+    /// Starts serving the UI for these pipelines.
     pub fn offer(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
         reporter.report(&self.invitation());
         self.serve(pipelines, TrialProcess::default(), None, reporter)

@@ -1,4 +1,4 @@
-//! The pipelines of a run, as the REST interface and the overview see those of a worker.
+//! Exposes a run's pipelines to the REST API and the overview, in the same way as a worker's.
 
 use super::recent_letters::RecentLetters;
 use crate::inspection::logs::LogSender;
@@ -28,13 +28,13 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// For so long a pipeline may connect without being called degraded, ms.
+/// How long a pipeline may take to connect before it is reported as degraded.
 const CONNECT_MS: u64 = 2_000;
 
-/// An operator that takes longer for a part of the input is said, and so is a checkpoint that cannot be stored for longer.
+/// An operator step or an unstored checkpoint is reported after this long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A pipeline of a run with what is kept for those who look.
+/// A pipeline and the data retained for inspecting it.
 pub struct WatchedPipeline {
     live: Arc<LivePipeline>,
     source: Arc<str>,
@@ -42,12 +42,12 @@ pub struct WatchedPipeline {
     tap: Arc<Tap>,
     log: LogSender,
     letters: Arc<RecentLetters>,
-    /// Once it has ended: why, if it has failed.
+    /// Set when the pipeline ends, with its failure if any.
     end: OnceLock<Option<String>>,
 }
 
 impl WatchedPipeline {
-    /// Of a pipeline whose dataflow has not started so far, and its program.
+    /// Attaches to a pipeline. Must be called before its dataflow starts.
     pub fn new(live: Arc<LivePipeline>, source: Arc<str>) -> WatchedPipeline {
         let log = LogSender::default();
         let letters = Arc::<RecentLetters>::default();
@@ -57,7 +57,7 @@ impl WatchedPipeline {
         WatchedPipeline { live, source, began: Moment(SystemClock.now_ms()), tap, log, letters, end: OnceLock::new() }
     }
 
-    /// It has ended, and why if it has failed.
+    /// Records that the pipeline has ended, with its failure if any.
     pub fn ended(&self, failure: Option<&str>) {
         self.end.get_or_init(|| failure.map(without_url_secrets));
         self.tap.close();
@@ -66,7 +66,7 @@ impl WatchedPipeline {
     fn observe(&self, id: Uuid) -> ObservedPipeline {
         let mut metrics = pipeline_metrics::of_run(&self.live);
         if self.end.get().is_some() {
-            // Its last dead letters still count.
+            // Keep the counters, so that the final dead letters still show.
             (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
         }
         let away = metrics.connectors.iter().find(|connector| !connector.connected).map(pipeline_metrics::why_away);
@@ -95,11 +95,10 @@ impl WatchedPipeline {
     }
 }
 
-/// The id of each is its place, from 1.
+/// A run's pipelines. Each one's id is its one-based position.
 pub struct RunPipelines {
-    /// What the run is called.
     pub name: String,
-    /// Does it ask for one?
+    /// Whether the UI requires a key.
     pub has_key: bool,
     /// In the order of the command line.
     pub pipelines: Vec<Arc<WatchedPipeline>>,
@@ -115,7 +114,7 @@ impl RunPipelines {
         Uuid::parse_str(id).ok().and_then(|id| Some((id, self.get(id)?))).ok_or_else(|| ApiError::no_pipeline(id))
     }
 
-    /// One that has not ended.
+    /// Returns a pipeline if it is still running.
     fn live(&self, key: &PipelineKey) -> Option<&LivePipeline> {
         self.get(key.group).filter(|pipeline| pipeline.end.get().is_none()).map(|pipeline| &*pipeline.live)
     }

@@ -1,6 +1,6 @@
-//! The newest dead letters of a pipeline of a run, in memory. They are copies: the file or the summary of the run has all.
+//! An in-memory copy of a pipeline's latest dead letters. The run's dead-letter file or summary covers all of them.
 //!
-//! Invariant: those that make room are counted.
+//! Invariant: evicted dead letters are counted.
 
 use crate::inspection::letter;
 use parking_lot::{Mutex, MutexGuard};
@@ -9,7 +9,7 @@ use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use std::collections::VecDeque;
 
-/// Letters that are kept, and their bytes.
+/// Limits on the count and total size of the retained dead letters.
 const LETTERS: usize = 1000;
 const BYTES: usize = 4 << 20;
 
@@ -45,7 +45,7 @@ impl RecentLetters {
         }
     }
 
-    /// All of them in numbers, and some of them whole.
+    /// Returns the totals and a page of the selected dead letters.
     pub fn find(&self, selection: &Selection) -> LetterPage {
         let kept = self.kept();
         let mut reasons = Vec::new();
@@ -66,7 +66,7 @@ impl RecentLetters {
         }
     }
 
-    /// Removes letters; how many.
+    /// Deletes the selected dead letters and returns their count.
     pub fn clear(&self, selection: &Selection) -> u64 {
         let kept = &mut *self.kept();
         let before = kept.letters.len();

@@ -1,12 +1,12 @@
-//! Stores the dead letters of a worker's pipelines on its disk: a limited size for each, beyond it the oldest are
-//! dropped.
+//! Stores dead letters on the worker's disk. Each pipeline has a size limit, beyond which its oldest entries are
+//! evicted.
 //!
 //! ```text
-//!  FOLDER/<pipeline>/<id of the first letter>.jsonl …   segments, each a sixty-fourth of what there may be
-//!                    dropped.json                       what made room, by reason
+//!  FOLDER/<pipeline>/<id of the first entry>.jsonl …    segments, each up to 1/64 of the limit
+//!                    dropped.json                       eviction counts by reason
 //! ```
-//! Invariants: ids rise over all segments. Dropped letters are counted. Segments are changed only under the lock, so a
-//! writer waits for one segment at most.
+//! Invariants: ids increase across segments. Evicted dead letters are counted. Segments are modified only under the
+//! lock, so a writer waits for at most one segment.
 
 mod segment;
 
@@ -26,16 +26,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Parts that a full folder has.
+/// The number of segments in a full directory.
 const SEGMENTS: u64 = 64;
-/// Bytes of letters that are shown or sent at a time, unless one alone has more.
+/// Maximum size of a listed or replayed page, unless a single dead letter exceeds it.
 const SHOWN_BYTES: usize = 4 << 20;
-/// After so long without a new letter nobody is thought to want the old ones.
+/// A pipeline's dead letters are deleted after this long without a new one.
 const FORGOTTEN: Duration = Duration::from_secs(30 * 86_400);
-/// What was dropped.
+/// The file with the eviction counts.
 const DROPPED: &str = "dropped.json";
 
-/// The folders of all pipelines that a worker has had.
+/// The dead-letter directories of all pipelines that have run on this worker.
 #[derive(Debug)]
 pub struct DeadLetterFolders {
     folder: PathBuf,
@@ -44,7 +44,8 @@ pub struct DeadLetterFolders {
 }
 
 impl DeadLetterFolders {
-    /// In a folder, each with so many bytes at the most. Those to which nothing was added for thirty days are removed.
+    /// Opens the store in `folder`, with `limit_bytes` per pipeline. Removes directories with no writes in the last
+    /// thirty days.
     pub fn new(folder: PathBuf, limit_bytes: u64) -> DeadLetterFolders {
         let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
         for old in entries.map(|entry| entry.path()).filter(|path| path.is_dir() && is_forgotten(path)) {
@@ -53,7 +54,7 @@ impl DeadLetterFolders {
                 tracing::warn!(folder = %old.display(), %error, "cannot remove old dead letters");
             }
         }
-        // Earlier versions let everybody read it.
+        // Earlier versions made it world-readable.
         if folder.is_dir()
             && let Err(error) = private::close_folder(&folder)
         {
@@ -68,7 +69,7 @@ impl DeadLetterFolders {
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
-    /// The folder of a pipeline: one for all who ask.
+    /// Returns the shared handle to a pipeline's directory.
     pub fn of(&self, pipeline: Uuid) -> Arc<DeadLetterFolder> {
         let mut open = self.open.lock();
         if let Some(folder) = open.get(&pipeline).and_then(Weak::upgrade) {
@@ -116,15 +117,15 @@ impl Drop for FolderLease {
 
 #[derive(Debug, Default)]
 struct LetterWriter {
-    /// The segment that is written to, once there was a letter.
+    /// The active segment, opened on the first write.
     segment: Option<Segment>,
     last_id: u64,
-    /// The first thing that went wrong.
+    /// The first write error.
     failure: Option<String>,
 }
 
 impl DeadLetterFolder {
-    /// Adds a letter, which gets its id and its time here. What goes wrong is told by [`DeadLetterFolder::flush`].
+    /// Appends a dead letter and assigns its id and timestamp. Errors are reported by [`DeadLetterFolder::flush`].
     pub fn add(&self, letter: Letter) {
         let mut inner = self.inner.lock();
         if let Err(error) = self.write(&mut inner, letter) {
@@ -157,7 +158,7 @@ impl DeadLetterFolder {
         Ok(())
     }
 
-    /// The last segment of an earlier process, and the last id in it.
+    /// Reopens the last segment on disk and returns it with its highest id.
     fn go_on(&self) -> io::Result<(Option<Segment>, u64)> {
         private::folder(&self.folder)?;
         let Some(last) = self.segments()?.pop() else { return Ok((None, 0)) };
@@ -166,7 +167,7 @@ impl DeadLetterFolder {
         Ok((Some(Segment::go_on(&last)?), last_id))
     }
 
-    /// The segments, in the order in which they were begun.
+    /// Returns the segment paths, oldest first.
     fn segments(&self) -> io::Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -178,7 +179,7 @@ impl DeadLetterFolder {
         Ok(segments)
     }
 
-    /// Drops the oldest segments until there is room for another one that begins with so many bytes, and counts what was in them.
+    /// Evicts the oldest segments until a new one of at least `first_bytes` fits, and counts the evicted entries.
     fn make_room(&self, first_bytes: u64) -> io::Result<()> {
         let needed = first_bytes.max(self.limit_bytes / SEGMENTS);
         let segments = self.segments()?;
@@ -191,7 +192,7 @@ impl DeadLetterFolder {
                 break;
             }
             segment::each(path, |letter, _| add(&mut dropped, &letter::sum(&letter)))?;
-            // Counted first: a kill between the two counts them twice, and does not hide them.
+            // Update the counts first, so that a crash in between double-counts entries instead of hiding them.
             segment::replace(&self.folder.join(DROPPED), &serde_json::to_vec(&dropped)?)?;
             fs::remove_file(path)?;
             total -= size;
@@ -210,7 +211,7 @@ impl DeadLetterFolder {
         }
     }
 
-    /// Hands everything to the operating system; the first thing that went wrong since the pipeline began.
+    /// Flushes buffered writes to the operating system. Returns the first error since the pipeline started.
     pub fn flush(&self) -> Result<(), String> {
         let mut inner = self.inner.lock();
         if let Some(Err(error)) = inner.segment.as_mut().map(Segment::flush) {
@@ -220,21 +221,21 @@ impl DeadLetterFolder {
         inner.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// A pipeline begins: what went wrong before is not its fault.
+    /// Takes a lease for a starting pipeline and clears any earlier error.
     pub fn begin(self: Arc<Self>) -> FolderLease {
         self.leases.fetch_add(1, Ordering::AcqRel);
         self.inner.lock().failure = None;
         FolderLease(self)
     }
 
-    /// All letters in numbers, and some of them whole.
+    /// Returns the totals and a page of the selected dead letters.
     pub fn find(&self, selection: &Selection) -> io::Result<LetterPage> {
-        // What cannot be written is told to the pipeline.
+        // Write errors are reported to the pipeline instead.
         _ = self.flush();
         let mut found = LetterPage { dropped: self.dropped()?, ..LetterPage::default() };
         let limit = selection.limit.unwrap_or(usize::MAX);
         let oldest_first = selection.after.is_some();
-        // Each with the length of its line.
+        // Each entry is paired with its encoded length.
         let mut letters = VecDeque::<(Letter, usize)>::new();
         let mut bytes = 0;
         for path in self.segments()? {
@@ -262,7 +263,7 @@ impl DeadLetterFolder {
         Ok(found)
     }
 
-    /// Removes letters, and with all of them the count of those that were dropped.
+    /// Deletes the selected dead letters. Clearing all of them also resets the eviction counts.
     pub fn clear(&self, selection: &Selection) -> io::Result<u64> {
         let mut cleared = 0;
         for path in self.segments()? {

@@ -1,6 +1,6 @@
 //! One file of dead letters: a JSON object per line, in the order in which they were written.
 //!
-//! A line that a kill has cut off, or that is damaged, is no letter: it is passed over by whoever reads.
+//! Readers skip lines that are corrupt or were truncated by a crash.
 
 use memchr::memchr_iter;
 use rarog_control::seams::private;
@@ -9,25 +9,24 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// How its name ends.
 const EXTENSION: &str = "jsonl";
 
-/// The segment that is written to.
+/// A segment that is open for appending.
 #[derive(Debug)]
 pub struct Segment {
     pub path: PathBuf,
-    /// Its length.
+    /// The file's size.
     pub bytes: u64,
     out: BufWriter<File>,
 }
 
 impl Segment {
-    /// A new one, whose first letter has this id.
+    /// Creates a segment whose first dead letter has this id.
     pub fn begin(folder: &Path, id: u64) -> io::Result<Segment> {
         Segment::go_on(&folder.join(format!("{id:020}.{EXTENSION}")))
     }
 
-    /// One that may be there.
+    /// Opens a segment for appending, creating it if needed.
     pub fn go_on(path: &Path) -> io::Result<Segment> {
         let is_cut = fs::read(path).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'));
         let file = private::options().append(true).create(true).open(path)?;
@@ -39,24 +38,24 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Adds whole lines.
+    /// Appends complete lines.
     pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         self.bytes += lines.len() as u64;
         self.out.write_all(lines)
     }
 
-    /// Hands everything to the operating system.
+    /// Flushes buffered writes to the operating system.
     pub fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 }
 
-/// Is this the name of one?
+/// Returns whether `path` names a segment file.
 pub fn is_one(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == EXTENSION)
 }
 
-/// Shows each letter with its line. A segment that is gone has none.
+/// Calls `visit` with each dead letter and its line. A missing segment is treated as empty.
 pub fn each(path: &Path, mut see: impl FnMut(Letter, &[u8])) -> io::Result<()> {
     let text = match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -66,7 +65,7 @@ pub fn each(path: &Path, mut see: impl FnMut(Letter, &[u8])) -> io::Result<()> {
     for end in memchr_iter(b'\n', &text) {
         let line = &text[start..=end];
         start = end + 1;
-        // An id is a time, and the next one is higher.
+        // Ids are timestamps and must leave room for a higher one, so skip those out of range.
         if let Ok(letter) = serde_json::from_slice::<Letter>(line)
             && i64::try_from(letter.id).is_ok()
         {
@@ -76,21 +75,21 @@ pub fn each(path: &Path, mut see: impl FnMut(Letter, &[u8])) -> io::Result<()> {
     Ok(())
 }
 
-/// The line of a letter.
+/// Encodes a dead letter as a JSON line.
 pub fn line(letter: &Letter) -> Vec<u8> {
     let mut line = serde_json::to_vec(letter).expect("texts and numbers can be written");
     line.push(b'\n');
     line
 }
 
-/// Writes a file anew: whoever reads sees the old one or the new one.
+/// Atomically replaces a file.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     private::write(&new, content)?;
     fs::rename(new, path)
 }
 
-/// Removes a file that may be there.
+/// Removes a file if it exists.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),

@@ -1,12 +1,12 @@
-//! Compares the stored dead letters with a list: whatever is written, cleared and opened again, the newest letters are
-//! there and the others are counted.
+//! Checks the store against a model: after any sequence of writes, clears and reopens, the newest dead letters are
+//! present and the evicted ones are counted.
 
 use super::*;
 
 const LIMIT_BYTES: u64 = 32 * 1024;
 const REASONS: [&str; 3] = ["late", "bad_json", "bad_field"];
 
-/// Numbers that look random.
+/// A linear congruential generator.
 struct Chance(u64);
 
 impl Chance {
@@ -20,7 +20,7 @@ fn counted(sums: &[ReasonCount]) -> u64 {
     sums.iter().map(|sum| sum.count).sum()
 }
 
-/// All that a selection means, page by page.
+/// Fetches all pages of a selection.
 fn pages(letters: &DeadLetterFolder, selection: &Selection, limit: usize) -> Vec<Letter> {
     let mut all = Vec::new();
     let mut after = Some(0);
@@ -44,7 +44,7 @@ fn the_newest_are_kept_and_the_others_counted() {
         let id = Uuid::from_u128(7);
         let folder = folder.join(seed.to_string());
         let mut letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id);
-        // Number and reason of those that nobody has cleared, dropped ones among them.
+        // The sequence number and reason of each uncleared dead letter, including evicted ones.
         let mut model = Vec::<(u64, &str)>::new();
         let mut number = 0;
         for round in 0..40 {

@@ -114,7 +114,7 @@ async fn read_bytes(reader: &mut BufReader<ReadHalf<BoxStream>>, length: u64) ->
 async fn keep_alive(link: Weak<WorkerLink>, mut is_closed: watch::Receiver<bool>) {
     while timeout(HEARTBEAT, is_closed.wait_for(|is_closed| *is_closed)).await.is_err() {
         let Some(link) = link.upgrade() else { return };
-        // The reader gets what has arrived, and then the error.
+        // Ignore write errors: the reader sees the failure after draining the received data.
         _ = link.write(&[]).await;
     }
     if let Some(link) = link.upgrade() {

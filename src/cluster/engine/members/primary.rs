@@ -30,7 +30,7 @@ type Exclusions = BTreeMap<WorkerId, String>;
 
 /// Watches the workers of a pipeline until it is dropped.
 pub struct Membership {
-    /// Why there are fewer than it is set to.
+    /// Why there are fewer workers than configured.
     pub shortage: Option<String>,
     watcher: AbortHandle,
 }
@@ -47,8 +47,9 @@ impl Drop for Membership {
     }
 }
 
-/// Connects to as many workers as the order asks for, or as can be had, and tells them to run it. There are no links if
-/// this worker is alone. `restart` is called with the reason when the pipeline should restart on other workers.
+/// Connects to the requested number of workers, or as many as are available, and sends them the order. There are no
+/// links if this worker is alone. `restart` is called with the reason when the pipeline should restart on other
+/// workers.
 pub async fn gather(
     peers: PeerLinks,
     order: Arc<InstallOrder>,
@@ -73,7 +74,8 @@ pub async fn gather(
     (links, Membership { shortage, watcher: watcher.abort_handle() })
 }
 
-/// Returns the workers that stay, in an order that differs between pipelines and is not disturbed by other workers.
+/// Returns the non-draining workers in rendezvous-hash order, which differs per pipeline and is stable when workers
+/// join or leave.
 fn ranked(peers: &PeerLinks, order: &InstallOrder) -> Vec<PeerWorker> {
     let mut ranked: Vec<PeerWorker> = peers.peers.borrow().iter().filter(|peer| peer.stays).cloned().collect();
     ranked.sort_by_cached_key(|peer| {
@@ -96,7 +98,7 @@ async fn choose(peers: &PeerLinks, order: &InstallOrder) -> (Vec<Candidate>, Exc
     }
 }
 
-/// Connects these workers to this one and to each other. Fails with at least one that has to be left out.
+/// Connects these workers to this one and to each other. On failure, returns at least one worker to exclude.
 async fn attempt(
     peers: &PeerLinks,
     order: &InstallOrder,
@@ -147,7 +149,7 @@ async fn attempt(
     if failed.is_empty() { Ok(chosen) } else { Err(failed) }
 }
 
-/// Waits until a secondary leaves the cluster, or a missing one can be had. Returns which.
+/// Waits until a secondary leaves the cluster or a missing one becomes available. Returns the reason.
 async fn next_change(mut peers: PeerLinks, order: &InstallOrder, secondaries: &[WorkerId]) -> String {
     let is_short = secondaries.len() + 1 < usize::from(order.parallelism.workers);
     loop {

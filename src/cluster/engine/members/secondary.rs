@@ -27,7 +27,7 @@ const REPORT: Duration = Duration::from_millis(250);
 pub struct Secondaries {
     pub running: BTreeMap<PipelineKey, Arc<PipelineSupervisor>>,
     newest: NewestEpochs,
-    /// The data links that have arrived for attempts under way, by member.
+    /// The data links accepted for attempts in progress, by member.
     attempts: BTreeMap<AttemptId, BTreeMap<usize, Arc<WorkerLink>>>,
 }
 
@@ -102,7 +102,7 @@ async fn join(
     Ok((request, links.into_iter().collect::<Result<_, _>>()?, order))
 }
 
-/// Runs a part, after that of an earlier epoch has ended.
+/// Runs this worker's part of a pipeline, once any part from an earlier epoch has stopped.
 fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, links: MemberLinks) {
     // The primary enforces `max_state` on the sum over all members.
     let supervisor = Arc::new(PipelineSupervisor::new(order.pipeline.clone(), order.epoch, None));
@@ -138,7 +138,7 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
     });
 }
 
-/// Reports to the primary until that closes the computation or is gone.
+/// Reports to the primary until it closes the computation or disconnects.
 async fn watch(supervisor: &PipelineSupervisor, open: &Arc<OpenPipeline>) -> Result<(), MemberError> {
     let Some(member) = open.pipeline.member() else { return Ok(()) };
     let mut failure = None;
