@@ -1,6 +1,6 @@
-//! Every type of a crate has a name of its own, so that a name that is read or searched for stands for one thing.
+//! Checks that type names are unique within each crate, so a search for a name finds one type.
 //!
-//! The sources are read as they are: private types count as well, tests do not.
+//! Scans the source text. Private types are included, test code is not.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// Source folders of the crates.
 const CRATES: [&str; 7] = ["connectors/src", "control/src", "dataflow/src", "lang/src", "runtime/src", "src", "ui/src"];
 
-/// Names that mean the same wherever they stand: the error of a module, and the private half of a type that is shared.
+/// Conventional names that may repeat: a module's error, and the private part of a shared type.
 const IDIOMS: [&str; 2] = ["Error", "Inner"];
 
 #[test]
@@ -31,7 +31,7 @@ fn types_of_a_crate_have_names_of_their_own() {
     );
 }
 
-/// Adds the types of all files below a folder, by name, with their places.
+/// Collects the names and locations of all types under `folder`.
 fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a folder can be listed").path()).collect();
@@ -51,7 +51,7 @@ fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
             types.entry(name).or_default().push(format!("{}:{line}", path.display()));
         }
     }
-    // A file `tests.rs` may stand before the one that declares it.
+    // A `tests.rs` may sort before the file that declares it.
     for places in types.values_mut() {
         places.retain(|place| !tests.iter().any(|test| place.starts_with(&format!("{}.rs:", test.display()))));
     }
@@ -61,18 +61,18 @@ fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
     }
 }
 
-/// The folder in which the modules of a file lie.
+/// Returns the directory of a file's submodules.
 fn children(file: &Path) -> PathBuf {
     let is_root = file.file_stem().is_some_and(|name| ["mod", "lib", "main"].iter().any(|root| name == *root));
     if is_root { file.with_file_name("") } else { file.with_extension("") }
 }
 
-/// What a file declares.
+/// The declarations of a file.
 #[derive(Debug, Default, PartialEq)]
 struct Declared {
-    /// Types with their lines.
+    /// Type names and their line numbers.
     types: Vec<(String, usize)>,
-    /// Modules that only tests have, and that lie in files of their own: their names, or these files if they are said.
+    /// Out-of-line test modules: their names, or their `#[path]` if given.
     tests: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ fn declared(text: &str) -> Declared {
     let word = |at: usize| tokens.get(at).map_or("", |(word, _)| *word);
     let mut found = Declared::default();
     let mut at = 0;
-    // For each open bracket: does it belong to an `impl` or `trait`, whose `type` is no type of its own?
+    // For each open brace, whether it belongs to an `impl` or `trait`, where `type` declares an associated type.
     let mut open = Vec::new();
     let mut associated = false;
     while at < tokens.len() {
@@ -112,7 +112,7 @@ fn declared(text: &str) -> Declared {
     found
 }
 
-/// Where the item at `at` ends, and its name or file if it is a module in a file of its own.
+/// Returns the end of the item at `at`, and its name or path if it is an out-of-line module.
 fn test_item<'t>(word: &dyn Fn(usize) -> &'t str, mut at: usize, end: usize) -> (usize, Option<&'t str>) {
     let mut depth = 0;
     let mut module = None;
@@ -131,7 +131,7 @@ fn test_item<'t>(word: &dyn Fn(usize) -> &'t str, mut at: usize, end: usize) -> 
     (at, None)
 }
 
-/// Words, texts and signs with their places, without comments.
+/// Splits source into words, string literals and punctuation, with their offsets. Skips comments.
 pub(crate) fn tokens(text: &str) -> Vec<(&str, usize)> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -163,7 +163,7 @@ pub(crate) fn tokens(text: &str) -> Vec<(&str, usize)> {
     tokens
 }
 
-/// Length of a comment that may hold others.
+/// Returns the length of a possibly nested block comment.
 fn comment(text: &str) -> usize {
     let mut depth = 0;
     for (at, _) in text.match_indices(['*', '/']) {
@@ -177,7 +177,7 @@ fn comment(text: &str) -> usize {
     text.len()
 }
 
-/// Length of a text in quotes.
+/// Returns the length of a string literal.
 fn quoted(text: &str) -> usize {
     let mut escaped = false;
     for (at, letter) in text.char_indices().skip(1) {
@@ -191,7 +191,7 @@ fn quoted(text: &str) -> usize {
     text.len()
 }
 
-/// Length of a raw text from its first `#` or quote on; `r#type` is a word.
+/// Returns the length of a raw string from its first `#` or quote. `r#type` is an identifier.
 fn raw(text: &str) -> usize {
     let hashes = text.len() - text.trim_start_matches('#').len();
     if !text[hashes..].starts_with('"') {

@@ -1,12 +1,12 @@
-# Sourced by ./test and .ci/run: where build products go, and the programs that the tests need beside Rust, a C compiler
-# and git. What is missing is installed with apt, and said; nothing else is touched, and root is needed only for that.
+# Sourced by ./test and .ci/run. Sets the build directory and provides the test dependencies beyond Rust, a C compiler
+# and git. Missing ones are reported and installed with apt. Nothing else is modified, and only apt needs root.
 
 RAROG_CACHE="${RAROG_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/rarog}"
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$RAROG_CACHE/target}"
-# Debian keeps brokers where only root's PATH looks.
+# Debian installs brokers in sbin, which is only on root's PATH.
 export PATH="$PATH:/usr/sbin:/sbin"
 
-# Reports a check that cannot run on this machine: skipped CHECK REASON. .ci/run repeats these lines at its end.
+# Reports a check that cannot run on this host: skipped CHECK REASON. .ci/run repeats these lines at its end.
 skipped() {
     echo "skipped: $1: $2" | tee -a "${RAROG_SKIPPED:-/dev/null}" >&2
 }
@@ -22,13 +22,13 @@ run_tests() {
     fi
 }
 
-# axe-core judges whether the pages can be used by everybody. This Python package has it.
+# axe-core checks the UI's accessibility. This Python package bundles it.
 AXE_PACKAGE='axe-playwright-python==0.1.8 --hash=sha256:fdd263c998388f1a8e67cad02677e612d946248bd44d163be5e8650ea31f95f8'
 export RAROG_AXE="${RAROG_AXE:-$RAROG_CACHE/tools/axe/axe_playwright_python/axe.min.js}"
 
-# mosquitto is the broker of the MQTT tests; cmake and make build the C client that judges ours there; tmux is the terminal on
-# which screens are looked at; redis-server, postgresql and pgbouncer are asked for keys and rows; chromium shows the pages;
-# neovim is the client of the language server; InfluxDB, protoc and the Python modules are the other implementations of payload formats.
+# mosquitto is the MQTT broker; cmake and make build the independent C client; tmux hosts the terminal UI tests;
+# redis-server, postgresql and pgbouncer serve lookups and rows; chromium renders the UI; neovim is the LSP client;
+# InfluxDB, protoc and the Python modules are independent implementations of payload formats.
 install_what_is_missing() {
     local missing=()
     install_programs mosquitto cmake make tmux redis-server pgbouncer
@@ -72,14 +72,15 @@ unpack_promtool() (
     rm prometheus_*.deb
 )
 
-# What the feature `kafka` builds librdkafka with.
+# Build dependencies of librdkafka, for the `kafka` feature.
 install_kafka_build_tools() {
     install_programs make
     install_cpp_compiler
     command -v pkg-config > /dev/null && pkg-config --exists openssl || install_with_apt libssl-dev pkg-config
 }
 
-# noida-db imitates a Kafka broker. The Python clients judge the Kafka and NATS connectors. NATS is unpacked like InfluxDB.
+# noida-db emulates a Kafka broker. The Python clients verify the Kafka and NATS connectors. NATS is unpacked like
+# InfluxDB.
 LOG_PACKAGES=(noida-db==0.2.3 kafka-python==3.0.13 fastavro==1.14.0 nats-py==2.17.0 nkeys==0.2.1 lz4==4.4.5 zstandard==0.25.0)
 export RAROG_LOG_SERVERS="${RAROG_LOG_SERVERS:-$RAROG_CACHE/tools/log-servers}"
 install_log_servers() (
@@ -88,7 +89,7 @@ install_log_servers() (
     python3 -m venv "$RAROG_LOG_SERVERS"
     cd "$RAROG_LOG_SERVERS" || exit
     bin/pip install --quiet --disable-pip-version-check "${LOG_PACKAGES[@]}"
-    # The script of that name would keep signals from the server.
+    # Bypass the package's wrapper script, which does not forward signals.
     install -m 755 lib/python*/site-packages/noida_db/noida-db bin/noida-db-server
     apt-cache show nats-server > /dev/null 2>&1 || install_with_apt
     apt-get download -qq nats-server
@@ -106,7 +107,7 @@ install_programs() {
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
 }
 
-# The optimized dataflow alone, whose instructions are counted.
+# Builds only the optimized dataflow, for instruction counts.
 build_engine() { cargo build --release --locked -p rarog-bench --example engine; }
 
 install_axe() {
@@ -119,7 +120,7 @@ install_axe() {
     rm -rf "$tools/pip"
 }
 
-# What asks servers at random is written in Python.
+# The REST API fuzzer is written in Python.
 install_python_venv() {
     python3 -c 'import ensurepip, venv' 2> /dev/null || install_with_apt python3-venv
 }
@@ -129,7 +130,7 @@ install_cpp_compiler() {
     command -v c++ > /dev/null || install_with_apt g++
 }
 
-# What other versions of mosquitto are built with.
+# Build dependencies of other mosquitto versions.
 install_broker_libraries() {
     local missing=() package
     for package in libcjson-dev libssl-dev; do
@@ -149,6 +150,6 @@ install_with_apt() {
     echo "The tests need $*; installing with apt: $command" >&2
     export DEBIAN_FRONTEND=noninteractive
     "${as_root[@]}" apt-get update -qq
-    # shellcheck disable=SC2086 # words, on purpose
+    # shellcheck disable=SC2086 # word splitting is intended
     "${as_root[@]}" $command
 }

@@ -1,4 +1,4 @@
-//! Who gets in, as an operator meets it before the port is opened.
+//! Tests of the servers' startup checks and warnings about access control.
 
 use crate::cli::process::{self, Finished};
 use crate::cli::rarog;
@@ -6,7 +6,7 @@ use crate::cli::scratch::Scratch;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-/// Starts a server with these variables and no others of ours.
+/// Starts a server with only the given `RAROG_*` and `VARPULIS_*` variables.
 fn start(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAROG_") || name.starts_with("VARPULIS_")) {
@@ -17,7 +17,7 @@ fn start(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Child 
     streams.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
 }
 
-/// Runs one that is to end by itself.
+/// Runs a server that is expected to exit.
 fn server(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Finished {
     let mut child = start(scratch, args, variables);
     let stdout = process::drain(child.stdout.take().expect("it is piped"));
@@ -44,7 +44,7 @@ fn an_empty_key_is_refused_however_it_is_given() {
     server(&scratch, &["coordinator", "--api-keys", &none], &[]).exits(2).says(&["keys.json", "has no keys"]);
 }
 
-/// What one says until it is up.
+/// Returns a server's log up to the line that contains `is_up`.
 fn said(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)], is_up: &str) -> Vec<String> {
     let mut child = start(scratch, args, variables);
     let log = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
@@ -87,7 +87,7 @@ fn workers_say_what_no_option_limits() {
         }
     }
     for (variable, option) in limits.iter().map(|(variable, _)| variable).zip(options) {
-        // An empty list must not pass for none.
+        // An empty list must not be treated as unset.
         server(&scratch, &["server"], &[(variable, "")]).exits(2).says(&[option]);
     }
 }

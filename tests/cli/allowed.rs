@@ -1,4 +1,4 @@
-//! What workers let programs use: files, servers, ports. Real workers on loopback, with files of the test's own.
+//! Tests the workers' access policy for files, hosts and ports, with real workers on loopback and temporary files.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::until;
@@ -13,7 +13,7 @@ use std::os::unix::fs::symlink;
 
 const EVENT: &str = "event Reading:\n    v: int\n";
 
-/// A program with one end.
+/// Returns a program with a single source or sink.
 fn program(connector: &str, end: &str) -> String {
     format!("{EVENT}connector c = {connector}\nstream S = Reading\n    {end}\n")
 }
@@ -22,7 +22,7 @@ fn json(finished: &Finished) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished:?}"))
 }
 
-/// A pipeline that was deployed on a worker directly, as that shows it.
+/// Returns the first standalone pipeline that a worker lists.
 fn pipeline(url: &str) -> Result<Value, String> {
     let list = rarog(&["ls", "--server", url, "--json"]);
     let list: Value = serde_json::from_str(&list.stdout).map_err(|_| list.stderr)?;
@@ -83,9 +83,13 @@ fn a_program_that_wants_more_than_a_worker_allows_is_refused() {
     assert_eq!(running["name"], "p", "{running}");
     let changed = cluster.scratch.file("p.vpl", program("file(path: \"new\")", ".to(c)"));
     rarog(&["apply", &changed, "--server", &url]).exits(4).says(&["connector c: the file new", files]);
-    assert_eq!(pipeline(&url).map(|it| it["source"].clone()), Ok(running["source"].clone()), "it goes on as it was");
+    assert_eq!(
+        pipeline(&url).map(|it| it["source"].clone()),
+        Ok(running["source"].clone()),
+        "it keeps running unchanged"
+    );
 
-    // What runs is held against the lists again whenever it starts.
+    // A deployed pipeline is checked against the policy on every start.
     cluster.kill(1);
     let url = cluster.add_lone_worker("alone", &["--workdir", &scratch, "--allow-files", "none"]);
     let failed = until(|| pipeline(&url).and_then(|it| if it["name"] == "p" { Ok(it) } else { Err(it.to_string()) }));

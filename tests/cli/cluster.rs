@@ -1,4 +1,4 @@
-//! A coordinator and workers as real processes, gone when the test is.
+//! A coordinator and workers as real processes, killed when the test ends.
 
 use crate::cli::ports::free_port;
 use crate::cli::process::{Finished, LIMIT};
@@ -10,21 +10,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub struct Cluster {
-    /// Where everything is kept.
+    /// Holds the state of all processes.
     pub scratch: Scratch,
-    /// The coordinator.
+    /// The coordinator's URL.
     pub url: String,
     pub workers: Vec<String>,
     processes: Vec<Child>,
 }
 
 impl Cluster {
-    /// With so many workers, `worker-1` and so on; all of them are ready.
+    /// Starts a cluster with workers named `worker-1`, `worker-2`, ... and waits until they are ready.
     pub fn start(name: &str, workers: usize) -> Cluster {
         Cluster::with_workers(name, &vec![&[][..]; workers])
     }
 
-    /// With a worker for each of these lists of options; all of them are ready.
+    /// Starts a cluster with one worker per option list and waits until they are ready.
     pub fn with_workers(name: &str, options: &[&[&str]]) -> Cluster {
         let mut cluster = Cluster::coordinated(Scratch::new(name), "coordinator");
         for (options, number) in options.iter().zip(1..) {
@@ -38,7 +38,8 @@ impl Cluster {
         cluster
     }
 
-    /// A coordinator and `worker-1` that go on with the state in these folders of `scratch`, where programs find their files.
+    /// Starts a coordinator and `worker-1` from existing state directories in `scratch`, which is also the working
+    /// directory.
     pub fn resumed(scratch: Scratch, coordinator: &str, worker: &str) -> Cluster {
         let mut cluster = Cluster::coordinated(scratch, coordinator);
         let workdir = cluster.scratch.path("");
@@ -46,7 +47,7 @@ impl Cluster {
         cluster
     }
 
-    /// A coordinator alone, with its state in this folder.
+    /// Starts only a coordinator, with its state in `folder`.
     fn coordinated(scratch: Scratch, folder: &str) -> Cluster {
         let port = free_port();
         let mut cluster =
@@ -56,7 +57,7 @@ impl Cluster {
         cluster
     }
 
-    /// One more worker, with its state in this folder.
+    /// Adds a worker with its state in `folder`.
     pub fn add_worker(&mut self, name: &str, folder: &str, options: &[&str]) {
         self.add_worker_by(Command::new(env!("CARGO_BIN_EXE_rarog")), name, folder, options);
     }
@@ -86,7 +87,7 @@ impl Cluster {
         self.processes[worker].id()
     }
 
-    /// A worker without a coordinator that goes on with the state in this folder; its address.
+    /// Starts a standalone worker from the state in `folder` and returns its URL.
     pub fn add_lone_worker(&mut self, folder: &str, options: &[&str]) -> String {
         let port = free_port().to_string();
         let data = self.scratch.path(folder);
@@ -95,7 +96,8 @@ impl Cluster {
         format!("http://127.0.0.1:{port}")
     }
 
-    /// A coordinator with these keys, and two workers of their own with the key `admin`; the second lets everybody look.
+    /// Starts a coordinator with `keys` and two standalone workers with the key `admin`. The second allows anonymous
+    /// reads.
     pub fn locked(name: &str, keys: &str) -> Cluster {
         let scratch = Scratch::new(name);
         let ports = [(); 3].map(|()| free_port().to_string());
@@ -117,13 +119,13 @@ impl Cluster {
         cluster
     }
 
-    /// Is there a leader, and is every worker ready?
+    /// Returns whether there is a leader and every worker is ready.
     fn is_up(&self, workers: usize) -> bool {
         let status = self.rarog(&["status", "--json"]);
         assert!(status.code != Some(2), "{status:?}");
         let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
         let troubles = status["problems"].as_array().map(Vec::len);
-        // Without workers there is one thing to be said: that there are none.
+        // A cluster without workers reports exactly that as a problem.
         status["workers"] == workers
             && troubles == Some(usize::from(workers == 0))
             && status["under_way"] == serde_json::json!([])
@@ -143,13 +145,13 @@ impl Cluster {
         rarog(&[args, &["--coordinator", &self.url]].concat())
     }
 
-    /// Starts one that goes on beside the test.
+    /// Starts a command in the background.
     pub fn begin(&self, args: &[&str]) -> Child {
         let args: Vec<String> = args.iter().chain(&["--coordinator", &self.url]).map(ToString::to_string).collect();
         process::start(checkout(), &args).expect("it starts")
     }
 
-    /// Asks a worker to end, the one of this number; is it gone within this time?
+    /// Sends SIGTERM to a worker and returns whether it exits within `limit`.
     pub fn stops(&mut self, worker: usize, limit: Duration) -> bool {
         let mut process = self.processes.remove(worker);
         let id = process.id().to_string();
@@ -161,12 +163,12 @@ impl Cluster {
         if !is_in_time {
             signal("-KILL");
         }
-        // Nobody waits for what it sends any more, or it was received.
+        // The send result is irrelevant once the wait has ended.
         _ = ending.join().expect("it has waited");
         is_in_time
     }
 
-    /// Ends a worker at once; it is the one of this number.
+    /// Kills a worker with SIGKILL.
     pub fn kill(&mut self, worker: usize) {
         let process = &mut self.processes[worker];
         process.kill().expect("it runs");
@@ -177,7 +179,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // Some were ended by the test.
+            // The test may already have killed the process.
             _ = process.kill();
             _ = process.wait();
         }

@@ -1,16 +1,16 @@
-//! The compose files, as they are written: a key that is set for all reaches every process that needs it.
+//! Static checks of the compose files, e.g. that the shared API key reaches every process that needs it.
 
 use crate::cli::checkout;
 use std::fs;
 
-/// A line with what is indented below it.
+/// Returns line `at` and the lines indented below it.
 fn block<'t>(lines: &'t [&'t str], at: usize) -> &'t [&'t str] {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let is_below = |line: &&&str| line.trim().is_empty() || indent(line) > indent(lines[at]);
     &lines[at..=at + lines[at + 1..].iter().take_while(is_below).count()]
 }
 
-/// Does a line take over what stands at one of these anchors?
+/// Returns whether the line has a YAML alias of one of `anchors`.
 fn names(line: &str, anchors: &[&str]) -> bool {
     let mut aliases = line.split('*').skip(1);
     aliases.any(|rest| anchors.iter().any(|anchor| rest.split([',', ' ']).next() == Some(anchor)))
@@ -22,7 +22,7 @@ fn servers_and_who_calls_them_get_the_key() {
         let text = fs::read_to_string(checkout().join("docker").join(file)).expect("it is there");
         let lines: Vec<&str> = text.lines().collect();
         let blocks: Vec<&[&str]> = (0..lines.len()).map(|at| block(&lines, at)).collect();
-        // What has the key, by its anchor: at first the variable itself, then what takes that over.
+        // Anchors of the blocks that contain the key, directly or through an alias.
         let mut with_key = Vec::new();
         for part in &blocks {
             let Some((_, anchor)) = part[0].split_once(": &") else { continue };
@@ -77,7 +77,7 @@ fn the_settings_of_the_broker_suit_the_image_that_runs_it() {
     let read = |file: &str| fs::read_to_string(checkout().join("docker").join(file)).expect("it is there");
     let settings = read("mosquitto.conf");
     let inflight = settings.lines().find_map(|line| line.strip_prefix("max_inflight_messages "));
-    let inflight: u32 = inflight.expect("it is said").trim().parse().expect("it is a number");
+    let inflight: u32 = inflight.expect("the setting is present").trim().parse().expect("it is a number");
     assert!((1..65_535).contains(&inflight), "mosquitto 2.1 logs a warning for each message without a limit");
     for file in ["compose.yaml", "compose.cluster.yaml", "../tests/e2e/services.yaml"] {
         let text = read(file);

@@ -1,4 +1,4 @@
-//! Options from files, without any cluster.
+//! Tests of configuration files. They need no cluster.
 
 use crate::cli::process::Finished;
 use crate::cli::scratch::Scratch;
@@ -6,7 +6,7 @@ use crate::cli::shown;
 use std::fs;
 use std::process::{Command, Stdio};
 
-/// A project below `home`, and the settings of its user.
+/// A home directory with a project configuration and a user configuration.
 struct Place(Scratch);
 
 impl Place {
@@ -33,7 +33,7 @@ impl Place {
         Finished { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
     }
 
-    /// Who is called: nobody listens there, and the message names it.
+    /// Asserts that the command connects to `port`. Nothing listens there, so the error message shows the URL.
     #[track_caller]
     fn calls(&self, port: u16, args: &[&str], variables: &[(&str, &str)]) {
         self.rarog("project", args, variables).exits(3).says(&[&format!("http://127.0.0.1:{port}/")]);

@@ -1,4 +1,4 @@
-//! Which cluster a command talks to, without any cluster.
+//! Tests of contexts, which select the target cluster. They need no cluster.
 
 use crate::cli::checkout;
 use crate::cli::process::Finished;
@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
-/// Runs `rarog` with contexts of its own and these variables.
+/// Runs `rarog` with a private contexts file and the given environment variables.
 pub fn rarog(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Finished {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
     command.args(args).current_dir(checkout()).stdin(Stdio::null()).env_remove("RAROG_COORDINATOR");
@@ -56,7 +56,7 @@ fn who_is_called_is_said_by_flags_then_variables_then_the_context() {
         (&["ls", "--coordinator", "http://127.0.0.1:4"], &variables, 4),
         (&["ls", "--server", "http://127.0.0.1:5"], &variables, 5),
     ] {
-        // Nobody listens there: the message names who was called.
+        // Nothing listens on the port, so the error message shows the URL.
         rarog(&scratch, args, variables).exits(3).says(&[&format!("http://127.0.0.1:{port}/")]);
     }
     rarog(&scratch, &["ls", "--context", "c"], &[]).exits(1).says(&["there is no context c"]);

@@ -1,4 +1,4 @@
-//! The REST interface as its document has it: who may do what, on servers that run.
+//! Checks the access control of running servers against the OpenAPI document.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::{rarog, shown};
@@ -10,14 +10,14 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// From the least to the highest.
+/// In ascending order of privilege.
 const ROLES: [&str; 3] = ["viewer", "operator", "admin"];
 
 fn document(args: &[&str]) -> Value {
     serde_json::from_str(&rarog(&[&["openapi"], args].concat()).exits(0).stdout).expect("it is JSON")
 }
 
-/// Method, path, the least role if one is needed, and whether there is a body.
+/// Returns each operation's method, path, minimum role (if any) and whether it has a body.
 fn operations(document: &Value) -> Vec<(String, String, Option<usize>, bool)> {
     let paths = document["paths"].as_object().expect("it has paths");
     let of_path = |(path, methods): (&String, &Value)| {
@@ -60,13 +60,13 @@ impl Caller {
         (answer.status.as_u16(), answer.body)
     }
 
-    /// Makes every call with every key; a key comes with the role that it has there.
+    /// Calls every operation with every key. Each key is paired with its role on this server.
     fn judge(&self, url: &str, document: &Value, keys: &[(Option<&str>, Option<usize>)]) {
         let (status, served) = self.call(url, "GET", "/openapi.json", None, "");
         let served: Value = serde_json::from_slice(&served).expect("it is JSON");
         assert!(status == 200 && served == *document, "{url} shows what `rarog openapi` prints");
         for (method, path, needed, has_body) in operations(document) {
-            // Nobody is called that, so nothing changes.
+            // No resource has this name, so the calls change nothing.
             let parts = path.split('/').map(|part| if part.starts_with('{') { "nobody" } else { part });
             let asked = parts.collect::<Vec<_>>().join("/");
             for (key, role) in keys {

@@ -1,4 +1,4 @@
-//! `demo`: it runs by itself, shows alerts and ends with a summary; with `--cluster` it accounts for every event.
+//! `demo` runs unattended, prints alerts and ends with a summary. With `--cluster` it accounts for every event.
 
 use crate::cli::process::{self, LIMIT};
 use crate::cli::shown::{check, members};
@@ -8,7 +8,6 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two looks.
 const POLL: Duration = Duration::from_millis(20);
 
 #[test]
@@ -36,7 +35,7 @@ fn a_cluster_that_loses_a_worker_and_its_leader_loses_no_event() {
     finished.says(&["a worker, is killed at ", "the leader, is killed at "]);
 }
 
-/// The processes that keep something in the folder of a demonstration.
+/// Counts the processes whose command line mentions the demo's directory.
 #[cfg(target_os = "linux")]
 fn children(demo: u32) -> usize {
     let folder = format!("rarog-demo-{demo}/");

@@ -31,7 +31,7 @@ fn each_wrong_example_has_its_diagnostic_and_each_corrected_one_has_none() {
             .split_once("Wrong:\n\n")
             .and_then(|(_, rest)| rest.split_once("Corrected:\n\n"))
             .expect("two examples");
-        // Examples leave out the outputs that are beside their point.
+        // Examples omit outputs that are irrelevant to them.
         let is_left = |left: &String| left != "W0201" || code == "W0201";
         !codes_of(wrong).contains(code) || codes_of(corrected).iter().any(is_left)
     };

@@ -1,4 +1,4 @@
-//! A disk that fails: what was not written is not taken for written. The failure is made by a library that is loaded first.
+//! Disk failures, injected with `LD_PRELOAD`: a failed write must never count as durable.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::until;
@@ -9,8 +9,8 @@ use serde_json::Value;
 use std::fs::{File, canonicalize, create_dir, read_dir, read_link};
 use std::process::{Command, Stdio};
 
-/// Fails the second `fdatasync` of one file, as the kernel does after an error of the disk: the next one succeeds. Notes which files and
-/// folders `fsync` is called for.
+/// Fails the second `fdatasync` of one file and lets the next succeed, as the kernel does after a disk error. Also logs
+/// the paths passed to `fsync`.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <errno.h>
@@ -48,7 +48,7 @@ int fsync(int fd) {
 
 const PROGRAM: &str = "stream N = E .aggregate(n: count(), total: sum(v)) .emit(n, total)\n";
 
-/// A folder with the library in it.
+/// Creates a scratch directory with the compiled shim.
 fn with_shim(name: &str) -> Scratch {
     let scratch = Scratch::new(name);
     let source = scratch.file("shim.c", SHIM);
@@ -58,7 +58,7 @@ fn with_shim(name: &str) -> Scratch {
     scratch
 }
 
-/// Runs in the folder, with results appended to `out` and with the library if it is told something.
+/// Runs `rarog` in `scratch` and appends its results to `out`. Preloads the shim if any shim variables are given.
 fn run(scratch: &Scratch, args: &[&str], told: &[(&str, &str)]) -> Finished {
     let output = File::options().create(true).append(true).open(scratch.path("out")).expect("the folder is writable");
     let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
@@ -71,7 +71,7 @@ fn run(scratch: &Scratch, args: &[&str], told: &[(&str, &str)]) -> Finished {
     finish(child, "run", &drain(std::io::empty()), &stderr).expect("it ends")
 }
 
-/// The number in a result.
+/// Returns the field `n` of a result line.
 fn number(line: &str) -> Option<u64> {
     serde_json::from_str::<Value>(line).ok()?["data"]["n"].as_u64()
 }
@@ -104,7 +104,7 @@ fn what_did_not_reach_the_disk_is_covered_by_no_checkpoint_and_written_again() {
         run(&scratch, &args, &[]).exits(0);
         let mut results: Vec<String> = scratch.read("out").lines().map(String::from).collect();
         if args[1] == "live.vpl" {
-            // Live, results behind the checkpoint come again.
+            // A live run repeats the results after the checkpoint.
             results.sort_by_key(|line| number(line));
             results.dedup();
         }
@@ -127,7 +127,7 @@ fn new_files_and_folders_have_their_names_on_the_disk() {
     have_their_names_on_the_disk(&scratch, &["", "state", "state/below", "results", "letters"]);
 }
 
-/// Is what lies in these folders to be found there after a crash?
+/// Asserts that the directories were synced, so their entries survive a crash.
 #[track_caller]
 fn have_their_names_on_the_disk(scratch: &Scratch, folders: &[&str]) {
     let synced = scratch.read("synced");
@@ -148,7 +148,7 @@ fn a_coordinator_whose_disk_fails_ends_so_that_it_is_started_again() {
     have_their_names_on_the_disk(&scratch, &["", "servers", "servers/first"]);
 }
 
-/// None of what the generator makes has such a field.
+/// A program that dead-letters every event, because no generated event has an integer `sensor_id`.
 pub const UNUSABLE: &str = "connector load = generator(rate: 10)\nevent SensorReading:\n    sensor_id: int\n\
                         stream S = SensorReading\n    .from(load)\n    .emit(sensor_id)\n";
 
@@ -157,7 +157,7 @@ fn a_pipeline_whose_dead_letters_find_no_room_has_failed_and_says_why() {
     let mut cluster = Cluster::start("no-room", 0);
     for folder in ["worker-1", "alone"] {
         create_dir(cluster.scratch.path(folder)).expect("the folder is writable");
-        // No folder can be made where a file is.
+        // A file at this path prevents creating the directory.
         cluster.scratch.file(&format!("{folder}/dead-letters"), "");
     }
     cluster.add_worker("worker-1", "worker-1", &[]);

@@ -1,4 +1,4 @@
-//! What documents show is what the binary prints: every `$ rarog …` in a console block is run, every program is checked.
+//! Checks the docs against the binary: runs every `$ rarog …` in a console block and checks every program.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{checkout, process, rarog};
@@ -53,7 +53,7 @@ fn programs_in_the_readme_are_the_examples() {
     }
 }
 
-/// All Rust files below a folder, as one text.
+/// Concatenates all Rust files under a directory.
 fn rust_below(folder: &Path) -> String {
     let entries = fs::read_dir(folder).expect("a folder of the checkout").filter_map(Result::ok);
     let text = |path: std::path::PathBuf| match path.extension() {

@@ -4,7 +4,7 @@ use crate::cli::process::Finished;
 use crate::cli::rarog;
 use crate::cli::scratch::Scratch;
 
-/// The checkpoint is taken after the first two.
+/// The checkpoint is taken after the first two events.
 const INPUT: &str = "@1s Use { meter: \"m\", kwh: 5 }\n@2s Use { meter: \"m\", kwh: 150 }\n\
                      @3s Use { meter: \"m\", kwh: 7 }\n@4s Use { meter: \"m\", kwh: 120 }\n";
 

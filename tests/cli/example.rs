@@ -1,4 +1,4 @@
-//! `example`: from an empty folder to a program that runs.
+//! Tests of `example`, which writes a runnable program into an empty directory.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{checkout, process, rarog};

@@ -1,4 +1,4 @@
-//! Files as spreadsheets, shells and people save them: the same table gives the same results, and what cannot be read says why.
+//! File dialects and encodings: the same table always produces the same results, and unreadable files report a reason.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};
@@ -30,9 +30,9 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// In the code page of Windows in the west: here that is the number of each character.
+/// Encodes as Windows-1252. For the characters used here, the byte equals the code point.
 fn cp1252(text: &str) -> Vec<u8> {
-    text.chars().map(|letter| u8::try_from(u32::from(letter)).expect("a letter of the code page")).collect()
+    text.chars().map(|letter| u8::try_from(u32::from(letter)).expect("a Windows-1252 character")).collect()
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn dead_letters_show_the_row_and_where_it_stands() {
     }
 }
 
-/// Runs the program in pieces that end hard behind each second record.
+/// Runs the program to completion, crashing and resuming after every second record.
 fn in_pieces(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> String {
     let output = scratch.path("out");
     let state = scratch.path("state");
@@ -181,7 +181,7 @@ fn in_pieces(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> St
             }
         }
     }
-    panic!("it does not come to its end");
+    panic!("the run does not finish");
 }
 
 #[test]
@@ -230,7 +230,7 @@ Sums,1970-01-01T00:00:00Z,x,,,7
     let again = scratch.file("again.csv", table);
     let read = scratch.file("q.vpl", "event Hot:\n    v: int\nstream S = Hot .aggregate(sum: sum(v)) .emit(sum)\n");
     let summed = rarog(&["run", &read, "--input", &again]).exits(0).stdout;
-    assert!(summed.ends_with("{\"sum\":9}}\n"), "what it writes it reads: {summed}");
+    assert!(summed.ends_with("{\"sum\":9}}\n"), "CSV output round-trips: {summed}");
 }
 
 #[test]

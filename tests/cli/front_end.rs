@@ -30,7 +30,7 @@ fn ten_mistakes_give_ten_diagnostics() {
     assert!(diagnostics.is_sorted_by_key(place), "in the order of the text: {}", finished.stdout);
     for error in errors {
         assert!(error["message"].as_str().is_some_and(|message| !message.is_empty()), "{error}");
-        assert!(error["help"].as_str().is_some_and(|help| !help.is_empty()), "the way out: {error}");
+        assert!(error["help"].as_str().is_some_and(|help| !help.is_empty()), "missing help: {error}");
         assert!(error["end_column"].as_u64() > error["column"].as_u64(), "{error}");
     }
 }
@@ -38,7 +38,7 @@ fn ten_mistakes_give_ten_diagnostics() {
 #[test]
 fn diagnostics_for_people_show_the_place() {
     let finished = rarog(&["check", MISTAKES]).exits(1);
-    assert_eq!(finished.stdout, "", "talk goes to stderr");
+    assert_eq!(finished.stdout, "", "diagnostics go to stderr");
     let text = finished.stderr;
     assert_eq!(text.matches("error[E").count(), 10, "{text}");
     assert!(text.contains(" --> examples/mistakes.vpl:14:12\n"), "{text}");
@@ -87,7 +87,7 @@ fn a_connector_may_come_from_outside() {
     for wrong in ["broker", "broker=", "=mqtt://localhost", "broker=mqtt://h:x", "broker=mqtt://", "broker=ftp://h"] {
         rarog(&["check", &program, "--connector", wrong]).exits(2).says(&["--connector", wrong]);
     }
-    // What is refused is repeated, but for its password.
+    // The error quotes the rejected URL with its password redacted.
     let url = "mqtt://user:hush@h:x";
     let declared = scratch.file("declared.vpl", format!("connector broker = mqtt(url: \"{url}\")\n{PROGRAM}"));
     for (args, code) in [
@@ -113,7 +113,7 @@ fn a_connector_that_no_program_has_is_an_error() {
     let run = |connector: &str| rarog(&["run", &program, "--input", &input, "--connector", connector]);
     run("borker=mqtt://localhost").exits(2).says(&["--connector borker", "did you mean broker?"]);
     run("x=console:").exits(2).says(&["--connector x", "broker, spare"]);
-    // Declared, and nobody uses it.
+    // Declared but unused.
     run("spare=console:").exits(0);
     for command in ["check", "explain", "graph"] {
         rarog(&[command, &program, "--connector", "x=console:"]).exits(2).says(&["--connector x"]);
@@ -162,7 +162,7 @@ fn a_program_may_come_on_standard_input() {
     rarog_with(&["run", "-", "--input", "-"], &right).exits(2).says(&["standard input"]);
 }
 
-/// Every program of the golden cases that can be parsed, as one text each.
+/// Returns the name and source of every golden case that parses.
 fn programs() -> Vec<(String, String)> {
     let folders = fs::read_dir(checkout().join("tests/cases")).expect("the cases are part of the repository");
     let paths = folders.map(|folder| folder.expect("a readable folder").path().join("program.vpl"));
@@ -242,9 +242,9 @@ fn explain_shows_where_windows_begin() {
 #[test]
 fn every_program_can_be_explained_and_drawn() {
     for (name, _) in programs() {
-        // Where it stands: what it imports stands beside it.
+        // Use the original path, because imports are relative to it.
         let program = format!("tests/cases/{name}/program.vpl");
-        // What this build does not run yet is shown, and said to be an error.
+        // Features this build cannot run yet are shown and reported as errors.
         let explained = rarog(&["explain", &program]);
         let code = i32::from(explained.stderr.contains("error[E0900]"));
         let explained = explained.exits(code).stdout;

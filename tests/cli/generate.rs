@@ -27,7 +27,7 @@ fn a_file_takes_what_stdout_would() {
     assert_eq!(scratch.read("clicks.jsonl"), rarog(&["generate", "clicks", "--count", "20"]).stdout);
 }
 
-/// As the help shows it.
+/// This is the example from the help text.
 #[test]
 fn what_is_generated_runs_through_the_example() {
     let readings = rarog(&["generate", "readings", "--count", "3000"]).exits(0).stdout;

@@ -1,4 +1,4 @@
-//! The help of every command, as it is shown.
+//! Snapshots of every command's help text.
 
 use crate::cli::{rarog, shown};
 

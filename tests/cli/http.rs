@@ -1,4 +1,4 @@
-//! What others send to this machine over HTTP, as `rarog run` and `rarog look` take it.
+//! Tests of HTTP ingestion with `rarog run` and `rarog look`.
 
 use crate::cli::checkout;
 use crate::cli::ports::free_port;
@@ -21,7 +21,7 @@ fn listening(args: &[&str]) -> (Child, BufReader<ChildStderr>) {
     (child, stderr)
 }
 
-/// Posts a body; the first line of the answer.
+/// Posts a body and returns the response's status line.
 fn post(port: u16, path: &str, body: &[u8]) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     let head =

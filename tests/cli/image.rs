@@ -1,5 +1,5 @@
-//! The health check of the image, without containers: it looks at another process than that with the number 1, and asks a `rarog`
-//! that never gets an answer.
+//! Tests the image's health check without containers, using a child process in place of PID 1 and a stub `rarog` that
+//! always reports an unreachable server.
 
 use crate::cli::checkout;
 use crate::cli::process::start;

@@ -1,4 +1,4 @@
-//! What `cargo install --git` finds in the repository.
+//! Checks that `cargo install --git` finds exactly one package to install.
 
 use crate::cli::checkout;
 use serde_json::Value;

@@ -1,17 +1,17 @@
-//! Pages with programs: every program that has an input is run, and puts out what the page shows.
+//! Runs the example programs in the docs and compares their output with the documented output.
 //!
-//! An example is three fenced blocks in a row: `vpl`, `evt` or `csv`, `jsonl`. `BLESS=1` writes what the programs put out into
-//! the page instead of failing.
+//! An example is three consecutive fenced blocks: `vpl`, `evt` or `csv`, `jsonl`. `BLESS=1` writes the actual output
+//! into the page instead of failing.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{checkout, rarog};
 use std::fs;
 use std::ops::Range;
 
-/// A program with its input and where the reference shows what it puts out.
+/// A program, its input, and the location of its expected output in the page.
 struct Example<'t> {
     program: &'t str,
-    /// Its kind is the extension of a file.
+    /// File extension and content.
     input: (&'static str, &'t str),
     shown: Range<usize>,
 }
@@ -63,7 +63,7 @@ fn programs_that_give_other_results_than_in_varpulis_put_out_what_is_shown() {
     programs_put_out_what_is_shown("docs/varpulis.md", 1);
 }
 
-/// Runs the programs of a page, of which there are more than `least`.
+/// Runs the examples of a page and asserts that there are more than `least`.
 fn programs_put_out_what_is_shown(page: &str, least: usize) {
     let text = fs::read_to_string(checkout().join(page)).expect("the page");
     let scratch = Scratch::new(&page.replace(['/', '.'], "-"));

@@ -1,4 +1,4 @@
-//! The life of a group on a cluster, as somebody leads it from the command line. Real processes, no broker.
+//! The lifecycle of a group on a cluster, driven from the command line. Uses real processes and no broker.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::until;
@@ -22,7 +22,7 @@ fn json(finished: &Finished) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished:?}"))
 }
 
-/// A cluster, and the folder of a group.
+/// Starts a cluster and creates a group directory.
 fn cluster(name: &str, workers: usize) -> (Cluster, String) {
     let cluster = Cluster::start(name, workers);
     let folder = cluster.scratch.path("group");
@@ -42,7 +42,7 @@ fn a_folder_is_applied_changed_and_deleted() {
     show("apply-again", cluster.rarog(&["apply", "-f", &folder]).exits(0));
     show("diff-none", cluster.rarog(&["diff", "-f", &folder]).exits(0));
     show("ls", cluster.rarog(&["ls"]).exits(0));
-    // Said from the first checkpoint on, which comes after a second.
+    // The state line only appears after the first checkpoint, a second after the start.
     let status = cluster.rarog(&["status"]).exits(0).stdout;
     let lines = status.lines().filter(|line| !line.starts_with("state of "));
     check("status.txt", &settled(&lines.map(|line| format!("{line}\n")).collect::<String>()));
@@ -60,8 +60,8 @@ fn a_folder_is_applied_changed_and_deleted() {
     let mut reader = BufReader::new(logs.stdout.take().expect("stdout is piped"));
     reader.read_line(&mut String::new()).expect("an output");
     drop(reader);
-    assert!(logs.wait().expect("it was started").success(), "a reader that goes away ends it quietly");
-    // Coordinators hear of what was counted with the next ping.
+    assert!(logs.wait().expect("it was started").success(), "a closed pipe is not an error");
+    // Counters reach the coordinator with the next ping.
     let pipeline = until(|| {
         let pipeline = json(&cluster.rarog(&["get", "pipeline", "sensors/hot", "--json"]).exits(0));
         if pipeline["events_in"].as_u64() > Some(0) { Ok(pipeline) } else { Err(pipeline.to_string()) }
@@ -113,7 +113,7 @@ fn pipelines_move_and_multiply() {
         let shown = json(&cluster.rarog(&["get", "pipeline", pipeline, "--json"]).exits(0));
         shown["placements"][0]["worker_id"].as_str().expect("it runs somewhere").to_owned()
     };
-    // It is shown on from wherever the pipeline runs.
+    // `logs` follows the pipeline across migrations.
     let mut logs = cluster.begin(&["logs", "hot", "--count", "100"]);
     let mut outputs = BufReader::new(logs.stdout.take().expect("stdout is piped"));
     outputs.read_line(&mut String::new()).expect("an output");
@@ -130,7 +130,7 @@ fn pipelines_move_and_multiply() {
     assert!(logs.wait().expect("it was started").success());
     cluster.rarog(&["migrate", "hto", "--to", "worker-1"]).exits(1).says(&["did you mean hot?"]);
     cluster.rarog(&["migrate", "hot", "--to", "worker-9"]).exits(1).says(&["there is no worker worker-9"]);
-    // What a generator makes cannot be divided: the old replica runs on until the new ones do.
+    // A generator cannot be partitioned. The old replica keeps running until the new ones start.
     let refused = cluster.rarog(&["rescale", "sums", "--replicas", "2", "--wait"]).exits(1);
     assert!(refused.stderr.contains("sums#1") && refused.stderr.contains("use one replica"), "{refused:?}");
     cluster.rarog(&["migrate", "sums", "--to", "worker-1"]).exits(2).says(&["sums#0, sums#1"]);
@@ -138,7 +138,7 @@ fn pipelines_move_and_multiply() {
 
     cluster.rarog(&["drain", "worker-1", "--wait"]).exits(0);
     assert_eq!(json(&cluster.rarog(&["workers", "--json"]).exits(0))["total"], 1);
-    // Before the subcommand it would be lost.
+    // A flag before the subcommand would be ignored, so it is rejected.
     cluster.rarog(&["connectors", "--context", "x", "rm", "load"]).exits(2);
     cluster.rarog(&["connectors", "rm", "load"]).exits(4).says(&["is used by sensors"]);
     cluster.kill(2);

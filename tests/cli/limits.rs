@@ -1,11 +1,11 @@
-//! Pipelines that take more than their share of a worker: the others go on, and it is said which one it is.
+//! Pipelines that overload a worker: the others keep running, and the status identifies the offender.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::until;
 use crate::cli::rarog;
 use std::time::Duration;
 
-/// Counts what comes, beside the pipeline that takes too much.
+/// A lightweight pipeline that runs alongside the offender.
 const MODEST: &str = "connector load = generator(rate: 20)\nstream Warm = SensorReading\n    .from(load)\n    \
                       .where(temperature > 20.0)\n    .emit(temperature)\n";
 
@@ -13,12 +13,12 @@ const MODEST: &str = "connector load = generator(rate: 20)\nstream Warm = Sensor
 #[test]
 fn a_pipeline_that_outgrows_the_memory_ends_alone() {
     let cluster = Cluster::with_workers("outgrown", &[&["--max-memory", "400"]]);
-    // Every record has a text of its own, of some 200 kB, and all of them stay in the window.
+    // Each record has a distinct string of about 200 kB, and the window retains them all.
     let greedy = "fn long(seq: int) -> str:\n    var text = \"reading \" + to_string(seq)\n    for i in 0..14:\n        \
                   text := text + text\n    return text\n\nconnector load = generator(rate: 200)\nstream Texts = SensorReading\n    .from(load)\n    \
                   .select(text: long(seq))\n    .window(1h)\n    \
                   .aggregate(all: collect(text))\n";
-    // The second one fills the memory again when the first is gone.
+    // The second pipeline exhausts memory again after the first has failed.
     for (name, text) in [("greedy", greedy), ("hungry", greedy), ("modest", MODEST)] {
         let program = cluster.scratch.file(&format!("{name}.vpl"), text);
         cluster.rarog(&["apply", &program, "--wait"]).exits(0);
@@ -56,7 +56,7 @@ fn a_pipeline_that_takes_long_for_an_event_is_named() {
     until(|| is_named(alone(&["status"]).stdout));
 }
 
-/// Works on texts of some 10 MB, for more events than any build keeps up with, so that one chunk takes minutes.
+/// Processes 10 MB strings at a rate that no build can sustain, so one chunk takes minutes.
 const BUSY: &str = "fn busy(seq: int) -> int:\n    var text = \"reading \" + to_string(seq)\n    for i in 0..20:\n        \
                     text := text + text\n    for i in 0..1000000:\n        \
                     text := replace(replace(text, \"e\", \"a\"), \"a\", \"e\")\n    return len(text)\n\n\

@@ -1,4 +1,4 @@
-//! `look`: what it writes of files is a program that runs on them. With a broker: tests/mqtt.
+//! Tests of `look`, which generates a runnable program from a file. Broker tests are in tests/mqtt.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};

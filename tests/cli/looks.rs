@@ -1,4 +1,4 @@
-//! Looks into pipelines that run: what their operators do, records as they pass, and what holds event time.
+//! Inspection of running pipelines: operator metrics, taps and stalled watermarks.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::process::LIMIT;
@@ -7,7 +7,7 @@ use crate::cli::shown::{check, members, settled};
 use serde_json::Value;
 use std::time::Instant;
 
-/// `Sums` waits for a connector that brings one record and then nothing for a long time.
+/// `Sums` waits for a connector that delivers one record and then stays idle for a long time.
 pub const HELD: &str = "connector quick = generator(rate: 200)\nconnector slow = generator(rate: 0.001)\n\
                     event SensorReading:\n    sensor_id: str\n    temperature: float\n    seq: int\n    ts: timestamp\n\
                     stream Hot = SensorReading\n    .from(quick)\n    .where(temperature > 50.0)\n    \
@@ -22,14 +22,14 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Looks again until it is so.
+/// Polls until the closure succeeds. Panics on timeout.
 #[track_caller]
 pub fn until<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + LIMIT;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(seen) => assert!(Instant::now() < deadline, "it does not come to that: {seen}"),
+            Err(seen) => assert!(Instant::now() < deadline, "timed out: {seen}"),
         }
     }
 }
@@ -44,7 +44,7 @@ fn pipelines_can_be_looked_into_while_they_run() {
     }
     let alone = |args: &[&str]| rarog(&[args, &["--server", &cluster.workers[0]]].concat());
 
-    // What is measured for whoever looks is there at the next look.
+    // On-demand metrics are only available from the second request.
     let graph = until(|| {
         let graph = json(&cluster.rarog(&["graph", "--live", "held/held", "--json"]).exits(0).stdout);
         let weighed =
@@ -66,7 +66,7 @@ fn pipelines_can_be_looked_into_while_they_run() {
     assert!(selectivity > 0.2 && selectivity < 0.9, "{filter}");
     assert!(filter["busy"].as_f64() > Some(0.0) && filter["queue_age_ms"].as_f64() > Some(0.0), "{filter}");
     let tree = |text: &str| -> String {
-        // The numbers beside it differ from look to look.
+        // Drop the metric columns, which vary between calls.
         let width = text.lines().find_map(|line| line.find("IN/s")).expect("a head");
         let line = |line: &str| line.chars().take(width).collect::<String>().trim_end().to_owned() + "\n";
         text.lines().map(line).collect()
@@ -87,7 +87,7 @@ fn pipelines_can_be_looked_into_while_they_run() {
     }
     let held = cluster.rarog(&["top", "held", "--once"]).exits(0).stdout;
     assert!(held.starts_with("PIPELINE") && held.lines().count() == 2, "{held}");
-    // What stands below the heads differs from look to look.
+    // Only the header is stable between calls.
     let head = |table: &str| settled(table.lines().next().unwrap_or_default());
     check("top.txt", &head(&held));
     check("workers.txt", &head(&cluster.rarog(&["workers"]).exits(0).stdout));
@@ -117,7 +117,7 @@ fn records_are_shown_as_they_pass() {
     };
     let all = seen(&["--limit", "30"]);
     let is_cold = |record: &Value| record["data"]["temperature"].as_f64() <= Some(50.0);
-    assert!(all.len() == 30 && all.iter().any(is_cold), "what comes in, not what comes out: {all:?}");
+    assert!(all.len() == 30 && all.iter().any(is_cold), "expected inputs, not outputs: {all:?}");
     let some = seen(&["Hot", "--where", "temperature > 70 and temperature < 80", "--sample", "2", "-n", "3"]);
     let fits = |record: &Value| {
         let temperature = record["data"]["temperature"].as_f64().expect("a number");
@@ -148,7 +148,7 @@ fn what_comes_in_is_recorded_as_a_case() {
     let records: Vec<Value> = input.lines().filter(|line| !line.starts_with('#')).map(json).collect();
     assert!(
         records.len() == 50 && records.iter().all(|it| it["seq"].is_u64()),
-        "fields that nobody reads, too: {input}"
+        "unread fields are recorded too: {input}"
     );
     assert_eq!(rarog(&["test", &cluster.scratch.path("cases")]).exits(0).stdout, "2 passed, 0 failed\n");
     rarog(&["replay", &first, "--against", &program]).exits(0);

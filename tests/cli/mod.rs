@@ -1,6 +1,6 @@
-//! The command line as a person or a script meets it: exit codes, what goes to which stream, messages with a way out.
+//! Black-box tests of the command line: exit codes, stdout versus stderr, and actionable error messages.
 //!
-//! Not about results of the language (tests/golden) nor about brokers (tests/mqtt).
+//! Language semantics are tested in tests/golden, brokers in tests/mqtt.
 
 mod access;
 mod allowed;
@@ -66,7 +66,7 @@ fn rarog(args: &[&str]) -> Finished {
     rarog_with(args, "")
 }
 
-/// The same with something on standard input.
+/// Like `rarog`, but writes `stdin` to standard input.
 fn rarog_with(args: &[&str], stdin: &str) -> Finished {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
     process::rarog(checkout(), &args, stdin.into()).expect("rarog ends")
@@ -80,11 +80,11 @@ impl Finished {
         self
     }
 
-    /// Checks that stderr says all of this.
+    /// Asserts that stderr contains all of `parts`.
     #[track_caller]
     fn says(self, parts: &[&str]) -> Finished {
         for part in parts {
-            assert!(self.stderr.contains(part), "stderr should say {part}:\n{}", self.stderr);
+            assert!(self.stderr.contains(part), "stderr should contain {part}:\n{}", self.stderr);
         }
         self
     }

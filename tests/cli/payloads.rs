@@ -1,4 +1,4 @@
-//! The payloads that results show, and what the checker says about formats.
+//! Sink payloads in results, and format diagnostics.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};

@@ -1,4 +1,4 @@
-//! `rarog test` and `rarog replay`: cases of somebody's own project.
+//! `rarog test` and `rarog replay` on the test cases of a user's project.
 
 use crate::cli::rarog;
 use crate::cli::scratch::Scratch;
@@ -38,7 +38,7 @@ fn cases_are_blessed_and_judged() {
     let json: serde_json::Value = serde_json::from_str(&test(&["--json"]).exits(1).stdout).expect("it is JSON");
     assert_eq!((&json["schema"], &json["cases"][0]["verdict"]), (&"rarog.test/1".into(), &"failed".into()));
     scratch.file("hot.vpl", PROGRAM.replace("v > 50", "w > 50"));
-    assert!(test(&[]).exits(1).stdout.contains("E0206"), "what is wrong with the program is said");
+    assert!(test(&[]).exits(1).stdout.contains("E0206"), "program errors are reported");
 }
 
 #[test]

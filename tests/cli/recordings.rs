@@ -21,7 +21,7 @@ fn recording_resumes_after_every_chunk() {
     let options = ["--checkpoint-dir", &scratch.path("state"), "--checkpoint-cut"];
     let mut results: Vec<String> = Vec::new();
     for _ in input.matches("#chunk") {
-        // A pipe cannot be cut back to the checkpoint.
+        // A pipe cannot be truncated to the checkpoint, so remove duplicates.
         for line in replay(&scratch, &input, &options).stdout.lines() {
             if !results.iter().any(|known| known == line) {
                 results.push(line.into());

@@ -132,7 +132,7 @@ fn dead_letters_go_into_their_file() {
         );
         assert_eq!(letter["connector"], input.as_str());
     }
-    // A run without dead letters leaves an empty file, not the one of yesterday.
+    // A run without dead letters truncates the previous run's file.
     rarog(&["run", VISITS, "--input", CLICKS, "--dead-letters", &dead]).exits(0);
     assert_eq!(scratch.read("dead.jsonl"), "");
 }
@@ -146,7 +146,7 @@ fn a_run_that_could_use_nothing_says_what_came_and_what_it_expected() {
     rarog(&["run", HOT, "--input", &input(&format!("[1]\n{wrong}{wrong}"))]).exits(1).says(&said);
     let export = "Time;Room;Temperature\n1;oven;20,5\n";
     rarog(&["run", HOT, "--input", &input(export), "-o", "none"]).exits(1).says(&["received: Time;Room", "expected: "]);
-    // Something came that can be read, or nothing at all.
+    // Partly valid or empty input is not an error.
     for fine in [
         format!("{wrong}{{\"type\":\"Reading\",\"celsius\":1}}\n"),
         format!("{wrong}{{\"type\":\"Other\"}}\n"),
@@ -155,7 +155,7 @@ fn a_run_that_could_use_nothing_says_what_came_and_what_it_expected() {
         let finished = rarog(&["run", HOT, "--input", &input(&fine)]).exits(0);
         assert!(!finished.stderr.contains("expected:"), "{}", finished.stderr);
     }
-    // With others beside it, the one that could use nothing is named.
+    // With several programs, the error identifies the one that could use no event.
     let clicks = [HOT, VISITS].map(|program| program.to_owned());
     let both = ["run", &clicks[0], &clicks[1], "--input", &input(wrong)];
     rarog(&both).exits(1).says(&["rarog run: hot: cannot use the event"]);
@@ -352,7 +352,7 @@ fn live_events_that_no_stream_reads_are_told_once_and_counted() {
     assert!(!finished.stderr.contains(warning), "{}", finished.stderr);
 }
 
-/// What an event says is no line of its own on a terminal, and moves no cursor.
+/// Event content cannot inject log lines or terminal escape sequences.
 #[test]
 fn events_forge_nothing_on_stderr() {
     let scratch = Scratch::new("forged");

@@ -1,4 +1,4 @@
-//! `.score` on the exports in `tests/models`, against the numbers of ONNX Runtime.
+//! Compares `.score` with ONNX Runtime on the exported models in `tests/models`.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{Finished, checkout, rarog};

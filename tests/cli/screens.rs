@@ -1,11 +1,11 @@
-//! Screens of a real terminal, which is tmux: what changes is drawn in place, what there is no room for is counted, and the
-//! terminal is left as it was.
+//! Terminal UI tests in tmux: screens redraw in place, lines that do not fit are counted, and the terminal is restored
+//! on exit.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::{FREE, HELD, until};
 use std::process::Command;
 
-/// A terminal of 100 columns with a shell in it; gone when this is dropped.
+/// A 100-column terminal running a shell, killed on drop.
 struct Terminal(String);
 
 impl Terminal {
@@ -16,7 +16,7 @@ impl Terminal {
         terminal
     }
 
-    /// Runs a command of tmux; what it prints.
+    /// Runs a tmux command and returns its output.
     fn tmux(&self, args: &[&str]) -> String {
         let ran = Command::new("tmux").args(["-L", &self.0]).args(args).output().expect("tmux is installed");
         assert!(ran.status.success(), "tmux {args:?}: {}", String::from_utf8_lossy(&ran.stderr));
@@ -28,7 +28,7 @@ impl Terminal {
         self.tmux(&["send-keys", "Enter"]);
     }
 
-    /// The screen, as soon as it has all of these.
+    /// Waits until the screen contains all of `parts` and returns it.
     #[track_caller]
     fn shows(&self, parts: &[&str]) -> String {
         self.comes_to(|screen| parts.iter().all(|part| screen.contains(part)))
@@ -45,7 +45,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It is gone if its shell has ended.
+        // The server has already exited if its shell has.
         drop(Command::new("tmux").args(["-L", &self.0, "kill-server"]).output());
     }
 }
@@ -72,10 +72,10 @@ fn what_changes_is_drawn_in_place_and_the_terminal_is_left_as_it_was() {
     terminal.tmux(&["send-keys", "Enter"]);
     terminal.comes_to(|screen| screen.contains("/ only held ") && !screen.contains("free/free"));
     terminal.tmux(&["send-keys", "C-c"]);
-    // What is typed before the shell has the terminal again is not echoed.
+    // Input is not echoed until the shell regains the terminal.
     terminal.comes_to(|screen| screen.trim_end().ends_with("\n>"));
     terminal.types("echo \"left with $?\"");
-    // It is echoed again.
+    // Echo is enabled again.
     terminal.shows(&["echo \"left with", "left with 0"]);
 
     types("graph --live held");

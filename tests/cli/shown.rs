@@ -1,13 +1,13 @@
-//! What commands show, kept in files: `BLESS=1 ./test cli::` writes them anew, and the diff is the review.
+//! Snapshots of command output. `BLESS=1 ./test cli::` rewrites them; review the diff.
 //!
-//! What differs from run to run (ids, times, ports, counts of events) is replaced, and columns are drawn together.
+//! Volatile values (ids, times, ports, event counts) are replaced, and column padding is collapsed.
 
 use crate::cli::checkout;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 
-/// Compares a text with the file of this name.
+/// Compares `text` with the snapshot `name`.
 #[track_caller]
 pub fn check(name: &str, text: &str) {
     let path = place(name);
@@ -21,7 +21,7 @@ pub fn check(name: &str, text: &str) {
         return;
     }
     panic!(
-        "{} should hold what is shown; BLESS=1 writes it\n--- expected\n{expected}\n--- shown\n{text}",
+        "{} differs from the output; BLESS=1 writes it\n--- expected\n{expected}\n--- shown\n{text}",
         path.display()
     );
 }
@@ -30,7 +30,7 @@ fn place(name: &str) -> PathBuf {
     checkout().join("tests/cli/shown").join(name)
 }
 
-/// The text without what differs from run to run.
+/// Replaces values that differ between runs and collapses column padding.
 pub fn settled(text: &str) -> String {
     let line = |line: &str| {
         let indented = line.len() - line.trim_start().len();
@@ -42,7 +42,7 @@ pub fn settled(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// The members of an object, and of objects in it: what programs that read `--json` rely on.
+/// Lists an object's keys recursively. Consumers of `--json` rely on them.
 pub fn members(text: &str) -> String {
     fn add(value: &Value, depth: usize, lines: &mut String) {
         match value {
@@ -61,12 +61,12 @@ pub fn members(text: &str) -> String {
         }
     }
     let value: Value = serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"));
-    let mut lines = format!("{}\n", value["schema"].as_str().expect("it says what it is"));
+    let mut lines = format!("{}\n", value["schema"].as_str().expect("the object has a schema"));
     add(&value, 0, &mut lines);
     lines
 }
 
-/// A word with placeholders for ids, times and ports.
+/// Replaces an id, time or port with a placeholder.
 fn word(word: &str) -> String {
     let bare = word.trim_matches(['"', ',']);
     let is_id = bare.len() == 36 && bare.chars().all(|c| c.is_ascii_hexdigit() || c == '-');

@@ -1,4 +1,4 @@
-//! Copies of what pipelines hold, put back into the right one and into another.
+//! Exporting a checkpoint and restoring it into the same or a different pipeline.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::disk::UNUSABLE;
@@ -54,7 +54,7 @@ fn others_may_read_nothing_of_what_a_cluster_keeps() {
     let mut next = 0;
     while let Some(path) = seen.get(next).cloned() {
         next += 1;
-        // Files that are being written may be gone again.
+        // Temporary files may have disappeared since the listing.
         let Ok(metadata) = fs::metadata(&path) else { continue };
         let expected = if metadata.is_dir() { 0o700 } else { 0o600 };
         assert_eq!(metadata.permissions().mode() & 0o777, expected, "{}", path.display());

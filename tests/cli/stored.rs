@@ -1,4 +1,5 @@
-//! What an earlier release stored opens, and goes on with the right answers: a copy of `tests/stored`, whose README says what it is.
+//! State written by earlier releases must load and resume with correct results. The tests run on a copy of
+//! `tests/stored`; see its README.
 
 use crate::cli::cluster::Cluster;
 use crate::cli::process::{self, Finished, LIMIT};
@@ -10,12 +11,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two looks.
 const POLL: Duration = Duration::from_millis(20);
-/// Readings of a window of `load.vpl`.
+/// Readings per window in `load.vpl`.
 const PER_WINDOW: u64 = 100;
 
-/// A copy of what was stored.
+/// Copies the fixtures into a scratch directory.
 fn stored(name: &str) -> Scratch {
     let scratch = Scratch::new(name);
     copy(&checkout().join("tests/stored"), Path::new(&scratch.path("")));
@@ -41,14 +41,14 @@ fn rarog_in(scratch: &Scratch, args: &[&str]) -> Finished {
     process::rarog(Path::new(&scratch.path("")), &args, Vec::new()).expect("rarog ends")
 }
 
-/// Looks until there is something.
+/// Polls until the closure returns `Some`.
 fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LIMIT;
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < deadline, "{what} does not come about");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         thread::sleep(POLL);
     }
 }
@@ -100,7 +100,7 @@ fn contexts_are_known() {
     assert!(listed.contains("*  stored") && listed.contains("http://127.0.0.1:28191"), "{listed}");
 }
 
-/// What groups are, without what happens to them.
+/// Extracts the definitions and placements of groups, without their runtime status.
 fn groups(list: &str) -> Vec<Value> {
     let list: Value = serde_json::from_str(list).expect("it is JSON");
     let all = list["pipeline_groups"].as_array().expect("a list").iter();
@@ -111,7 +111,7 @@ fn groups(list: &str) -> Vec<Value> {
     all.map(|group| {
         let placements: Vec<Value> = placements(group);
         let mut known = ["id", "name", "revision", "sources", "pipelines"].map(|name| group[name].clone());
-        // Newer versions say more of each.
+        // Newer versions report additional fields.
         for pipeline in known[4].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
             pipeline.retain(|name, _| {
                 !matches!(&name[..], "state" | "checkpoint_interval" | "max_state" | "workers" | "threads")
@@ -122,7 +122,7 @@ fn groups(list: &str) -> Vec<Value> {
     .collect()
 }
 
-/// The windows of `load.vpl` that are out, by their numbers; each is whole.
+/// Returns the indexes of the windows that `load.vpl` has emitted, and asserts that each is complete.
 fn windows(scratch: &Scratch) -> Vec<u64> {
     let text = fs::read_to_string(scratch.path("output.jsonl")).unwrap_or_default();
     let whole = text.rsplit_once('\n').map_or("", |(lines, _)| lines);
@@ -131,7 +131,7 @@ fn windows(scratch: &Scratch) -> Vec<u64> {
         let first = window["total"].as_u64().expect("a sum") - PER_WINDOW * (PER_WINDOW - 1) / 2;
         assert!(
             window["n"] == PER_WINDOW && first.is_multiple_of(PER_WINDOW * PER_WINDOW),
-            "it lacks something: {line}"
+            "incomplete window: {line}"
         );
         first / (PER_WINDOW * PER_WINDOW)
     };
@@ -154,9 +154,9 @@ fn a_cluster_shows_its_groups_and_takes_its_pipelines_up_again() {
     let letters: Value = serde_json::from_str(&letters).expect("it is JSON");
     assert_eq!(letters["entries"].as_array().map(Vec::len), Some(3), "{letters:#}");
 
-    // It began anew, and is now taken to where the copy was made, in the middle of a window.
+    // The pipeline started without state. Restore the exported checkpoint, which was taken mid-window.
     cluster.rarog(&["restore", "load", &cluster.scratch.path("cluster/load.checkpoint")]).exits(0);
-    wait_for("a window behind the copy", || {
+    wait_for("a window after the checkpoint", || {
         let windows = windows(&cluster.scratch);
         windows.windows(2).any(|pair| pair[1] != pair[0] + 1).then_some(())
     });
@@ -173,7 +173,7 @@ fn assignments_of_a_worker_are_kept_when_it_is_adopted() {
 fn a_worker_runs_what_was_deployed_on_it_directly() {
     let mut cluster = Cluster::start("stored-alone", 0);
     copy(&checkout().join("tests/stored/alone"), Path::new(&cluster.scratch.path("alone")));
-    // Twice: the first start converts the folder.
+    // Start twice, because the first start migrates the state directory.
     for _ in 0..2 {
         let url = cluster.add_lone_worker("alone", &[]);
         let names = wait_for("the worker", || {

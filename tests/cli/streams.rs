@@ -1,4 +1,4 @@
-//! Standard streams of a run that does not end by itself: a reader that goes away, a signal.
+//! Closed pipes and signals in runs that do not terminate on their own.
 
 use crate::cli::checkout;
 use crate::cli::ports::free_port;
@@ -80,7 +80,7 @@ fn a_signal_ends_a_run_with_its_summary() {
         assert!(killed.success());
         let finished = finish(child, "run", &stdout, &stderr).expect("it ends").exits(0);
         let finished = finished.says(&["out ", "1 open window discarded"]);
-        assert!(!finished.stdout.contains("\"Rooms\""), "an open window is counted, not put out: {}", finished.stderr);
+        assert!(!finished.stdout.contains("\"Rooms\""), "an open window is counted, not emitted: {}", finished.stderr);
     }
 }
 
@@ -93,7 +93,7 @@ fn a_signal_ends_a_run_that_is_in_a_long_evaluation() {
     let mut child = start(&["run", &scratch.file("long.vpl", program), "--input", &scratch.file("e.evt", events)]);
     let mut said = BufReader::new(child.stderr.take().expect("stderr is piped"));
     let mut line = String::new();
-    // All are printed before the first one is computed.
+    // All events are printed before the first one is evaluated.
     while line.trim() != "999" {
         line.clear();
         assert!(said.read_line(&mut line).expect("it is text") > 0, "it has ended");
@@ -103,13 +103,13 @@ fn a_signal_ends_a_run_that_is_in_a_long_evaluation() {
     finish(child, "run", &stdout, &drain(said)).expect("it ends").exits(0).says(&["long: still busy after 7 s"]);
 }
 
-/// Sends signals to a process, one behind the other.
+/// Sends signals to a process in quick succession.
 fn signal(child: &Child, signals: &[&str]) {
     let commands: String = signals.iter().map(|signal| format!("kill -{signal} {}; ", child.id())).collect();
     assert!(Command::new("sh").args(["-c", &commands]).status().expect("there is a shell").success());
 }
 
-/// Signals a process twice at once: it ends well and says this.
+/// Sends two signals back to back and asserts that the process exits with 0 and prints `message`.
 fn ends_in_order(child: Child, stdout: impl Read + Send + 'static, stderr: impl Read + Send + 'static, said: &str) {
     let stdout = drain(stdout);
     let stderr = drain(stderr);

@@ -1,12 +1,12 @@
-//! `docs/tour.md` is run as it stands: every command ends as it says, and shows what it shows but for what differs from run to run.
+//! Executes `docs/tour.md` and checks each command's exit code and output, ignoring values that differ between runs.
 //!
-//! `BLESS=1 ./test cli::tour` writes anew what the commands show. In the document
-//! - a block `vpl PATH` is a file of that name, in the folder in which everything runs;
-//! - a block `console` is commands behind `$ `, which go on behind `> `, and what they show. One shell runs them all;
-//! - a command ends with 0, or with the N of its comment `# exit code N`;
-//! - `topology` and `status` may need a moment until they show what stands there.
+//! `BLESS=1 ./test cli::tour` rewrites the output. In the document:
+//! - a `vpl PATH` block is a file in the working directory;
+//! - a `console` block has commands (after `$ `, continued after `> `) and their output. All run in one shell;
+//! - a command exits with 0, or with N if it has the comment `# exit code N`;
+//! - `topology` and `status` are retried until their output matches.
 //!
-//! Ports are free ones; the document has 910x and 900x in their place.
+//! The document's ports 910x and 900x are replaced with free ones.
 
 use crate::cli::checkout;
 use crate::cli::process::{LIMIT, drain};
@@ -23,17 +23,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const DOCUMENT: &str = "docs/tour.md";
-/// Commands that look at what is still happening, and how long that may take.
+/// Commands whose output is eventually consistent, so they are retried.
 const LOOKS: [&str; 2] = ["rarog topology", "rarog status"];
 const MOMENT: Duration = Duration::from_secs(10);
-/// Ends what a command shows; its exit code follows.
+/// Terminates a command's output. The exit code follows.
 const END: char = '\u{1}';
 
-/// A shell that runs one command after the other. What it has started goes with it.
+/// A shell that runs commands sequentially. Dropping it kills all its children.
 struct Shell {
     child: Child,
     lines: Receiver<String>,
-    /// What stands in the document, and what it is here.
+    /// Pairs of documented and actual port prefixes.
     ports: [(&'static str, String); 2],
 }
 
@@ -54,13 +54,13 @@ impl Shell {
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let (send, lines) = channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| send.send(line)));
-        // Where to begin to look differs between processes.
+        // Each process starts its search at a different port.
         let coordinators = free_ports(1100 + (std::process::id() % 1000) as u16);
         let workers = free_ports(coordinators + 1);
         Shell { child, lines, ports: [("910", coordinators.to_string()), ("900", workers.to_string())] }
     }
 
-    /// Runs a command: what it shows on both streams, and its exit code.
+    /// Runs a command and returns its combined stdout and stderr, and its exit code.
     fn run(&mut self, command: &str) -> (String, i32) {
         let here = self.ports.iter().fold(command.to_owned(), |text, (there, here)| text.replace(there, here));
         let script = format!("{{ {here}\n}} < /dev/null 2>&1\nprintf '{END}%s\\n' $?\n");
@@ -69,7 +69,7 @@ impl Shell {
         let mut shown = String::new();
         loop {
             let line = self.lines.recv_timeout(LIMIT).unwrap_or_else(|_| panic!("$ {command}\ndoes not end:\n{shown}"));
-            // What the shell itself says of somebody who was killed.
+            // Skip bash's own message about a killed job.
             if line.starts_with("bash: line ") && line.contains(" Killed ") {
                 continue;
             }
@@ -88,7 +88,7 @@ impl Shell {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        // The shell leads a group of its own, in which everything is that it has started.
+        // The shell leads a process group that contains all its children.
         _ = Command::new("kill").args(["-KILL", "--", &format!("-{}", self.child.id())]).status();
         _ = self.child.wait();
     }
@@ -98,20 +98,19 @@ fn address(port: &str) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// All digits but the last of ports that are free with 1, 2 and 3 at the end. They are below those that the system gives to
-/// whoever asks for any.
+/// Returns a prefix whose ports ending in 1, 2 and 3 are all free. They are below the ephemeral range.
 fn free_ports(from: u16) -> u16 {
     let is_free = |start: u16| (1..=3).all(|last| TcpListener::bind(("127.0.0.1", start * 10 + last)).is_ok());
     (from..3200).find(|start| is_free(*start)).expect("ports are free")
 }
 
-/// What a run has made of the document.
+/// The document with the actual output filled in.
 #[derive(Default)]
 struct Transcript {
     text: String,
-    /// Commands that did not end as they should.
+    /// Commands with an unexpected exit code.
     failed: String,
-    /// Commands that did not show what stands there.
+    /// Commands with unexpected output.
     differ: String,
 }
 
@@ -136,7 +135,7 @@ impl Transcript {
         self.text += &format!("{typed}\n{shown}");
     }
 
-    /// A block of commands, without its fences.
+    /// Runs a `console` block, given without its fences.
     fn session(&mut self, shell: &mut Shell, block: &str) {
         let mut lines = block.lines().peekable();
         while let Some(first) = lines.next() {
@@ -154,7 +153,7 @@ impl Transcript {
     }
 }
 
-/// What does not differ from run to run: words without digits and units, whatever the order of the lines.
+/// Normalizes output: drops units and words with digits, then sorts and deduplicates the lines.
 fn stable(shown: &str) -> Vec<String> {
     let units = ["-", "ms", "s", "B", "kB", "MB", "%"];
     let changes = |word: &str| units.contains(&word) || word.chars().any(|c| c.is_ascii_digit());

@@ -1,14 +1,14 @@
-//! `rarog why` on seeded random input: the named events reproduce a result, and planted near misses are named.
+//! `rarog why` on seeded random input: the reported events reproduce a result, and injected near misses are reported.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};
 use crate::definitions::random::Random;
 use serde_json::{Value, json};
 
-/// `RAROG_WHY_SEEDS` asks for more.
+/// Override with `RAROG_WHY_SEEDS`.
 const SEEDS: u64 = 3;
 
-/// Each result says in `n` how many events make it.
+/// In each result, `n` is the number of contributing events.
 const PROGRAMS: [&str; 13] = [
     "stream S = A as a -> B where v > a.v as b .within(20s) .partition_by(k) .emit(a: a.id, b: b.id, n: 2)",
     "stream S = A as a -> all B as bs -> C as c .within(40s) .partition_by(k) .emit(a: a.id, c: c.id, n: count(bs) + 2)",

@@ -1,4 +1,5 @@
-//! A case: a program and an input. It holds if the engine's answer is the definition's, however the input is cut and spread.
+//! A test case: a program and its input. It passes if the engine matches the reference model for every chunking and
+//! distribution.
 
 use crate::definitions::compare::ExpectedOutputs;
 use crate::definitions::define;
@@ -8,30 +9,30 @@ use crate::definitions::program::Program;
 use crate::definitions::record::Output;
 use crate::definitions::text::vpl;
 
-/// A program and what goes in.
+/// A program and its input.
 #[derive(Clone, Debug)]
 pub struct Case {
     pub program: Program,
-    /// Its input, in order of arrival.
+    /// Input events in arrival order.
     pub events: Vec<Event>,
-    /// How the input is written.
+    /// The input encoding.
     pub format: Format,
 }
 
-/// What checking a case gave.
+/// The result of checking a case.
 pub enum Verdict {
     /// The engine agrees.
     Agrees,
     /// This build does not run the program.
     NotYet,
-    /// The definition takes too long to work it out.
+    /// The case is too expensive for the reference model.
     TooLong,
-    /// It does not.
+    /// The engine disagrees with the reference model.
     Differs(String),
 }
 
 impl Case {
-    /// Checks it with these settings.
+    /// Checks the case under each of `settings`.
     pub fn check(&self, settings: &[Setting]) -> Verdict {
         let text = vpl(&self.program);
         let compiled = match engine::prepare(&text) {
@@ -50,7 +51,7 @@ impl Case {
         Verdict::Agrees
     }
 
-    /// What the definition says: the lines of outputs and the number of late records. `None`: it takes too long.
+    /// Returns the reference model's output lines and late record count, or `None` if the case is too expensive.
     pub fn expected(&self) -> Option<(String, usize)> {
         let outcome = define::run(&self.program, &self.events)?;
         Some((outcome.outputs.iter().map(Output::line).collect(), outcome.late))

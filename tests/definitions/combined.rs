@@ -1,4 +1,4 @@
-//! Windows whose rows are aggregated before they are sent to another process give the results of one thread.
+//! Windows that pre-aggregate rows before a cross-process exchange must match a single-threaded run.
 
 use crate::definitions::engine::Setting;
 use crate::definitions::per_key::{BEGIN, agree, lines, run, seeds};

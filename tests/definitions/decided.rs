@@ -1,20 +1,20 @@
-//! Is the result of a program decided by the language? Rows of joins and matches that come at one time and of one cause may be
-//! exchanged, and so may results of windows that are corrected: what reads them by position
-//! is not decided.
+//! Checks whether the language fully determines a program's result. The order of join rows and matches with the same
+//! time and cause is unspecified, as is the order of corrected window results. An order-sensitive operator that reads
+//! them is nondeterministic.
 //!
-//! Kinds of values go by names: a field whose name begins with `k` or `v` may hold 1 as well as 1.0, which are one key of
-//! two looks.
+//! Value types follow from field names: a field starting with `k` or `v` may hold both 1 and 1.0, which are the same
+//! key but print differently.
 
 use crate::definitions::expr::{Agg, Ex};
 use crate::definitions::program::{Item, Op, Program, Source, Stream, Window};
 use std::collections::BTreeSet;
 
-/// Does no order that is free decide anything?
+/// Returns whether the result is independent of all unspecified orders.
 pub fn is_decided(program: &Program) -> bool {
     is_decided_with(program, false)
 }
 
-/// The same for any arrival order, which determines the order of the keys of a window.
+/// Like `is_deterministic`, but for any arrival order. Arrival order determines the order of a window's keys.
 pub fn is_decided_when_shuffled(program: &Program) -> bool {
     is_decided_with(program, true)
 }
@@ -46,13 +46,14 @@ fn has_loose_late_records(program: &Program, of: &str, loose: &BTreeSet<&str>) -
     inputs.any(|input| loose.contains(input))
 }
 
-/// Does the stream release several records at one time?
+/// Returns whether the stream releases several records together.
 fn releases(stream: &Stream) -> bool {
     stream.ops.iter().any(|op| matches!(op, Op::Window(_)))
         && !stream.ops.iter().any(|op| matches!(op, Op::Aggregate(_)))
 }
 
-/// Is the order of a stream's results partly free? `None`: it decides something in the stream.
+/// Returns whether the stream's output order is partly unspecified, or `None` if its results depend on an unspecified
+/// order.
 fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffled: bool) -> Option<bool> {
     let mut loose = match &stream.source {
         Source::One(_) | Source::Merge(_) | Source::Late(_) => reads_loose,
@@ -78,14 +79,14 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffl
             }
             Op::Aggregate(items) => {
                 if loose && !(windowed && items.iter().all(is_order_free)) {
-                    // A keyed window of one reader's own is in order inside.
+                    // Records within a keyed window are ordered if the stream's input is.
                     let inside =
                         windowed && !reads_loose && !matches!(stream.source, Source::Join(_) | Source::Sequence(_));
                     if !inside {
                         return None;
                     }
                 }
-                // Records that were released together go to their keys, and come back in any order.
+                // Records that were released together are partitioned by key and may come back in any order.
                 loose |= keyed && reads_released;
             }
             _ => {}
@@ -94,7 +95,7 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffl
     Some(loose)
 }
 
-/// May equal values of the expression look different?
+/// Returns whether equal values of the expression may print differently.
 fn looks_differ(value: &Ex) -> bool {
     match value {
         Ex::Name(name) | Ex::Of(_, name) => name.starts_with(['k', 'v']),

@@ -1,4 +1,4 @@
-//! The engine, in this process: a program's text and an input's lines, cut and spread as a setting says.
+//! Runs the real engine in-process, with configurable chunking and parallelism.
 
 use crate::definitions::events::Format;
 use rarog_dataflow::batch::{Barrier, Chunk};
@@ -15,7 +15,7 @@ use rarog_lang::plan::{Op, Plan};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How an input is cut and on how many workers it runs.
+/// Chunk size and parallelism of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// Lines per chunk.
@@ -23,11 +23,11 @@ pub struct Setting {
     /// Threads in each process.
     pub workers: usize,
     pub processes: usize,
-    /// So many chunks are run by one engine; the next one goes on from its checkpoint, on one thread and process more or less.
+    /// Restart from a checkpoint after this many chunks, changing the thread and process counts by one.
     pub cut: Option<usize>,
 }
 
-/// What the engine made of an input.
+/// The engine's output for an input.
 #[derive(Debug, Default)]
 pub struct Answer {
     /// Lines of `--output jsonl`.
@@ -36,14 +36,14 @@ pub struct Answer {
     pub dead: BTreeMap<&'static str, usize>,
 }
 
-/// A program that is compiled.
+/// A compiled program.
 pub struct Compiled(Arc<Plan>);
 
 /// Why there is no plan.
 pub enum Refused {
     /// E0900: this build does not run it yet.
     NotYet,
-    /// It has errors.
+    /// The program has errors.
     Wrong(String),
 }
 
@@ -76,7 +76,7 @@ struct Lines {
 }
 
 struct Pulling {
-    /// Chunks that are left, with what is in them.
+    /// The remaining chunks and their bytes.
     chunks: VecDeque<(Chunk, Vec<u8>)>,
     carry_chain: TimeCarryChain,
     batch: i64,
@@ -114,12 +114,12 @@ fn chunks(lines: &str, rows: usize) -> Vec<(Chunk, Vec<u8>)> {
     parts.into_iter().enumerate().map(|(seq, part)| (chunk(seq), part)).collect()
 }
 
-/// Gathers what comes out.
+/// A host that collects outputs, dead letters and snapshots.
 struct Gathered {
     plan: Arc<Plan>,
     encoders: Vec<Option<Encoder>>,
     answer: Mutex<(Vec<u8>, BTreeMap<&'static str, usize>)>,
-    /// What has changed in them, by the chunk that it was written behind.
+    /// Incremental snapshots, keyed by the chunk after which they were taken.
     states: Mutex<BTreeMap<u64, OperatorStates>>,
 }
 
@@ -147,7 +147,7 @@ impl Host for Gathered {
 }
 
 impl Compiled {
-    /// Runs it on some lines.
+    /// Runs the program on `lines`.
     pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<Answer, String> {
         let plan = &self.0;
         let encoders = plan.nodes.iter().map(|node| {
@@ -163,7 +163,7 @@ impl Compiled {
             let count = setting.cut.unwrap_or(chunks.len()).min(chunks.len());
             let mut leg: VecDeque<(Chunk, Vec<u8>)> = chunks.drain(..count).collect();
             if !chunks.is_empty() {
-                // One behind the last chunk, and some before.
+                // Checkpoint after the last chunk and after every second one before it.
                 let behind = leg.iter_mut().rev().step_by(2);
                 for (chunk, _) in behind {
                     chunk.barrier = Barrier::Changes;
@@ -180,7 +180,7 @@ impl Compiled {
         Ok(Answer { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
     }
 
-    /// An engine of its own, from the last checkpoint to the next.
+    /// Runs a fresh engine from the last checkpoint to the next restart.
     fn leg(
         &self,
         host: &Arc<Gathered>,
@@ -210,7 +210,7 @@ impl Compiled {
     }
 }
 
-/// States as they come back from where their parts are stored.
+/// Round-trips operator states through their stored representation.
 fn stored(states: &OperatorStates) -> Result<OperatorStates, String> {
     let again = |state: &Kept| {
         let mut stored = Kept { version: state.version, since: state.since, ..Kept::default() };

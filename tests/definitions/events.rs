@@ -1,15 +1,15 @@
-//! What goes in: events, and their lines.
+//! Input events and their serialization.
 
 use crate::definitions::value::{MILLI, V};
 
-/// An event, in order of arrival.
+/// An input event.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// Type.
     pub of: String,
     /// Event time, ns; a multiple of a millisecond.
     pub time: i64,
-    /// Fields. One that is missing is not here; null is.
+    /// Missing fields are omitted; explicit nulls are included.
     pub fields: Vec<(String, V)>,
 }
 
@@ -31,7 +31,7 @@ impl Format {
         }
     }
 
-    /// The lines of some events.
+    /// Serializes events, one per line.
     pub fn lines(self, events: &[Event]) -> String {
         events.iter().map(|event| if self == Format::Evt { evt(event) } else { json(event) }).collect()
     }

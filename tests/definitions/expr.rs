@@ -1,4 +1,4 @@
-//! The expressions that programs are made of: their meaning and their text.
+//! Expressions, with their evaluation and VPL formatting.
 
 use crate::definitions::value::{V, finite};
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ pub enum Ex {
     Lit(V),
     /// A bare name.
     Name(String),
-    /// `a.f`: of an alias, a join's input, a step.
+    /// `a.f`: a field of an alias, join input or step.
     Of(String, String),
     /// `not e`
     Not(Box<Ex>),
@@ -23,7 +23,7 @@ pub enum Ex {
     Bin(Op, Box<Ex>, Box<Ex>),
     /// `if c then a else b`
     If(Box<Ex>, Box<Ex>, Box<Ex>),
-    /// An aggregate function: over a window's content, over what a Kleene step has captured.
+    /// An aggregate over a window's content or a Kleene step's captures.
     Agg(Agg, Option<Box<Ex>>),
     /// `max_by(x, by)` and the like
     Ranked(Ranking, Box<Ex>, Box<Ex>),
@@ -39,7 +39,7 @@ pub enum Ex {
     At(String, i64, String),
     /// `prev(b).f`
     Prev(String, String),
-    /// A few functions.
+    /// A function call.
     Call(Func, Vec<Ex>),
     /// `event_time()`, `event_time(a)`
     EventTime(Option<String>),
@@ -106,7 +106,7 @@ pub enum Agg {
     P99,
 }
 
-/// What names mean where an expression stands.
+/// Resolves the names in an expression.
 pub trait Scope {
     /// A bare name.
     fn name(&self, name: &str) -> V;
@@ -137,13 +137,12 @@ pub trait Scope {
     }
 }
 
-/// Is it true? Nothing else passes.
+/// Returns whether the condition evaluates to exactly `true`.
 pub fn holds(condition: &Ex, scope: &dyn Scope) -> bool {
     matches!(condition.eval(scope), V::Bool(true))
 }
 
 impl Ex {
-    /// Its value.
     pub fn eval(&self, scope: &dyn Scope) -> V {
         match self {
             Ex::Lit(value) => value.clone(),
@@ -178,7 +177,7 @@ impl Ex {
         }
     }
 
-    /// Adds the bare names in it.
+    /// Collects the expression's bare names.
     pub fn names<'e>(&'e self, names: &mut BTreeSet<&'e str>) {
         match self {
             Ex::Name(name) => _ = names.insert(name),
@@ -291,7 +290,7 @@ fn arithmetic(op: Op, left: &V, right: &V) -> V {
 }
 
 impl fmt::Display for Ex {
-    /// Every operator in brackets: the text is about meaning, not about precedence.
+    /// Parenthesizes every operator, because these tests cover semantics, not precedence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Ex::Lit(V::Str(text)) => write!(f, "{text:?}"),

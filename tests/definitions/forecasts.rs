@@ -9,14 +9,14 @@ use crate::definitions::trends::data;
 
 const EVENTS: usize = 100_000;
 const TICK_MS: i64 = 100;
-/// Between the events of a key, in ticks, all equally likely.
+/// Possible gaps between a key's events, in ticks. All are equally likely.
 const GAPS: [usize; 6] = [1, 2, 3, 5, 8, 13];
 const ALONE: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
 
 /// The first three symbols are the steps of the sequence, and an `N` ends a run.
 struct MarkovSource {
     sequence: &'static str,
-    /// Each with its event type and its `v`.
+    /// The event type and `v` of each symbol.
     symbols: &'static [(&'static str, i64)],
     order: u32,
     keys: usize,
@@ -25,7 +25,7 @@ struct MarkovSource {
     horizon: usize,
 }
 
-/// A forecast beside the truth.
+/// A forecast with its ground truth.
 struct Judged {
     event: usize,
     step: usize,
@@ -38,7 +38,7 @@ struct Judged {
 
 #[derive(Debug)]
 struct Quality {
-    /// The share of the way from the Brier score of the base rate to that of the truth.
+    /// Brier skill score: 0 for the base rate, 1 for the true probabilities.
     gain: f64,
     early_gain: f64,
     calibration: f64,
@@ -72,7 +72,7 @@ impl MarkovSource {
         (0..self.symbols.len().pow(self.order)).map(row).collect()
     }
 
-    /// Returns by ticks left, context and step the probability of a match, and its product with the expected wait.
+    /// Returns the match probability and its product with the expected wait, indexed by ticks left, context and step.
     fn truth(&self, transitions: &[Vec<usize>]) -> Vec<Vec<[(f64, f64); 2]>> {
         let mut truth: Vec<Vec<[(f64, f64); 2]>> = Vec::new();
         for left in 0..=self.horizon {

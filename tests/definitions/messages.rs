@@ -1,7 +1,7 @@
-//! However devices pack their events, a program gives the same: the device in the topic, several readings in one message with
-//! fields around them, and two topics that one event type comes by.
+//! Results must not depend on how devices pack events into messages: the device in the topic, several readings per
+//! message with shared envelope fields, or one event type on two topics.
 //!
-//! What is expected is asked of the engine, with an event type for each topic and every event on a line of its own.
+//! The expected results come from the engine, with one event type per topic and one event per line.
 
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
@@ -10,7 +10,7 @@ use crate::definitions::random::Random;
 use crate::definitions::run::{PROGRAMS, SEED, number};
 use serde_json::{Map, Value, json};
 
-/// What stands behind a stream's source.
+/// Operator chains that follow a stream's source.
 const CHAINS: [&str; 5] = [
     ".emit(device, v, site)",
     ".where(v > 4) .emit(device, v)",
@@ -20,7 +20,7 @@ const CHAINS: [&str; 5] = [
 ];
 const TOPICS: [&str; 2] = ["plant", "office"];
 const FIELDS: &str = "    device: str\n    site: str\n    v: int\n";
-/// So late that numbers are read as ms.
+/// Large enough for numeric timestamps to be read as ms.
 const BEGIN: i64 = 1_767_225_600_000;
 
 /// Messages, and the same events line by line.
@@ -63,7 +63,7 @@ fn run(program: &str, lines: &str, setting: Setting) -> (Vec<String>, Vec<(&'sta
     (outputs, answer.dead.into_iter().collect())
 }
 
-/// Checks so many seeds, or those that the environment asks for.
+/// Checks `programs` seeds, unless the environment overrides them.
 pub fn all(programs: u64) {
     let seeds = match number(SEED) {
         Some(seed) => seed..seed + 1,

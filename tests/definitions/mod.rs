@@ -1,11 +1,11 @@
-//! The judge of the engine: random programs and inputs, their results worked out by a slow definition that is written from
-//! the language's description alone, and the same results asked of the engine, however the input is cut and spread.
+//! Differential tests of the engine. Random programs and inputs run on a slow reference model, written from the
+//! language reference alone, and on the engine with varying chunking and parallelism.
 //!
 //! ```text
 //! seed ─► generate ─► program ─► define ──────────► outputs ─┐
 //!                        └─► text ─► compile, run ─► outputs ─┴─► compare ─► shrink what differs
 //! ```
-//! `RAROG_SEED=n` runs one seed, `RAROG_PROGRAMS=n` so many programs per area.
+//! `RAROG_SEED=n` runs one seed; `RAROG_PROGRAMS=n` runs n programs per area.
 
 mod case;
 mod combined;

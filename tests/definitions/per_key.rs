@@ -1,6 +1,7 @@
-//! `.watermark(per:)`: each key goes by its own times, as if there were no other, and one that is silent by the time that passes.
+//! `.watermark(per:)`: each key follows its own event time, independently of the others. An idle key advances with the
+//! stream's elapsed time.
 //!
-//! What a key alone would give is asked of the engine, without `per:`; windows of keys that fall silent are worked out here.
+//! The expected results for a single key come from the engine without `per:`. Idle keys are modeled here.
 
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
@@ -10,7 +11,7 @@ use crate::definitions::run::{PROGRAMS, SEED, number};
 use crate::definitions::value::{MILLI, SECOND};
 use std::collections::BTreeMap;
 
-/// Programs, `W` being what is said of the watermark. None of them depends on the order of records with one time.
+/// `W` is a placeholder for the watermark operator. No program depends on the order of records with equal times.
 const PROGRAMS_BY_KEY: [&str; 14] = [
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .where(v > 3) .partition_by(k) .window(6s, sliding: 2s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
@@ -37,7 +38,7 @@ pub type Reading = (&'static str, usize, i64, i64);
 const EVENTS: &str = "event A:\n    k: str\n    v: int\nevent B:\n    k: str\n    v: int\n";
 const KEYS: usize = 5;
 const HOUR: i64 = 3600 * SECOND / MILLI;
-/// So late that numbers are read as ms.
+/// Large enough for numeric timestamps to be read as ms.
 pub const BEGIN: i64 = 475_000 * HOUR;
 
 pub fn lines(readings: &[Reading]) -> String {
@@ -46,7 +47,8 @@ pub fn lines(readings: &[Reading]) -> String {
     readings.iter().map(line).collect()
 }
 
-/// Devices whose clocks differ by days, each of which sends out of order, falls silent, and sometimes sets its clock.
+/// Generates readings from devices whose clocks differ by days. Each sends out of order, goes idle and sometimes jumps
+/// ahead.
 fn readings(random: &mut Random) -> Vec<Reading> {
     let mut clocks: Vec<i64> = (0..KEYS).map(|_| BEGIN + random.between(-50, 50) * HOUR).collect();
     let reading = |number: i64| {
@@ -62,7 +64,7 @@ fn readings(random: &mut Random) -> Vec<Reading> {
     (0..60).map(reading).collect()
 }
 
-/// Outputs in any order, and the number of late records.
+/// Returns the sorted outputs and the number of late records.
 pub fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String>, usize) {
     let compiled = engine::prepare(&format!("{EVENTS}{program}\n"));
     let compiled = compiled.unwrap_or_else(|refused| match refused {
@@ -75,7 +77,7 @@ pub fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String
     (outputs, answer.dead.get("late").copied().unwrap_or(0))
 }
 
-/// Outputs and the number of late records are the same.
+/// Asserts that the outputs and late record counts are equal.
 pub fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &str) {
     let missing = |from: &[String], of: &[String]| -> Vec<String> {
         of.iter().filter(|line| !from.contains(line)).cloned().collect()
@@ -97,14 +99,14 @@ pub fn seeds(programs: u64) -> std::ops::Range<u64> {
     }
 }
 
-/// With `per:` a program gives what it gives for each key alone.
+/// With `per:`, a program's results equal those of running each key separately.
 pub fn alone(programs: u64) {
     let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
         let program = random.pick(&PROGRAMS_BY_KEY);
         let mut readings = readings(&mut random);
-        // Records that the stream does not read say nothing of its keys.
+        // Records that the stream does not read do not advance its keys.
         readings.retain(|reading| program.contains(&format!(" {} ", reading.0)));
         let tolerance = random.pick(&["0s", "1s", "3s"]);
         let per = if program.contains("join") { "a.k" } else { "k" };
@@ -129,12 +131,12 @@ pub fn alone(programs: u64) {
     }
 }
 
-/// A key of the definition, in ms.
+/// The model's state for one key. Times are in ms.
 struct Key {
     clock: i64,
-    /// Where the present was when it spoke last.
+    /// The stream's time at the key's last event.
     spoke: i64,
-    /// By how much it is ahead of the present, since it was first heard or set.
+    /// The key's lead over the stream's time, as of its first event or last clock jump.
     ahead: i64,
     /// Windows that end before this are closed.
     closed: i64,
@@ -142,7 +144,7 @@ struct Key {
     windows: BTreeMap<i64, (i64, i64)>,
 }
 
-/// What docs/language.md says of windows of `size` by key: outputs, and the number of late records.
+/// Models keyed windows of `size` as specified in docs/language.md. Returns the outputs and the number of late records.
 fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec<String>, usize) {
     let mut keys = BTreeMap::<usize, Key>::new();
     let mut passed = readings.first().map_or(0, |first| first.2);
@@ -191,7 +193,7 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
     (outputs, late)
 }
 
-/// Windows of keys that fall silent fire as time passes for the others, and only what has fired makes records late.
+/// Windows of idle keys fire as other keys advance time, and only fired windows make records late.
 pub fn silent(programs: u64) {
     for seed in seeds(programs) {
         let mut random = Random::new(seed);

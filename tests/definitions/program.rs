@@ -1,6 +1,6 @@
-//! Programs as data: what the generator makes, the definition runs and the engine gets as text.
+//! Programs as data: built by the generator, run by the reference model, and printed as VPL for the engine.
 //!
-//! It is the part of the language that has results of its own: sources, windows, aggregates, joins and sequences.
+//! Covers the part of the language that computes results: sources, windows, aggregates, joins and sequences.
 
 use crate::definitions::expr::Ex;
 use crate::definitions::zones::Zone;
@@ -13,14 +13,13 @@ pub struct Program {
     pub streams: Vec<Stream>,
 }
 
-/// Types of declared fields, as far as they are used.
+/// The declared field types that the tests use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     Any,
     /// Ints are converted.
     Float,
     Int,
-    /// Text.
     Str,
 }
 
@@ -28,13 +27,12 @@ pub enum FieldType {
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub name: String,
-    /// Where records come from.
     pub source: Source,
     /// Operators in order.
     pub ops: Vec<Op>,
 }
 
-/// Where records come from.
+/// The source of a stream.
 #[derive(Clone, Debug)]
 pub enum Source {
     /// A type or stream.
@@ -54,9 +52,9 @@ pub enum Source {
 pub struct Input {
     /// Type or stream.
     pub of: String,
-    /// By what name it is read.
+    /// The name by which expressions refer to the input.
     pub name: String,
-    /// Its own condition.
+    /// A filter on this input.
     pub condition: Option<Ex>,
 }
 
@@ -72,10 +70,9 @@ pub enum Kept {
 
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// Kind.
     pub kept: Kept,
     pub inputs: Vec<Input>,
-    /// All `.on`.
+    /// The conditions of all `.on` clauses.
     pub on: Vec<Ex>,
     /// `.window(d)`, ns.
     pub window: i64,
@@ -86,7 +83,7 @@ pub struct Join {
 pub struct Sequence {
     /// Alternatives of a top-level OR.
     pub alternatives: Vec<Vec<Element>>,
-    /// They do not nest.
+    /// Groups do not nest.
     pub groups: Vec<Group>,
     /// `.not(N where …)`
     pub nots: Vec<Step>,
@@ -94,7 +91,6 @@ pub struct Sequence {
     pub keys: Vec<String>,
     /// ns
     pub within: Option<i64>,
-    /// Selection.
     pub mode: Mode,
     /// `.each()`
     pub each: bool,
@@ -156,7 +152,7 @@ pub enum Element {
     Absence(Step),
     /// `(A AND B)`
     And(Vec<Step>),
-    /// `(A OR B)`, and the alias of the whole.
+    /// `(A OR B)`, with an optional alias for the group.
     Or(Vec<Step>, Option<String>),
 }
 
@@ -193,7 +189,7 @@ impl Times {
     }
 }
 
-/// What takes one record.
+/// A step that matches one record at a time.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// Type or stream.
@@ -211,18 +207,18 @@ pub struct Step {
 }
 
 impl Step {
-    /// Where what it captures goes: its alias, else its type.
+    /// Returns the name of the step's captures: its alias, or else its type.
     pub fn slot(&self) -> &str {
         self.alias.as_deref().unwrap_or(&self.of)
     }
 
-    /// Does it take several?
+    /// Returns whether the step can capture several records.
     pub fn many(&self) -> bool {
         self.times.repeats()
     }
 }
 
-/// `name: e`, or an expression that has a name of its own.
+/// `name: e`, or an expression with an implicit name.
 #[derive(Clone, Debug)]
 pub struct Item {
     /// Name of the field.
@@ -240,7 +236,7 @@ pub enum Window {
     Count { size: usize, slide: Option<usize> },
 }
 
-/// What a window of time goes by that has `calendar:`, `time_zone:` or `offset:`.
+/// Parameters of a time window with `calendar:`, `time_zone:` or `offset:`.
 #[derive(Clone, Copy, Debug)]
 pub struct Calendar {
     pub period: Period,
@@ -250,7 +246,7 @@ pub struct Calendar {
     pub zone: Option<&'static Zone>,
 }
 
-/// Length of a window of a calendar; times in ns.
+/// Length of a calendar window; times in ns.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)]
 pub enum Period {
@@ -290,7 +286,7 @@ pub enum Op {
 }
 
 impl Program {
-    /// The streams by index, producers before readers.
+    /// Returns the stream indexes in topological order.
     pub fn in_order(&self) -> Vec<usize> {
         let mut order: Vec<usize> = Vec::new();
         while order.len() < self.streams.len() {
@@ -307,7 +303,7 @@ impl Program {
 }
 
 impl Stream {
-    /// What it reads, in the order of its inputs, each once.
+    /// Returns the distinct input names, in order.
     pub fn reads(&self) -> Vec<&str> {
         let names: Vec<&str> = match &self.source {
             Source::One(of) | Source::Late(of) => vec![of],
@@ -324,12 +320,12 @@ impl Stream {
         reads
     }
 
-    /// Its `out_of_order`, ns.
+    /// Returns the out-of-order tolerance in ns.
     pub fn out_of_order(&self) -> i64 {
         self.ops.iter().find_map(|op| if let Op::OutOfOrder(d) = op { Some(*d) } else { None }).unwrap_or(0)
     }
 
-    /// Its `allowed_lateness`, ns.
+    /// Returns the allowed lateness in ns.
     pub fn allowed_lateness(&self) -> i64 {
         self.ops.iter().find_map(|op| if let Op::AllowedLateness(d) = op { Some(*d) } else { None }).unwrap_or(0)
     }
@@ -354,7 +350,6 @@ impl Sequence {
 }
 
 impl Element {
-    /// The steps in it.
     pub fn steps(&self) -> &[Step] {
         match self {
             Element::Event(step) | Element::Absence(step) => std::slice::from_ref(step),
@@ -362,7 +357,6 @@ impl Element {
         }
     }
 
-    /// The steps in it, to be changed.
     pub fn steps_mut(&mut self) -> &mut [Step] {
         match self {
             Element::Event(step) | Element::Absence(step) => std::slice::from_mut(step),
@@ -370,7 +364,7 @@ impl Element {
         }
     }
 
-    /// A group without one of its members.
+    /// Removes a member from an AND or OR group.
     pub fn remove(&mut self, member: usize) {
         if let Element::And(steps) | Element::Or(steps, _) = self {
             steps.remove(member);

@@ -1,6 +1,5 @@
-//! A seeded source of random numbers (splitmix64): a case is its seed.
+//! A seeded random number generator (splitmix64), so every case is reproducible from its seed.
 
-/// The source.
 #[derive(Clone)]
 pub struct Random(u64);
 
@@ -18,17 +17,17 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// 0, …, end - 1.
+    /// Returns a number in `0..end`.
     pub fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }
 
-    /// From `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         low + self.below((high - low + 1) as usize) as i64
     }
 
-    /// True once in `times`.
+    /// Returns `true` with probability `1 / times`.
     pub fn once_in(&mut self, times: usize) -> bool {
         self.below(times) == 0
     }
@@ -37,7 +36,7 @@ impl Random {
         from[self.below(from.len())].clone()
     }
 
-    /// Any order.
+    /// Fisher-Yates shuffle.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));

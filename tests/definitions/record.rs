@@ -1,4 +1,4 @@
-//! Records as the definition sees them, and what is put out.
+//! Records and outputs of the reference model.
 
 use crate::definitions::expr::{Agg, Ex, Scope};
 use crate::definitions::value::{V, time_text};
@@ -9,25 +9,25 @@ use std::rc::Rc;
 pub struct Rec {
     /// Event time, ns.
     pub time: i64,
-    /// Fields in order; no name twice.
+    /// Fields in order, with unique names.
     pub fields: Vec<(String, V)>,
-    /// Names and values of the keys that the last `partition_by` gave it.
+    /// Key names and values from the last `partition_by`.
     pub keys: Vec<(String, V)>,
     /// `window_start`, `window_end` of the window that released it.
     pub bounds: Option<(i64, i64)>,
-    /// Number of the release that it belongs to, behind a window.
+    /// Id of the window release that produced the record.
     pub release: Option<u64>,
     /// Whether it is a result of a time or session window.
     pub is_result: bool,
     /// How often its window had fired before.
     pub revision: i64,
-    /// What was joined or captured, by input or alias.
+    /// Joined or captured records, by input or alias.
     pub parts: Rc<Vec<Part>>,
     /// Start and end of a match.
     pub matched: Option<(i64, i64)>,
 }
 
-/// An input of a row of a join, or what was captured under one name.
+/// One side of a join row, or the captures of one alias.
 #[derive(Clone, Debug)]
 pub struct Part {
     /// Alias, or type.
@@ -78,7 +78,7 @@ impl Scope for Rec {
             Some(part) => part.records.last().map_or(V::Null, |record| record.field(field)),
             // `Type.f` below a chain of filters reads the record itself.
             None if self.parts.is_empty() => self.field(field),
-            // What another alternative would have captured.
+            // The alias belongs to another alternative.
             None => V::Null,
         }
     }
@@ -105,7 +105,7 @@ impl Scope for Rec {
     }
 }
 
-/// The alias that an aggregate's argument is about.
+/// Returns the alias that an aggregate's argument refers to.
 pub fn alias_of(argument: &Ex) -> Option<String> {
     match argument {
         Ex::Name(alias) | Ex::Of(alias, _) => Some(alias.clone()),
@@ -115,7 +115,7 @@ pub fn alias_of(argument: &Ex) -> Option<String> {
     }
 }
 
-/// What a run puts out.
+/// An output event.
 #[derive(Clone, Debug)]
 pub struct Output {
     /// Type.

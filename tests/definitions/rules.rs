@@ -1,4 +1,4 @@
-//! Many filters over one stream, which share an index, give what each gives alone.
+//! Filters that share an index over one stream must produce the same results as each filter run separately.
 
 use crate::definitions::engine::{Setting, prepare};
 use crate::definitions::events::Format;
@@ -7,7 +7,7 @@ use crate::definitions::per_key::seeds;
 use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
 
-/// In VPL and in JSON. The large ints round to the same float.
+/// Literals valid in both VPL and JSON. The large ints round to the same float.
 const VALUES: [&str; 13] = [
     "0",
     "1",
@@ -40,7 +40,7 @@ pub fn all(programs: u64) {
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
         let source = random.pick(&["E", "E .partition_by(w) .window(1) .aggregate(v: last(v), n: last(n))"]);
-        // Columns of ints, of floats, and of anything.
+        // Int, float or mixed columns.
         let values = random.pick(&[&VALUES[..7], &VALUES[6..10], &VALUES[..]]);
         let line =
             |n| format!("{{\"type\":\"E\",\"n\":{n},\"v\":{},\"w\":{}}}\n", random.pick(values), random.pick(values));
@@ -61,7 +61,7 @@ pub fn all(programs: u64) {
                 expected.extend(alone);
             }
         }
-        // In the order of the input, and then of the rules.
+        // Sort by input order, then by rule order.
         expected.sort_by_key(|line| crate::definitions::trends::data(line)["n"].as_i64());
         for setting in settings {
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Runs an area: many seeds, and what to do about one that fails.
+//! Runs the seeds of an area and reports failures.
 
 use crate::definitions::case::{Case, Verdict};
 use crate::definitions::engine::Setting;
@@ -8,13 +8,13 @@ use crate::definitions::text::vpl;
 use std::fs;
 use std::path::Path;
 
-/// One seed, whatever the area has.
+/// Environment variable that selects a single seed.
 pub const SEED: &str = "RAROG_SEED";
-/// So many failing seeds are shown before it is given up.
+/// The run stops after this many failing seeds.
 const MOST_SHOWN: usize = 3;
-/// One program of so many at most may be too much for the definition.
+/// At most one in this many programs may be too expensive for the reference model.
 const ONE_TOO_LONG_OF: usize = 500;
-/// How many programs an area has.
+/// Environment variable that sets the number of programs per area.
 pub const PROGRAMS: &str = "RAROG_PROGRAMS";
 
 pub fn number(variable: &str) -> Option<u64> {
@@ -22,7 +22,7 @@ pub fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is no number")))
 }
 
-/// Checks so many programs of an area, or those that the environment asks for.
+/// Checks `programs` programs of an area, unless the environment overrides the seeds.
 pub fn area(area: Area, programs: u64) {
     let seeds = match number(SEED) {
         Some(seed) => seed..seed + 1,
@@ -46,17 +46,17 @@ pub fn area(area: Area, programs: u64) {
     let shown: Vec<String> =
         failed.iter().map(|(seed, case, settings, message)| fail(area, *seed, case, settings, message)).collect();
     assert!(failed.is_empty(), "{}", shown.join("\n"));
-    assert_eq!(waiting, 0, "{area:?}: so many programs are refused as not supported yet, and all of them should run");
+    assert_eq!(waiting, 0, "{area:?}: programs were rejected as unsupported");
     assert!(too_long <= agreed / ONE_TOO_LONG_OF, "{area:?}: the definition takes too long for {too_long} programs");
-    println!("{area:?}: {agreed} programs agree, {too_long} take too long to say");
+    println!("{area:?}: {agreed} programs agree, {too_long} are too expensive for the model");
 }
 
-/// Shrinks the case, writes it as a golden case; says how to see it again.
+/// Shrinks the case, saves it as a golden case, and returns a report with the command to reproduce it.
 fn fail(area: Area, seed: u64, case: &Case, settings: &[Setting], message: &str) -> String {
     let small = shrink(case, settings);
     let name = format!("{area:?}-{seed}").to_lowercase();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("definitions").join(&name);
-    let (outputs, late) = small.expected().expect("what differs has been worked out");
+    let (outputs, late) = small.expected().expect("the model has evaluated this case");
     let lines = small.format.lines(&small.events);
     let mut files = vec![
         ("program.vpl", vpl(&small.program)),
@@ -73,7 +73,7 @@ fn fail(area: Area, seed: u64, case: &Case, settings: &[Setting], message: &str)
     let shown: String = files.iter().map(|(file, text)| format!("--- {file}\n{text}")).collect();
     let now = match small.check(settings) {
         Verdict::Differs(message) => message,
-        _ => "the small case comes and goes".into(),
+        _ => "the shrunk case is flaky".into(),
     };
     format!(
         "the engine and the definition differ for seed {seed}: {message}\n\

@@ -1,4 +1,4 @@
-//! Makes a failing case smaller while it still fails: fewer events, streams, operators, items, fields.
+//! Shrinks a failing case by removing events, streams, operators, items and fields.
 
 use crate::definitions::case::{Case, Verdict};
 use crate::definitions::decided::is_decided;
@@ -24,13 +24,13 @@ pub fn shrink(case: &Case, settings: &[Setting]) -> Case {
     }
 }
 
-/// The codes of the errors for which a program is refused; none if it runs.
+/// Extracts the compile error codes from a failure message.
 fn errors(message: &str) -> Vec<String> {
     let lines = message.lines().filter(|line| line.starts_with('E'));
     lines.filter_map(|line| line.split_once(": ").map(|(code, _)| code.into())).collect()
 }
 
-/// Halves, quarters, … of the events left out, then single ones, then their fields.
+/// Candidates that drop halves, quarters, … of the events, then single events, then single fields.
 fn fewer_events(case: &Case) -> impl Iterator<Item = Case> + use<> {
     let case = case.clone();
     let count = case.events.len();
@@ -56,7 +56,7 @@ fn fewer_events(case: &Case) -> impl Iterator<Item = Case> + use<> {
     }))
 }
 
-/// One part of the program left out.
+/// Candidates that each drop one part of the program.
 fn simpler_programs(case: &Case) -> impl Iterator<Item = Case> + use<> {
     let mut programs = Vec::new();
     let program = &case.program;
@@ -92,7 +92,7 @@ fn simpler_programs(case: &Case) -> impl Iterator<Item = Case> + use<> {
     programs.into_iter().map(move |program| Case { program, ..case.clone() })
 }
 
-/// The operator with an item less.
+/// Variants of the operator with one item removed.
 fn simpler_ops(op: &Op) -> Vec<Op> {
     let without = |items: &[crate::definitions::program::Item]| {
         let without = |index| {
@@ -115,7 +115,7 @@ fn simpler_ops(op: &Op) -> Vec<Op> {
     }
 }
 
-/// The source with a part less.
+/// Variants of the source with one part removed.
 fn simpler_sources(source: &Source) -> Vec<Source> {
     match source {
         Source::Merge(inputs) => {

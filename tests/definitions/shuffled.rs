@@ -1,8 +1,7 @@
-//! Arrival inside the tolerance decides nothing: operators of event time give the same whether records come in order of time
-//! or as late as `out_of_order` allows.
+//! Event-time operators must produce the same results for any arrival order within the `out_of_order` tolerance.
 //!
-//! Programs are those of the other areas, as far as they go by event time alone. No two records have one time, for those
-//! would be in order of arrival.
+//! Uses those programs of the other areas that depend only on event time. Timestamps are made unique, because ties are
+//! broken by arrival order.
 
 use crate::definitions::case::{Case, compare};
 use crate::definitions::decided::is_decided_when_shuffled;
@@ -17,10 +16,10 @@ use crate::definitions::value::{MILLI, SECOND, V};
 
 /// The tolerance of every stream.
 const TOLERANCE: i64 = 5 * SECOND;
-/// One in so many programs goes by event time alone, at least.
+/// At least one in this many programs must depend only on event time.
 const SHARE: u64 = 8;
 
-/// Checks the programs of so many seeds, or of those that the environment asks for.
+/// Checks `seeds` seeds, unless the environment overrides them.
 pub fn all(seeds: u64) {
     let seeds = match number(SEED) {
         Some(seed) => seed..seed + 1,
@@ -42,15 +41,18 @@ pub fn all(seeds: u64) {
         }
         agreed += 1;
     }
-    assert!(count < 2 * SHARE || agreed >= count / SHARE, "only {agreed} of {count} programs go by event time alone");
+    assert!(
+        count < 2 * SHARE || agreed >= count / SHARE,
+        "only {agreed} of {count} programs depend only on event time"
+    );
     println!("shuffled: {agreed} programs agree");
 }
 
-/// Is there no operator that goes by position, and none for which the tolerance of the other areas may be too short?
+/// Returns whether no operator depends on arrival order or could need more than the tolerance.
 fn goes_by_time(program: &Program) -> bool {
     program.streams.iter().all(|stream| {
         let mut windowed = false;
-        // Records that windows release at one time stand in the order of arrival.
+        // Records that a window releases together are in arrival order.
         let aggregates = stream.ops.iter().any(|op| matches!(op, Op::Aggregate(_)));
         stream.ops.iter().all(|op| match op {
             Op::Window(window) => {
@@ -71,7 +73,7 @@ fn tolerate(program: &mut Program) {
     }
 }
 
-/// Puts the events in order of time and gives each a time of its own.
+/// Sorts the events by time and makes their timestamps unique.
 fn part(case: &mut Case) {
     case.events.sort_by_key(|event| event.time);
     let mut last = -MILLI;
@@ -84,7 +86,7 @@ fn part(case: &mut Case) {
     }
 }
 
-/// In another order of arrival, no record more than the tolerance behind one before it.
+/// Reorders the events so that none lags an earlier arrival by more than the tolerance.
 fn shuffle(events: &[Event], random: &mut Random) -> Vec<Event> {
     let mut arrivals: Vec<(i64, &Event)> =
         events.iter().map(|event| (event.time + random.between(0, TOLERANCE / MILLI) * MILLI, event)).collect();
@@ -106,7 +108,7 @@ fn check(case: &Case, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Outputs in order of time: streams without operators of event time put out what comes as it comes.
+/// Sorts outputs by time, because streams without event-time operators emit in arrival order.
 fn by_time(outputs: &str) -> String {
     let time = |line: &&str| line.split("\"timestamp\":").nth(1).map(|rest| rest[..rest.len().min(32)].to_string());
     let mut lines: Vec<&str> = outputs.lines().collect();

@@ -55,7 +55,7 @@ fn stream_text(stream: &Stream) -> String {
     text + &operators
 }
 
-/// Items of which each says its name.
+/// Formats items with explicit names.
 fn named_items(items: &[Item]) -> String {
     items.iter().map(|item| format!("{}: {}", item.name, item.value)).collect::<Vec<_>>().join(", ")
 }
@@ -91,7 +91,7 @@ fn join_text(join: &Join) -> String {
     format!("{word}({}){on}\n    .window({})", inputs.join(", "), span_text(join.window))
 }
 
-/// Operators are put behind the steps; several alternatives are a pattern expression.
+/// Formats the steps followed by the operators. Several alternatives become a pattern expression.
 fn sequence_text(sequence: &Sequence) -> String {
     let chain = |alternative: usize, arrow: &str| {
         let grouped = |(index, of): (usize, &Element)| match sequence.group(alternative, index) {

@@ -1,30 +1,28 @@
-//! Values of the definitions: a few kinds, compared, ordered and written as docs/language.md says, without the engine's code.
+//! Values of the reference model. Comparison, ordering and formatting follow docs/language.md and share no code with
+//! the engine.
 
 use std::cmp::Ordering;
 
-/// Nanoseconds of a second.
+/// One second in nanoseconds.
 pub const SECOND: i64 = 1_000_000_000;
-/// Nanoseconds of a millisecond.
+/// One millisecond in nanoseconds.
 pub const MILLI: i64 = 1_000_000;
 
 /// A value.
 #[derive(Clone, Debug)]
 pub enum V {
-    /// null
     Null,
-    /// true, false
     Bool(bool),
     Int(i64),
     /// A finite float.
     Float(f64),
-    /// Text.
     Str(String),
     /// A timestamp, ns.
     Time(i64),
     Array(Vec<V>),
 }
 
-/// A float, or null where there is none.
+/// Returns the float, or null if it is NaN or infinite.
 pub fn finite(float: f64) -> V {
     if float.is_finite() { V::Float(float) } else { V::Null }
 }
@@ -42,12 +40,11 @@ fn int_with_float(int: i64, float: f64) -> Ordering {
 }
 
 impl V {
-    /// null?
     pub fn is_null(&self) -> bool {
         matches!(self, V::Null)
     }
 
-    /// The number, if it is one.
+    /// Returns a numeric value as `f64`.
     pub fn number(&self) -> Option<f64> {
         match self {
             V::Int(int) => Some(*int as f64),
@@ -84,12 +81,12 @@ impl V {
         }
     }
 
-    /// Equal in that order: one key, one distinct value.
+    /// Equality under `order`, as used for keys and distinct values.
     pub fn same(&self, other: &V) -> bool {
         self.order(other).is_eq()
     }
 
-    /// Are both of a kind that `<` compares?
+    /// Returns whether `<` can compare the two values.
     pub fn comparable(&self, other: &V) -> bool {
         self.rank() == other.rank() && matches!(self.rank(), 2..=4)
     }
@@ -107,7 +104,7 @@ impl V {
         }
     }
 
-    /// As JSON; timestamps and durations are their texts.
+    /// Formats as JSON, with timestamps as strings.
     pub fn json(&self) -> String {
         match self {
             V::Str(_) | V::Time(_) => serde_json::to_string(&self.text()).expect("a text has a JSON form"),
@@ -117,7 +114,7 @@ impl V {
     }
 }
 
-/// The largest unit that divides.
+/// Formats a duration in the largest unit that divides it.
 pub fn span_text(span: i64) -> String {
     let units = [("d", 86_400 * SECOND), ("h", 3_600 * SECOND), ("m", 60 * SECOND), ("s", SECOND), ("ms", MILLI)];
     if span == 0 {

@@ -1,15 +1,14 @@
-//! A few time zones, written down by hand: when their clocks were set, as people were told.
+//! Hard-coded transition tables for a few time zones.
 
 #[derive(Debug)]
 pub struct Zone {
-    /// As `time_zone:` names it.
+    /// The name used in `time_zone:`.
     pub name: &'static str,
-    /// When its clocks were set, in seconds since the epoch, and how far ahead of UTC they were then. The first is how they
-    /// were before.
+    /// Transitions as (Unix time, UTC offset), both in seconds. The first entry is the initial offset.
     pub clocks: &'static [(i64, i64)],
 }
 
-/// Before everything that happens here.
+/// Earlier than any time in the tests.
 const ALWAYS: i64 = i64::MIN / 4_000_000_000;
 
 /// Zones as they are from December 2025 to January 2027.
@@ -18,7 +17,7 @@ pub static IN_2026: [Zone; 6] = [
     Zone { name: "Europe/Berlin", clocks: &[(ALWAYS, 3_600), (1_774_746_000, 7_200), (1_792_890_000, 3_600)] },
     // 5 April and 4 October, at 2 o'clock, by half an hour.
     Zone { name: "Australia/Lord_Howe", clocks: &[(ALWAYS, 39_600), (1_775_314_800, 37_800), (1_791_041_400, 39_600)] },
-    // As in Berlin, but there midnight is skipped and comes twice.
+    // Same instants as Berlin, but here midnight is skipped or repeated.
     Zone { name: "Atlantic/Azores", clocks: &[(ALWAYS, -3_600), (1_774_746_000, 0), (1_792_890_000, -3_600)] },
     Zone { name: "Asia/Kolkata", clocks: &[(ALWAYS, 19_800)] },
     Zone { name: "+02:00", clocks: &[(ALWAYS, 7_200)] },

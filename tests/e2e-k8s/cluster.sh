@@ -5,12 +5,12 @@
 #
 # The API is at https://127.0.0.1:PORT; PORT+1 to PORT+3 are used too. DIR must be new or empty. It gets:
 #   env     source it: KUBECONFIG, PATH, helm's folders     load    `load < image.tar`, as `docker save` writes it
-#   down    ends everything and removes the cgroups         inside  `inside CMD…` runs where pods can be reached
+#   down    stops everything and removes the cgroups        inside  `inside CMD…` runs where pods can be reached
 #   log/    one file for each component
 # K8S_TOOLS names a folder in which the programs are kept between runs (default: DIR/tools).
 #
 # Everything lives in its own PID, mount, network, host name and cgroup namespaces.
-# That network has no link to the outside. The machine's Docker, containerd, firewall and sysctls are not touched.
+# That network has no link to the outside. The host's Docker, containerd, firewall and sysctls are not touched.
 set -euo pipefail
 
 NODE_IP=10.244.0.1 PODS=10.244.0.0/24 SERVICES=10.96.0.0/16 API_SERVICE_IP=10.96.0.1
@@ -44,7 +44,7 @@ install_tools() {
     mkdir -p "$TOOLS/debs"
     micromamba create -q -y -p "$TOOLS/conda" -c conda-forge \
         kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns >/dev/null
-    # Unpacked, not installed: busybox-static would replace the machine's busybox.
+    # Unpacked, not installed: busybox-static would replace the host's busybox.
     (cd "$TOOLS/debs" && apt-get -qq -o APT::Sandbox::User=root download containernetworking-plugins busybox-static socat libwrap0)
     for deb in "$TOOLS"/debs/*.deb; do dpkg-deb -x "$deb" "$TOOLS/debian"; done
     touch "$TOOLS/complete"
@@ -102,7 +102,7 @@ configure_node() {
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "cni0", "isDefaultGateway": true,
  "hairpinMode": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": "$PODS"}]]}}]}
 END
-    # /run and /var/lib are this cluster's own, so the usual paths below them are too.
+    # /run and /var/lib are private to this cluster, so the default paths under them are too.
     cat >"$DIR/containerd.toml" <<END
 version = 2
 [plugins."io.containerd.internal.v1.opt"]
@@ -198,7 +198,7 @@ control_plane() {
 
 relay() { LD_LIBRARY_PATH=$(echo "$TOOLS"/debian/usr/lib/*-linux-gnu) "$TOOLS/debian/usr/bin/socat" "$@"; }
 
-# Each cgroup is made below the caller's, so the caller's limits go on to hold for the pods.
+# Cgroups are created under the caller's, so its limits still apply to the pods.
 enter_cgroups() {
     local controller path group
     while IFS=: read -r _ controller path; do
@@ -222,19 +222,19 @@ private_mounts() {
         mkdir "/sys/fs/cgroup/${controller#name=}"
         mount -t cgroup -o "${controller/#name=/none,name=}" cgroup "/sys/fs/cgroup/${controller#name=}"
     done
-    # The machine's sockets and state are out of sight from here on.
+    # These mounts hide the host's sockets and state.
     mount --bind "$DIR/run" /run
     mount --bind "$DIR/var/lib" /var/lib
     mount --bind "$DIR/var/log" /var/log
-    # The kubelet wants these values, which hold for the whole machine, and would write them. It reads plain files
-    # instead; the kernel keeps its own values.
+    # The kubelet requires these host-wide sysctls and would write them. Bind-mount plain files over them so the kernel
+    # keeps its own values.
     for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
         kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
         file=$DIR/sysctl/$(basename "${setting%=*}")
         echo "${setting#*=}" >"$file"
         mount --bind "$file" "/proc/sys/${setting%=*}"
     done
-    mount --make-rshared / # among this cluster's mounts: unshare has cut the tie to the machine's
+    mount --make-rshared / # only within this cluster: unshare has detached it from the host
 }
 
 run_node() {
@@ -250,7 +250,7 @@ run_node() {
     control_plane
     wait_for "sandbox image" ctr --namespace k8s.io images import "$DIR/busybox.tar"
     start kubelet kubelet --config "$DIR/kubelet.yaml" --kubeconfig "$DIR/kubeconfig-node" --node-ip "$NODE_IP"
-    # The zeros keep it from changing the machine's connection tracking.
+    # The zeros keep kube-proxy from changing the host's connection tracking.
     start kube-proxy kube-proxy --kubeconfig "$KUBECONFIG" --proxy-mode nftables --cluster-cidr "$PODS" --oom-score-adj 0 \
         --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
     start coredns coredns -conf "$DIR/Corefile"

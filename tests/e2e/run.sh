@@ -3,15 +3,15 @@
 #
 #   run.sh scaling|raft [--phases base|all] [--phase N] [--repeat N] [--keep] [--build outside|inside|dev|kept]
 #
-#   --phases base   the eight phases that people know; `all` (default) also those of our own
-#   --phase N       that one, with what it needs before it
-#   --repeat N      so many runs, each with a new cluster; ends at the first that fails
-#   --keep          leaves the containers up, to look at them
-#   --build         `outside`: cargo of this machine, if it has one that fits the images (the default then); `inside`: a
+#   --phases base   the eight standard phases; `all` (default) adds rarog's own
+#   --phase N       only phase N and its prerequisites
+#   --repeat N      N runs, each with a new cluster; stops at the first failure
+#   --keep          leaves the containers running for inspection
+#   --build         `outside`: the host's cargo (the default if its binaries run in the images); `inside`: a
 #                   container compiles; `dev`: outside and without optimisation, which builds faster; `kept`: the images
-#                   of the last time
+#                   from the last run
 #
-# Needs Docker with Compose 1.29 or 2. Leaves logs, JSON lines and a page with a picture in results/ of the suite's folder.
+# Needs Docker with Compose 1.29 or 2. Leaves logs, JSON lines and an HTML report in results/ of the suite's folder.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -47,7 +47,7 @@ else
     exit 3
 fi
 
-# Programs that were built here run in the images if this machine's C library is not newer than theirs (Debian 12: 2.36).
+# Binaries built on the host run in the images if its glibc is not newer than theirs (Debian 12: 2.36).
 fits_the_images() {
     command -v cargo > /dev/null && [ "$(uname -sm)" = "Linux x86_64" ] || return 1
     local version
@@ -61,7 +61,7 @@ fi
 build_outside() {
     . tests/needs.sh
     install_what_is_missing
-    # The whole workspace, so that it has the features, and so the build products, of every other build of it.
+    # Build the whole workspace, to share features and therefore artifacts with all other builds.
     local profile=$1 program
     local build=(cargo build --workspace --features rarog-mqtt-tests/bundled --bins --examples)
     case "$profile" in
@@ -85,7 +85,7 @@ build_images() {
     fi
     docker build --quiet -f docker/Dockerfile --target "$target" -t rarog-e2e . > /dev/null
     docker build --quiet -f tests/e2e/Dockerfile --target "$target" -t rarog-e2e-driver . > /dev/null
-    # The images that these replace.
+    # Remove the superseded images.
     docker image prune --force --filter label=org.opencontainers.image.title=rarog > /dev/null
 }
 
@@ -109,7 +109,7 @@ one_run() {
     clean_up
     "${compose[@]}" up -d > "$folder/results/compose.txt" 2>&1 || { cat "$folder/results/compose.txt" >&2; return 1; }
     local passed=0
-    # Phases are bounded; so is the whole, should the engine hang.
+    # Each phase has a timeout. This overall one covers a hung Docker engine.
     timeout 1800 "${compose[@]}" --profile driver run --rm -T -e RUN="$run" driver "$suite" "${choice[@]}" \
         2> "$folder/results/driver.txt" || passed=$?
     "${compose[@]}" logs --no-color -t > "$folder/results/docker-logs.txt" 2>&1 || true

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Looks for inputs that break a target: tests/fuzz/run.sh [SECONDS [TARGET…]], or --list to name the targets
+# Fuzzes targets: tests/fuzz/run.sh [SECONDS [TARGET…]], or --list to name the targets
 #
-# Runs each target (all of tests/fuzz/src/targets, if none is named) for so many seconds, 600 if nothing is said, as many at a time as
-# there are processors. libFuzzer keeps inputs that reach new code in the cache and begins with them the next time.
+# Runs each target (default: all in tests/fuzz/src/targets) for SECONDS (default: 600), one per CPU. libFuzzer keeps its
+# corpus in the cache and resumes from it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/needs.sh
@@ -22,8 +22,7 @@ fi
 folder="$RAROG_CACHE/fuzz"
 host=$(rustc -vV | sed -n 's/^host: //p')
 
-# What cargo-fuzz sets as well; a stable compiler has all of it. With --target, scripts and macros that run while it builds are left
-# as they are.
+# The flags that cargo-fuzz sets; all work on stable. With --target, build scripts and proc macros are not instrumented.
 export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares"
@@ -34,7 +33,7 @@ program="$CARGO_TARGET_DIR/$host/fuzz/examples/rarog-fuzz"
 look() { # TARGET
     local found="$folder/$1"
     mkdir -p "$found/inputs" "$found/failures"
-    # A new input may take a minute and 4 GiB; the target itself says how much memory it may really have.
+    # libFuzzer allows a minute and 4 GiB per input. Each target enforces its own, lower memory limit.
     RAROG_TARGET=$1 RAROG_SEED_FOLDER="$found/seeds" "$program" "$found/inputs" "$found/seeds" -dict="$found/seeds.words" \
         -artifact_prefix="$found/failures/" -max_total_time="$seconds" -max_len=65536 -timeout=60 -rss_limit_mb=4096 \
         > "$found/log" 2>&1 && return

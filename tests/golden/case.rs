@@ -1,4 +1,4 @@
-//! A case: a folder with a program, what goes in and what has to come out.
+//! A golden case: a directory with a program, its input and the expected output.
 
 use crate::compare::{self, ExpectedOutputs};
 use crate::process::{self, Finished};
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a case is about.
+/// Whether a case tests a run or compile errors.
 pub enum Kind {
     /// The program runs on this input.
     Run {
@@ -21,12 +21,11 @@ pub enum Kind {
 pub struct Case {
     /// Name of the folder.
     pub name: String,
-    /// What it is about.
     pub kind: Kind,
     folder: PathBuf,
 }
 
-/// All cases, by name.
+/// Returns all cases, sorted by name.
 pub fn all(folder: &Path) -> Vec<Case> {
     let entries = fs::read_dir(folder).expect("tests/cases is part of the repository");
     let mut cases: Vec<Case> = entries
@@ -44,13 +43,13 @@ pub fn all(folder: &Path) -> Vec<Case> {
     cases
 }
 
-/// Are expectations to be rewritten?
+/// Returns whether expectations should be rewritten.
 fn blessing() -> bool {
     std::env::var_os("BLESS").is_some_and(|value| !value.is_empty() && value != "0")
 }
 
 impl Case {
-    /// The case as its files say; blesses it if that is asked for.
+    /// Checks the case against its expectations, or rewrites them if `BLESS` is set.
     pub fn check(&self) -> Result<(), String> {
         match &self.kind {
             Kind::Run { .. } => self.run_and_compare(&[]).or_else(|message| self.bless_run(message)),
@@ -58,7 +57,7 @@ impl Case {
         }
     }
 
-    /// The program ends in "not supported yet", and in nothing else.
+    /// Checks that the program fails only with "not supported yet".
     pub fn must_wait(&self) -> Result<(), String> {
         let finished = self.rarog(&["check", "--format", "json", "program.vpl"])?;
         let errors = compare::errors(&finished.stdout)?;
@@ -70,13 +69,13 @@ impl Case {
                 };
                 let run = self.rarog(&["run", "program.vpl", "--input", input])?;
                 expect_code(&run, 1)?;
-                if run.stdout.is_empty() { Ok(()) } else { Err(format!("refused, and yet it put out {}", run.stdout)) }
+                if run.stdout.is_empty() { Ok(()) } else { Err(format!("rejected, but emitted {}", run.stdout)) }
             }
             _ => Err(format!("should end in E0900 only\n{}", shown(&finished))),
         }
     }
 
-    /// Runs it with more arguments and compares outputs and dead letters.
+    /// Runs the case with extra arguments and compares outputs and dead letters.
     pub fn run_and_compare(&self, more: &[String]) -> Result<(), String> {
         self.compare_by(|args| {
             let args: Vec<String> = args.iter().chain(more).cloned().collect();
@@ -84,18 +83,17 @@ impl Case {
         })
     }
 
-    /// Where its files are.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Lines of its input.
+    /// Returns the number of input lines.
     pub fn records(&self) -> Result<usize, String> {
         let Kind::Run { input } = &self.kind else { return Err("it has no input".into()) };
         Ok(self.read(input)?.lines().count())
     }
 
-    /// Lets it be run by something that is given the arguments, and compares outputs and dead letters.
+    /// Runs the case with a custom runner and compares outputs and dead letters.
     pub fn compare_by(&self, by: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(), String> {
         let (finished, dead) = self.run(by)?;
         expect_code(&finished, 0)?;
@@ -194,7 +192,7 @@ fn shown(finished: &Finished) -> String {
     format!("stdout:\n{}\n{}", finished.stdout, talk(finished))
 }
 
-/// A file of this process that goes when it is no longer needed.
+/// A temporary file, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {

@@ -1,4 +1,4 @@
-//! The comparison tells apart what it has to: a judge that agrees with everything would pass every case.
+//! Tests of the output comparison. One that accepted everything would pass every case.
 
 use crate::compare::{ExpectedOutputs, dead, errors};
 use crate::runner::Trial;
@@ -17,7 +17,6 @@ fn trial(name: &str, holds: fn() -> bool) -> Trial {
     Trial::new(format!("compare/{name}"), move || if holds() { Ok(()) } else { Err("does not hold".into()) })
 }
 
-/// Tests of the judge.
 pub fn trials() -> Vec<Trial> {
     vec![
         trial("numbers", || {
@@ -48,7 +47,7 @@ pub fn trials() -> Vec<Trial> {
                     &y.iter().map(|s| s.to_string()).collect::<Vec<_>>(),
                 )
             };
-            swap(&[&a, &b, &c, &t], &[&t, &b, &a, &c]) // one time in any order, types apart
+            swap(&[&a, &b, &c, &t], &[&t, &b, &a, &c]) // any order within a timestamp; types are independent
                 && !swap(&[&a, &c], &[&c, &a]) // times in order
                 && !swap(&[&a, &c, &b], &[&a, &b, &c]) // only neighbours are exchanged
                 && !swap(&[&a, &a, &b], &[&a, &b, &b]) // a multiset

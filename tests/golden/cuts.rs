@@ -1,4 +1,4 @@
-//! A case in pieces: each process ends hard behind a checkpoint, and the next one goes on from there.
+//! Runs a case across crashes: each process exits right after a checkpoint, and the next resumes from it.
 
 use crate::case::Case;
 use crate::process::{self, Finished};
@@ -7,27 +7,27 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The exit code of a process that ended behind its checkpoint.
+/// Exit code of a process that stopped after its checkpoint.
 const CUT: i32 = 86;
-/// Records between cuts are 1 to this many.
+/// Maximum number of records between restarts.
 const ROWS: u64 = 9;
-/// Processes that a case may take: one per record of the longest.
+/// Maximum number of processes per case: one per record of the longest case.
 const PROCESSES: usize = 400;
-/// Numbers of workers that take turns.
+/// Worker counts that successive processes cycle through.
 const WORKERS: [usize; 3] = [1, 2, 4];
 
-/// The answers of the case do not change by cuts at every k-th record; k comes out of the case's name, so that the cases
-/// together have all of them. Cases named `restart-…` are cut after every record.
+/// Checks that restarting every k records does not change the results. k is derived from the case's name, so the cases
+/// together cover all values. Cases named `restart-…` restart after every record.
 pub fn check(case: &Case) -> Result<(), String> {
     let seed = case.name.bytes().fold(7_u64, |seed, byte| seed.wrapping_mul(31).wrapping_add(byte.into()));
     let records = case.records()? as u64;
-    // Long cases are not cut into more pieces than there may be processes for.
+    // Long cases restart less often, to stay within the process limit.
     let rows = if case.name.starts_with("restart-") { 1 } else { (1 + seed % ROWS).max(records / 60) };
     case.compare_by(|args| in_pieces(case.folder(), args, rows, seed as usize))
         .map_err(|message| format!("cut every {rows} records: {message}"))
 }
 
-/// What all processes together wrote.
+/// Runs processes until one finishes, and returns their combined output.
 fn in_pieces(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<Finished, String> {
     let scratch = Scratch::new()?;
     let output = scratch.0.join("output");
@@ -51,7 +51,7 @@ fn in_pieces(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<F
     Err(format!("is not at its end after {PROCESSES} processes\n{stderr}"))
 }
 
-/// A folder that goes with the test.
+/// A temporary directory, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -66,7 +66,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What cannot be removed is left to the system.
+        // Cleanup is best effort.
         drop(fs::remove_dir_all(&self.0));
     }
 }

@@ -1,17 +1,17 @@
 //! The golden cases: every folder of `tests/cases/` is run with the real binary, one test per case.
 //!
 //! ```text
-//! golden/NAME    the case as its README says: outputs, dead letters, errors, exit code
-//! sizes/NAME     the same answers with batches of 1, 7 and 4096 rows on 1, 2 and 4 threads, and 2 and 3 processes
-//! cuts/NAME      the same answers when the run is ended hard behind every k-th record and gone on with by a new process
-//! waiting/NAME   a case of tests/waiting.txt ends in E0900; one that starts to run fails here
-//! compare/…      the comparison itself tells apart what it has to
+//! golden/NAME    checks outputs, dead letters, errors, exit code
+//! sizes/NAME     the same results with batches of 1, 7 and 4096 rows on 1, 2 and 4 threads, and 2 and 3 processes
+//! cuts/NAME      the same results when the run crashes after every k-th record and a new process resumes it
+//! waiting/NAME   a case of tests/waiting.txt must be rejected with E0900
+//! compare/…      tests the comparison itself
 //! ```
-//! It is not a test of any part: it knows the command line and the formats, nothing else. `BLESS=1` writes expectations
-//! that differ or are missing instead of failing.
+//! These are black-box tests that depend only on the command line and the formats. `BLESS=1` rewrites differing or
+//! missing expectations instead of failing.
 
 mod case;
-// What "the same" means is what `rarog test` goes by, so that cases of a project and these agree.
+// Shared with `rarog test`, so users' cases and these are compared in the same way.
 #[path = "../../src/cases/compare.rs"]
 mod compare;
 mod compare_tests;
@@ -29,9 +29,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Rows per batch that must not change an answer.
+/// Batch sizes that must all produce the same results.
 const BATCH_ROWS: [u32; 3] = [1, 7, 4096];
-/// Numbers of processes, and of threads in each, that must not change an answer.
+/// (processes, threads per process) pairs that must all produce the same results.
 const PEERS: [(u32, u32); 5] = [(1, 1), (1, 2), (1, 4), (2, 2), (3, 1)];
 
 fn main() -> ExitCode {

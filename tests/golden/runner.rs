@@ -1,7 +1,7 @@
 //! Runs trials as `cargo test` runs tests: filters, `--list`, `--exact`, `--skip`, threads, one line per trial, a summary.
 //!
-//! It exists because the trials are folders: each must have a name, fail by that name and be chosen by it, and a
-//! dependency for that would bring a second command-line parser into the build. Not a general test framework.
+//! Trials are directories discovered at run time, and each must be reported and selectable by name. A crate for this
+//! would add a second command-line parser to the build. This is not a general test framework.
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -18,13 +18,13 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// A trial that fails with a message.
+    /// Creates a trial. `run` returns a message on failure.
     pub fn new(name: impl Into<String>, run: impl Fn() -> Outcome + Send + Sync + 'static) -> Trial {
         Trial { name: name.into(), run: Box::new(run) }
     }
 }
 
-/// What the command line asks for.
+/// Command-line options.
 #[derive(Default)]
 struct Choice {
     filters: Vec<String>,
@@ -59,7 +59,7 @@ impl Choice {
 
     fn takes(&self, name: &str) -> bool {
         let matches = |text: &String| if self.exact { name == text } else { name.contains(text.as_str()) };
-        // No trial is marked as ignored, so "the ignored ones" are none.
+        // No trial is ignored, so `--ignored` selects nothing.
         !self.ignored && (self.filters.is_empty() || self.filters.iter().any(matches)) && !self.skip.iter().any(matches)
     }
 }

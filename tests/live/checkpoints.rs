@@ -1,4 +1,4 @@
-//! Live runs with checkpoints: what windows hold survives kills, and what is repeated carries the same id.
+//! Live runs with checkpoints: window state survives kills, and duplicate outputs carry the same id.
 
 use rarog_mqtt_tests::sums::{self, expected, reading, windows};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
-/// The program on a connector of its own, as a file.
+/// Writes the program with its connector declaration to a file.
 fn sums(broker: &Broker) -> std::path::PathBuf {
     let connector = format!("connector broker = mqtt(host: \"127.0.0.1\", port: {})\n", broker.port());
     program::write(broker.directory(), "sums", &(connector + &sums::program("broker", "in", "sums")))
@@ -25,7 +25,7 @@ fn start(broker: &Broker, name: &str, path: &Path) -> Process {
     process
 }
 
-/// Waits until something is stored: a slow machine may be killed before that.
+/// Waits for the first checkpoint. On a slow host the kill could otherwise precede it.
 fn wait_for_a_checkpoint(broker: &Broker) {
     let folder = broker.directory().join("state").join("sums");
     let is_one = |path: &Path| path.extension().is_some_and(|extension| extension == "checkpoint");
@@ -47,7 +47,7 @@ fn windows_are_right_whenever_the_run_is_killed() {
     let uri = broker.uri();
     let load = std::thread::spawn(move || {
         let mut publisher = Publisher::connect(&uri, "load");
-        // One more that closes the last window of the others.
+        // One extra reading closes the last window.
         publisher.publish_paced("in", 1, 8000.0, (0..=COUNT).map(reading));
         publisher.finish()
     });
@@ -76,7 +76,7 @@ fn a_run_that_is_stopped_keeps_its_open_windows() {
     for (part, range) in [0..400, 400..1500, 1500..1501].into_iter().enumerate() {
         let mut process = start(&broker, &format!("run-{part}"), &path);
         publisher.publish_paced("in", 1, f64::INFINITY, range.map(|seq| reading(if seq == 1500 { 2000 } else { seq })));
-        // A checkpoint shows that something was taken in. What was not is with the broker, and comes again.
+        // A checkpoint shows that some input was consumed. The broker redelivers the rest.
         wait_for_a_checkpoint(&broker);
         // In the last part all windows are closed.
         if part == 2 {
@@ -114,7 +114,7 @@ fn what_waits_while_the_server_of_an_output_is_away_is_not_late() {
     process.kill();
     other.stop();
     publish(1500..1900);
-    // So long that windows would have closed if time had passed for them, twice.
+    // Both runs outlast this idle timeout, so windows would close if time advanced during the outage.
     program::write(one.directory(), "sums", &program.replace("10h", "500ms"));
     for run in ["away", "away again"] {
         let mut process = Process::rarog(one.directory(), run, &options);
@@ -129,7 +129,7 @@ fn what_waits_while_the_server_of_an_output_is_away_is_not_late() {
     let mut process = Process::rarog(one.directory(), "after", &options);
     process.wait_for_stderr(CONNECTED, PATIENCE);
     publish(1900..2001);
-    // The first window may have been put out before: the last one tells.
+    // The first window may have been emitted earlier, so check the last one.
     let last = |windows: sums::Windows| -> BTreeMap<String, (u64, u64)> {
         let end = windows.keys().map(|(end, _)| *end).max();
         windows.into_iter().filter(|((of, _), _)| Some(*of) == end).map(|((_, key), sums)| (key, sums)).collect()

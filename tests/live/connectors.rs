@@ -1,4 +1,4 @@
-//! The MQTT source and sink against a real broker, fed and judged by the C client.
+//! The MQTT source and sink against a real broker, with the C client as publisher and observer.
 
 use bytes::Bytes;
 use rarog_connectors::client_identity::SuccessorCheck;
@@ -32,7 +32,7 @@ fn source(broker: &Broker, client_id: &str) -> MqttSource {
     source_with(source_config(broker, client_id))
 }
 
-/// The same for brokers that do not speak version 5.
+/// Starts a source that uses MQTT 3.1.1.
 fn old_source(broker: &Broker, client_id: &str) -> MqttSource {
     let mqtt = MqttConfig { protocol: Protocol::V311, ..config(broker, client_id) };
     source_with(SourceConfig::new(mqtt, vec!["in/#".into()]))
@@ -49,7 +49,7 @@ fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
     messages
 }
 
-/// Nothing more comes.
+/// Asserts that no more messages arrive.
 fn assert_quiet(source: &MqttSource) {
     let more = source.receive(10, Duration::from_millis(200)).expect("the source runs");
     assert!(more.is_empty(), "unexpected: {more:?}");
@@ -59,11 +59,11 @@ fn acknowledge(source: &MqttSource, messages: &[Message]) {
     source.acknowledge(messages.iter().map(|message| message.receipt));
 }
 
-/// Waits for a condition that a counter or a state shows.
+/// Polls until `done` holds.
 fn wait(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !done() {
-        assert!(Instant::now() < deadline, "it did not happen: {what}");
+        assert!(Instant::now() < deadline, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
@@ -171,7 +171,7 @@ fn what_was_not_acknowledged_comes_again_to_a_successor() {
     let first = source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..1000);
     let messages = receive(&first, 1000);
-    // Every odd one and the first: only number 0 and 1 may be acknowledged, the order of receipt holds the others back.
+    // Complete the odd messages and the first. Acks are sent in order of receipt, so only 0 and 1 are acknowledged.
     let some: Vec<Message> = messages.iter().filter(|m| number(&m.payload) % 2 == 1).cloned().collect();
     acknowledge(&first, &some);
     acknowledge(&first, &messages[..1]);
@@ -200,7 +200,7 @@ fn a_broker_that_restarts_costs_a_source_nothing() {
     wait("the acknowledgements are sent", || source.counters().acknowledged == 200);
     broker.stop();
     wait("the source notices", || matches!(source.state(), LinkState::Disconnected { .. }));
-    acknowledge(&source, &messages[200..300]); // done between two connections
+    acknowledge(&source, &messages[200..300]); // while disconnected
     broker.launch();
     wait("the source is back", || matches!(source.state(), LinkState::Connected { session_present: true }));
     publish_numbers(&broker, "in/a", 500..600);
@@ -238,7 +238,7 @@ fn outputs_survive_a_broker_that_restarts() {
     };
     assert!(observer.wait_until(PATIENCE, all), "{} arrived", observer.count());
     for seen in observer.seen() {
-        assert_eq!(seen.id, Some(format!("id-{}", number(&seen.payload))), "also those that came twice");
+        assert_eq!(seen.id, Some(format!("id-{}", number(&seen.payload))), "duplicates keep their id");
     }
     assert_eq!(sink.counters().unconfirmed, 0);
 }
@@ -322,7 +322,7 @@ fn newer_stays(protocol: Protocol) {
     let broker = Broker::start();
     let mqtt = MqttConfig { protocol, ..config(&broker, "src") };
     let start = |mqtt| source_with(SourceConfig::new(mqtt, vec!["in/#".into()]));
-    // Not every broker tells it, so that it has to be seen on the machine.
+    // Not every broker reports a takeover, so the successor is detected on the host.
     let successor: SuccessorCheck = Arc::new(|_| Some(std::process::id()));
     let old = start(MqttConfig { successor: Some(successor), ..mqtt.clone() });
     let new = start(mqtt);
@@ -477,7 +477,7 @@ fn an_end_that_stops_takes_no_more_and_loses_nothing() {
     publish_numbers(&broker, "in/a", 0..100);
     let messages = receive(&first, 100);
     first.stop_intake();
-    publish_numbers(&broker, "in/a", 100..3000); // comes in unread while it is closing
+    publish_numbers(&broker, "in/a", 100..3000); // arrives during shutdown and is not read
     acknowledge(&first, &messages);
     assert_eq!(first.close(PATIENCE), LinkState::Closed);
     let second = source(&broker, "src");

@@ -1,10 +1,11 @@
-//! `rarog run` live on messages as devices send them: named by their topics, bare values, several readings at once, packed.
+//! Live `rarog run` on typical device messages: identified by topic, bare values, batched readings and compressed
+//! payloads.
 
 use rarog_mqtt_tests::{Broker, Process, Publisher, program};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 const HOME: &str = r#"
@@ -54,7 +55,7 @@ fn run(broker: &Broker) -> Process {
     process
 }
 
-/// What a stream has put out, once it is so much.
+/// Waits for `count` outputs of a stream and returns their data, sorted.
 fn wait_for(process: &Process, event: &str, count: usize) -> Vec<Value> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -85,7 +86,7 @@ fn devices_are_told_apart_by_their_topics() {
     publisher.publish_retained("zigbee2mqtt/attic", r#"{"temperature":41.5}"#);
     publisher.finish();
     let mut process = run(&broker);
-    // {"temperature":49}, packed by gzip.
+    // {"temperature":49}, gzip-compressed.
     let packed = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV*I\xcd-H-J,)-JU\xb22\xb1\xac\x05\0\"ih7\x12\0\0\0";
     for (topic, payload) in [
         ("zigbee2mqtt/living room", &br#"{"battery":97,"temperature":31.5}"#[..]),
@@ -107,7 +108,7 @@ fn devices_are_told_apart_by_their_topics() {
         json!({"device":"living room","temperature":31.5,"at":"zigbee2mqtt/living room"}),
         json!({"device":"oven","temperature":49.0,"at":"zigbee2mqtt/oven"}),
     ];
-    assert_eq!(wait_for(&process, "Hot", 3), hot, "what the broker had kept is left out");
+    assert_eq!(wait_for(&process, "Hot", 3), hot, "retained messages are skipped");
     assert_eq!(wait_for(&process, "Kitchen", 1), [json!({"power":17})]);
     assert_eq!(wait_for(&process, "Bath", 1), [json!({"power":19})]);
     let states =
@@ -120,7 +121,7 @@ fn devices_are_told_apart_by_their_topics() {
     assert!(said.contains(r#"a message at sensors/a/reading has the type "reading""#), "{said}");
     assert!(said.contains(r#".from(broker, topic: "sensors/{device}/reading")"#), "{said}");
     stop(process);
-    // All of it is acknowledged: nothing comes again.
+    // Everything was acknowledged, so nothing is redelivered.
     let process = run(&broker);
     publisher.publish("tele/bath/SENSOR", 1, r#"{"ENERGY":{"Power":20}}"#);
     publisher.finish();

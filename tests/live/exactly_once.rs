@@ -1,6 +1,7 @@
-//! `delivery: "exactly_once"`: a subscriber that compares no ids gets each output once and in order, whatever is killed.
+//! `delivery: "exactly_once"`: a subscriber that does not deduplicate receives each output once and in order, across
+//! any kills.
 //!
-//! `RAROG_KILLS` is how many times the run is killed; 6 unless it is set.
+//! `RAROG_KILLS` sets the number of kills (default: 6).
 
 use rarog_connectors::client_id::{ConnectionEnd, for_run};
 use rarog_connectors::mqtt::{Address, MqttConfig, forget};
@@ -16,17 +17,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(120);
 const CONNECTED: &str = "(in): connected";
-/// Longer than a test: only outputs that wait ask for checkpoints.
+/// An interval longer than any test, so only pending outputs trigger checkpoints.
 const NEVER: &str = "1h";
 
 fn broker() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
 
-/// The even readings of topic `in`, to these topics.
+/// A program that sends the even readings of topic `in` to each of `outputs`.
 fn even(port: u16, outputs: &[(&str, &str)]) -> String {
     let stream = |(number, (topic, more)): (usize, &(&str, &str))| {
         format!("stream Out{number} = Evens\n    .emit(v: v)\n    .to(broker, topic: \"{topic}\"{more})\n")
@@ -45,7 +46,7 @@ fn start(broker: &Broker, name: &str, path: &Path, interval: &str) -> Process {
     start_with(broker, name, path, &["--checkpoint-interval", interval])
 }
 
-/// The same with these options.
+/// Like `start`, with custom options.
 fn start_with(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
     let state = broker.directory().join("state");
     let [path, state] = [path, &state].map(|path| path.to_str().expect("temporary paths are text"));
@@ -64,7 +65,7 @@ fn numbers(seen: &[Seen], topic: &str) -> Vec<u64> {
     of_topic.map(|output| output.json()["v"].as_u64().expect("a number")).collect()
 }
 
-/// What differs from the wanted numbers, if anything does: which are missing, which came twice, and where the order is another one.
+/// Describes missing, duplicate and out-of-order numbers, or returns `None` if there are none.
 fn difference(seen: &[u64], wanted: &[u64]) -> Option<String> {
     let mut times: BTreeMap<u64, i32> = wanted.iter().map(|number| (*number, 0)).collect();
     for number in seen {
@@ -85,7 +86,7 @@ fn difference(seen: &[u64], wanted: &[u64]) -> Option<String> {
     })
 }
 
-/// The session in which the broker keeps what it has of the outputs of a program.
+/// Deletes the session in which the broker queues echoes of the run's outputs.
 fn forget_echoes(broker: &Broker, run: &str) {
     let client_id = for_run("", run, "broker", ConnectionEnd::Echo);
     let config = MqttConfig::new(Address::new("127.0.0.1", broker.port()), client_id);
@@ -99,7 +100,7 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
     let sums = sums::program("broker", "in", "out/sums").replace("\"out/sums\"", &format!("\"out/sums\"{ONCE}"));
     let (_, sums) = sums.split_once("stream").expect("it has a stream");
-    // The same also without, which shows that the kills hit something.
+    // An at-least-once copy of the output proves that the kills cause duplicates.
     let text = even(broker.port(), &[("out/once", ONCE), ("out/more", "")]) + "stream" + sums;
     let path = program::write(broker.directory(), "evens", &text);
     let mut process = started(&broker, "run-0", &path, "1s");
@@ -112,13 +113,13 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
             let mut count = 0;
             let readings = (0..).take_while(|_| !stop.load(Ordering::Acquire)).inspect(|_| count += 1);
             publisher.publish_paced("in", 1, 2000.0, readings.map(reading));
-            // One more closes the windows of the others.
+            // One extra reading closes the remaining windows.
             publisher.publish("in", 1, reading(count + 10_000));
             assert_eq!(publisher.finish(), 0, "no reading is published twice");
             count
         });
         for kill in 1..=kills {
-            // At another moment each time, also before the run is connected.
+            // Vary the timing, including kills before the run has connected.
             thread::sleep(Duration::from_millis(50 + kill * 7919 % 700));
             process.kill();
             process = start(&broker, &format!("run-{kill}"), &path, "1s");
@@ -148,7 +149,7 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
     let sums: Vec<Seen> = seen.into_iter().filter(|output| &*output.topic == "out/sums").collect();
     let (got, repeats) = windows(&sums);
     assert_eq!((got, repeats), (of_windows, 0), "{said}");
-    assert!(more > wanted.len(), "no kill has hit anything");
+    assert!(more > wanted.len(), "no kill caused a duplicate");
     assert!(!said.contains("does not echo"), "{said}");
 }
 
@@ -164,7 +165,7 @@ fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
     }
     publisher.finish();
     observer.wait_for(50, PATIENCE);
-    // The newest checkpoint has outputs that have arrived since.
+    // The latest checkpoint's outbox holds outputs that have since been delivered.
     process.kill();
     let mut process = started(&broker, "second", &path, NEVER);
     publisher.publish("in", 1, reading(100));
@@ -182,10 +183,10 @@ fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
     let seen = observer.seen();
     let said = process.stderr();
     let got = numbers(&seen, "out");
-    assert!(got.len() > wanted.len() + 1, "nothing came again: {got:?}\n{said}");
+    assert!(got.len() > wanted.len() + 1, "nothing was resent: {got:?}\n{said}");
     assert_eq!(got.iter().copied().collect::<BTreeSet<_>>(), (0..=102).filter(|v| v % 2 == 0).collect(), "{said}");
     let ids: BTreeSet<&String> = seen.iter().flat_map(|output| &output.id).collect();
-    assert_eq!(ids.len(), wanted.len() + 1, "what comes again has the id that it had");
+    assert_eq!(ids.len(), wanted.len() + 1, "duplicates keep their id");
     assert!(said.contains("outputs may arrive twice, with the same rarog-id"), "{said}");
     let again = got.len() - wanted.len() - 1;
     let metrics = Rest::at(port).get("/metrics").expect("it answers").body;
@@ -205,7 +206,7 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
     }
     publisher.finish();
     observer.wait_for(50, PATIENCE);
-    // The newest checkpoint has the last of them.
+    // The latest checkpoint's outbox holds the last outputs.
     process.kill();
     let letters = broker.directory().join("letters.jsonl");
     let run = |name: &str, path: PathBuf| {
@@ -213,7 +214,7 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
         start_with(&broker, name, &path, &["--checkpoint-interval", NEVER, "--dead-letters", letters])
     };
     let mut process = run("second", path(&even(broker.port(), &[("out", "")])));
-    // It does not ask what has arrived.
+    // An at-least-once sink resends the outbox without checking what was delivered.
     let came_again = observer.wait_until(PATIENCE, |seen| seen.len() > 50);
     assert!(came_again, "{}", process.stderr());
     process.kill();
@@ -231,14 +232,15 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
 #[test]
 fn each_output_arrives_once_when_the_broker_restarts() {
     let mut broker = broker();
-    // The broker keeps everything for it meanwhile. What it was sent before a restart it could get again.
+    // The observer stays offline while the broker queues its messages. Online, it could get redeliveries after a
+    // restart.
     drop(Observer::subscribe(&broker.uri(), "judge", "out", 1));
     let progress = Observer::subscribe(&broker.uri(), "progress", "out", 1);
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
     let mut process = started(&broker, "run", &path, "1s");
     let wanted: Vec<u64> = (0..20_000).filter(|v| v % 2 == 0).collect();
     for part in 0..2 {
-        // One that had lost its connection would publish some readings behind later ones.
+        // Use a new publisher each time. One that had reconnected could reorder readings.
         let mut publisher = Publisher::connect(&broker.uri(), &format!("load-{part}"));
         for v in part * 10_000..(part + 1) * 10_000 {
             publisher.publish("in", 1, reading(v));
@@ -247,10 +249,10 @@ fn each_output_arrives_once_when_the_broker_restarts() {
         broker.stop();
         broker.launch();
     }
-    // What has not come in when it is stopped is left to the next run.
+    // Wait for the last reading, because a stop leaves unread input to the next run.
     let is_last = |seen: &[Seen]| numbers(&seen[seen.len().saturating_sub(500)..], "out").contains(&19_998);
     assert!(progress.wait_until(PATIENCE, is_last), "{}", process.stderr());
-    // It ends when everything is delivered.
+    // The run exits once everything is delivered.
     process.signal("TERM");
     let status = process.wait(PATIENCE);
     let said = process.stderr();
@@ -275,7 +277,7 @@ fn a_file_that_is_read_to_its_end_is_delivered_by_the_next_run() {
     let mut process = start(&broker, "first", &path, "100ms");
     process.wait_for_stderr("(out): connected", PATIENCE);
     signal(broker.pid(), "STOP");
-    // Everything is read and waits for the broker.
+    // Wait until the whole file is read and its outputs are waiting for the broker.
     let state = broker.directory().join("state").join("evens");
     let began = Instant::now();
     let is_at_end = |bytes: Vec<u8>| bytes.windows(12).any(|part| part == b"\"ended\":true");

@@ -1,4 +1,4 @@
-//! `rarog run` when something around it is broken: a sink's broker that is away, one that refuses, a run that was asleep.
+//! `rarog run` under faults: a sink's broker that is down or rejects outputs, and a suspended process.
 
 use rarog_mqtt_tests::broker::signal;
 use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
@@ -6,7 +6,7 @@ use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
@@ -43,7 +43,7 @@ fn resident(process: &Process) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0) / 1024
 }
 
-/// The seed's program from one broker to another.
+/// The standard filter program, reading from one broker and writing to another.
 fn from_one_to_another(one: &Broker, other: &Broker) -> String {
     format!(
         "connector other = mqtt(host: \"127.0.0.1\", port: {})\n{}",
@@ -92,7 +92,7 @@ fn a_stop_does_not_wait_for_a_broker_that_is_away() {
     let said = stop(process);
     println!("stopped in {:.1?} while the sink's broker was away", began.elapsed());
     assert!(began.elapsed() < Duration::from_secs(20), "{said}");
-    // Whatever was not delivered was not acknowledged.
+    // Inputs with undelivered outputs were not acknowledged, so the next run receives them.
     other.launch();
     let process = start(one.directory(), "again", &path, &[]);
     wait_for_distinct(&observer, program::hot(1000), PATIENCE);
@@ -129,7 +129,7 @@ fn refused(setting: &str) {
     assert!(text.lines().all(|line| line.contains("undeliverable") && has_reason(line)), "{text}");
     stop(process);
     let said = stop(start(broker.directory(), "again", &path, &[]));
-    assert!(said.contains("in 0, "), "what caused them is acknowledged: {said}");
+    assert!(said.contains("in 0, "), "their inputs are acknowledged: {said}");
     drop(std::fs::remove_dir_all(rules));
 }
 

@@ -1,4 +1,5 @@
-//! `rarog run` between HTTP and MQTT: what is posted is answered when it is safe, what cannot be delivered is not forgotten.
+//! `rarog run` with HTTP and MQTT: a POST is acknowledged only once its outputs are safe, and undeliverable outputs
+//! become dead letters.
 
 use rarog_mqtt_tests::broker::{fresh_directory, tls_file};
 use rarog_mqtt_tests::ports::free_port;
@@ -9,7 +10,7 @@ use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
@@ -84,7 +85,7 @@ fn what_is_posted_is_answered_when_its_outputs_are() {
         assert_eq!(request.first, "PUT /api/hot HTTP/1.1");
         assert!(request.headers.contains("authorization:Bearer secret") && request.headers.contains("rarog-id:"));
     }
-    // A record that cannot be used is one effect more: its dead letter.
+    // An invalid record is accepted too; its effect is a dead letter.
     let answer = read(&mut post(port, "/in", "{\"event_type\":\"R\",\"n\":\"many\"}")).expect("it is answered");
     assert!(answer.first.contains("200"), "{answer:?}");
     let answer = read(&mut post(port, "/in", "{\"event_type\":")).expect("it is answered");
@@ -158,7 +159,7 @@ fn outputs_that_a_server_refuses_become_dead_letters() {
     assert!(text_of.lines().all(|line| line.contains("undeliverable") && line.contains(&url)), "{text_of}");
     stop(process);
     let rest = stop(start(broker.directory(), "rest", &text, &[], CONNECTED));
-    assert!(rest.contains("in 0, "), "what caused them is acknowledged: {rest}");
+    assert!(rest.contains("in 0, "), "their inputs are acknowledged: {rest}");
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn alerts_are_posted_again_until_they_are_taken_and_hold_their_message() {
         );
         program(&mqtt_in(&broker), port, &last)
     };
-    // The webhook is away for longer than the run is there.
+    // The webhook stays down until after the run is killed.
     let mut process = start(broker.directory(), "killed", &alert(out), &[], CONNECTED);
     publish(&broker, [reading(1, 60), reading(2, 40), reading(3, 70)].into_iter());
     process.wait_for_stderr("/hook (out): trying again", PATIENCE);
@@ -223,7 +224,7 @@ fn requests_go_over_tls_to_servers_that_can_be_proven() {
     publish(&broker, std::iter::once(reading(1, 60)));
     process.wait_for_stderr("specify the CA with SSL_CERT_FILE", PATIENCE);
     process.kill();
-    assert!(web.requests().is_empty(), "nothing is said to somebody who cannot be proven");
+    assert!(web.requests().is_empty(), "nothing is sent to an unverified server");
     let process = run("trusting", &tls_file("ca.pem"));
     web.wait_until(PATIENCE, |requests| requests.len() == 2);
     let said = stop(process);

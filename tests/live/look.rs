@@ -1,10 +1,10 @@
-//! `rarog look` at a broker: what it writes of the messages is a program that runs on them, and nobody notices that it looked.
+//! `rarog look` on a broker: it generates a program that runs on the sampled messages, and leaves no session.
 
 use rarog_mqtt_tests::{Broker, Process, Publisher};
 use std::fs;
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 const MESSAGES: [(&str, &str); 6] = [
@@ -52,7 +52,7 @@ fn what_it_writes_of_messages_runs_on_them() {
     }
     let log = broker.log();
     let connected = log.lines().find(|line| line.contains("as rarog-look")).expect("it was there");
-    assert!(connected.contains("c1"), "its session begins and ends with it: {connected}");
+    assert!(connected.contains("c1"), "expected a clean session: {connected}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `rarog run` against a real broker: what comes in goes out, whatever is killed meanwhile.
+//! `rarog run` against a real broker: no message is lost across kills and restarts.
 
 use rarog_mqtt_tests::cluster::wait_until;
 use rarog_mqtt_tests::judge::{Distinct, judge, seq, wait_for_distinct};
@@ -7,11 +7,11 @@ use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
-/// Starts a program under its file's name, and waits until it is subscribed.
+/// Starts a program and waits until it has subscribed. The run is named after the file.
 fn start(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(broker.directory(), name, &[&["run", path], options].concat());
@@ -19,7 +19,7 @@ fn start(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process 
     process
 }
 
-/// A broker that lets many messages be under way.
+/// Starts a broker without an in-flight limit.
 fn unhurried() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
@@ -33,7 +33,7 @@ fn observe(broker: &Broker) -> Observer {
     Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1)
 }
 
-/// Publishes readings on a thread of its own.
+/// Publishes readings on a background thread.
 fn publish(broker: &Broker, count: u64, rate: f64) -> std::thread::JoinHandle<u64> {
     let uri = broker.uri();
     std::thread::spawn(move || {
@@ -43,7 +43,7 @@ fn publish(broker: &Broker, count: u64, rate: f64) -> std::thread::JoinHandle<u6
     })
 }
 
-/// Stops a run by SIGTERM: it ends well and says what it has done.
+/// Stops a run with SIGTERM, asserts that it exits with 0 and returns its stderr.
 fn stop(mut process: Process) -> String {
     process.signal("TERM");
     let status = process.wait(PATIENCE);
@@ -75,10 +75,10 @@ fn the_seeds_program_sends_what_it_always_sent() {
     assert!(said.contains("in 3, out 2, late 0, dead 0"), "{said}");
 }
 
-/// Kills a run at random moments and starts it again, so many times; the last one runs on.
+/// Kills and restarts a run `kills` times at random moments, and returns the last process.
 fn kill_again_and_again(broker: &Broker, path: &Path, kills: u64, pauses: std::ops::Range<u64>) -> Process {
     let mut process = start(broker, "run-0", path, &[]);
-    // The same moments in each run of the test, but for the machine's pace.
+    // A fixed seed makes the pauses reproducible.
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     for kill in 1..=kills {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -130,7 +130,7 @@ fn a_run_that_is_killed_over_a_backlog_loses_nothing() {
     assert_nothing_is_left(&broker, &path);
 }
 
-/// A further run gets nothing: everything was acknowledged.
+/// Asserts that everything was acknowledged: a new run receives nothing.
 fn assert_nothing_is_left(broker: &Broker, path: &Path) {
     let process = start(broker, "rest", path, &[]);
     let quiet = Observer::subscribe(&broker.uri(), "second-judge", "e2e/output", 1);
@@ -156,7 +156,7 @@ fn a_broker_that_restarts_costs_nothing() {
     wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
     observer.settle(Duration::from_millis(500));
     let seen = observer.seen();
-    // The load itself may come twice over a restart, under another packet id.
+    // The publisher may resend readings with new packet ids after a restart.
     let distinct: Vec<u64> = (0..COUNT).filter(|seq| program::is_hot(*seq)).collect();
     let mut numbers: Vec<u64> = seen.iter().map(seq).collect();
     numbers.sort_unstable();
@@ -237,7 +237,7 @@ fn a_doubtful_time_is_named_once_with_the_message_that_has_it() {
         "a record from plant, tele/bath/Meter: field timestamp of Meter has the invalid timestamp",
         PATIENCE,
     );
-    wait_until("all are put out", PATIENCE, || (process.stdout().lines().count() == 5).then_some(()));
+    wait_until("all outputs are printed", PATIENCE, || (process.stdout().lines().count() == 5).then_some(()));
     let years: Vec<String> = process.stdout().lines().map(|line| line[line.len() - 7..line.len() - 3].into()).collect();
     assert_eq!((&years[0][..], &years[1][..], &years[4][..]), ("2023", "1970", "1970"));
     let said = stop(process);
@@ -257,7 +257,7 @@ fn programs_that_share_a_connector_do_not_disturb_each_other() {
     let [a, b, c] = &paths;
     let observers = ["first", "second", "third"]
         .map(|name| Observer::subscribe(&broker.uri(), name, &format!("e2e/output/{name}"), 1));
-    // Two in one process, one beside them.
+    // Two programs share a process, and the third has its own.
     let arguments = ["run", a.to_str().expect("text"), b.to_str().expect("text")];
     let mut both = Process::rarog(broker.directory(), "both", &arguments);
     both.wait_for_stderr("first: 127.0.0.1", PATIENCE);
@@ -329,17 +329,18 @@ fn a_stop_finishes_what_is_under_way_and_keeps_the_rest_at_the_broker() {
     let mut runs = 0;
     let mut left = 0;
     loop {
-        // One look decides both whether a further run is needed and what it has to add: what comes in between is not waited for.
+        // Use one snapshot for both the exit check and the baseline, so the test never waits for outputs that arrived
+        // in between.
         let seen = observer.seen();
         if distinct.count(&seen) == program::hot(COUNT) {
             break;
         }
-        assert!(runs < 50, "the runs get nowhere");
+        assert!(runs < 50, "no progress");
         let process = start(&broker, &format!("run-{runs}"), &path, &[]);
         let more = observer.wait_until(PATIENCE, |now| now.len() > seen.len());
         assert!(more, "run {runs} adds nothing to {} outputs:\n{}", seen.len(), process.stderr());
         let said = stop(process);
-        // A machine may be too busy to finish in the time that a stop has. Then the run says what it has left.
+        // A busy host may not drain within the stop timeout. The summary then counts the unfinished work.
         left += ["outputs are not confirmed", "messages were processed but not acknowledged"]
             .map(|what| number_before(&said, what))
             .iter()
@@ -349,14 +350,14 @@ fn a_stop_finishes_what_is_under_way_and_keeps_the_rest_at_the_broker() {
     observer.settle(Duration::from_millis(300));
     let verdict = judge(&observer.seen(), COUNT);
     println!("{COUNT} readings in {runs} runs, each stopped in the middle, {left} left: {verdict:?}");
-    assert!(verdict.repeated <= left, "what was finished comes again: {verdict:?}, {left} left");
+    assert!(verdict.repeated <= left, "completed messages were repeated: {verdict:?}, {left} left");
 }
 
-/// The number that stands before `what` in a run's summary; 0 if it says nothing of it.
+/// Returns the count before `what` in a run's summary, or 0 if there is no such line.
 fn number_before(said: &str, what: &str) -> usize {
     let line = said.lines().find(|line| line.contains(what));
     line.and_then(|line| line.split_whitespace().next())
-        .map_or(0, |number| number.parse().expect("a count stands there"))
+        .map_or(0, |number| number.parse().expect("the line starts with a count"))
 }
 
 #[test]
@@ -373,7 +374,7 @@ fn a_run_that_forgets_begins_anew() {
     publisher.finish();
     observer.wait_for(1, PATIENCE);
     observer.settle(Duration::from_millis(300));
-    assert_eq!(observer.count(), 1, "what was kept for the name is gone");
+    assert_eq!(observer.count(), 1, "the queued message is discarded");
     stop(process);
 }
 
@@ -426,7 +427,7 @@ fn metrics_and_health_tell_of_a_plain_run() {
     let observer = observe(&broker);
     let path = seed(&broker);
     let mut process = start(&broker, "run", &path, &["--metrics", "0"]);
-    // It is said beside the connections, perhaps after them.
+    // The metrics URL may be logged after the connection messages.
     process.wait_for_stderr("/metrics\n", PATIENCE);
     let said = process.stderr();
     let port = said.split("metrics at http://127.0.0.1:").nth(1).and_then(|rest| rest.split('/').next());
@@ -440,7 +441,7 @@ fn metrics_and_health_tell_of_a_plain_run() {
         format!("varpulis_output_events_total{labels} {}", program::hot(100)),
         r#"varpulis_connector_health{connector="mqtt_1",type="mqtt",group="",pipeline="seed"} 1"#.into(),
     ] {
-        // An output is counted when it is on its way, which its reader may be ahead of.
+        // The subscriber may receive an output before the run has counted it.
         let metrics = || Some(rest.get("/metrics").expect("it answers").body);
         wait_until(&line, PATIENCE, || metrics().filter(|metrics| metrics.lines().any(|it| it == line)));
     }
@@ -453,7 +454,7 @@ fn metrics_and_health_tell_of_a_plain_run() {
     assert!(other.stderr().contains(&format!("cannot listen on 127.0.0.1:{port}")), "{}", other.stderr());
     broker.stop();
     let away = || Some(rest.get("/ready").expect("it answers")).filter(|answer| answer.status == 503);
-    let (answer, _) = wait_until("the broker is missed", PATIENCE, away);
+    let (answer, _) = wait_until("the outage is detected", PATIENCE, away);
     assert!(answer.body.contains("seed is degraded: mqtt_1"), "{answer}");
     assert_eq!(rest.get("/health").expect("it answers").status, 200, "that is no reason to start it again");
 }

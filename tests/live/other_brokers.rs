@@ -155,7 +155,7 @@ fn rabbitmq_5_gets_each_output_exactly_once_across_kills() {
         connector(broker.port(), "5")
     );
     for kill in 1..=3 {
-        // Only outputs ask for checkpoints.
+        // Only pending outputs trigger checkpoints.
         let _process = start(&broker, &format!("run-{kill}"), &text, "1h");
         observer.wait_for(observer.count() + 300, PATIENCE);
     }

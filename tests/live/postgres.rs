@@ -1,4 +1,4 @@
-//! Outputs to PostgreSQL, judged with `psql`.
+//! The PostgreSQL sink, verified with `psql`.
 
 use super::cluster::commands::rarog;
 use super::directory::{Directory, PATIENCE, stop, with_broker};
@@ -138,7 +138,7 @@ const SUMS: &str = r#"event R:
 stream Rows = R.from(broker, topic: "in").select(k, v).to(db, table: "readings")
 stream Sums = R.partition_by(k).window(1s).aggregate(k: k, n: count(), total: sum(v)).to(db, table: "sums")
 "#;
-/// Without keys, so that a repeated row shows.
+/// No primary keys, so duplicate rows are visible.
 const TABLES: &str =
     "CREATE TABLE readings (k int, v int); CREATE TABLE sums (timestamp timestamptz, k int, n int, total int)";
 
@@ -177,7 +177,7 @@ fn windows_arrive_once_across_kills_and_server_restarts() {
         if round % 8 == 3 {
             server.start_again();
         }
-        // Every other kill follows a commit, of which the newest checkpoint may not know.
+        // Every other kill follows a commit that the latest checkpoint may not include.
         if round % 2 == 1 {
             wait_for_rows(&server, &format!("SELECT max(v) >= {} FROM readings", round * 500), "t");
         }
@@ -221,7 +221,7 @@ fn workers_write_their_own_rows_once_and_in_order() {
     server.sql(&format!("{TABLES}; CREATE TABLE pairs (id serial, part int, v int)"));
     cluster.wait_for_workers(0, 3, PATIENCE);
     let file = cluster.directory().join("sums.vpl");
-    // Its keys are enough for every worker to have some.
+    // Enough keys for every worker to own some.
     let pairs = "stream Pairs = R.select(part: v % 50, v).partition_by(part).window(2)
     .aggregate(part: part, v: last(v)).to(db, table: \"pairs\")\n";
     let streams = SUMS.replace("R.partition_by", "R.watermark(idle: 1h).partition_by") + pairs;

@@ -1,4 +1,4 @@
-//! `rarog run` live on several kinds of sources: who falls silent, timers, files, generators, subscriptions that overlap.
+//! Live `rarog run` on several kinds of sources: idle sources, timers, files, generators and overlapping subscriptions.
 
 use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::relay::Relay;
@@ -7,10 +7,10 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 
-/// A directory that goes at the end.
+/// A temporary directory, removed on drop.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -103,7 +103,7 @@ stream Hours = Reading
     );
     let process = run(&broker, &text, &[]);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    // All in the second that has just begun.
+    // All readings fall into the current second.
     let second = now_ms() / 1000 * 1000;
     for value in 1..=3 {
         publisher.publish("in", 1, format!(r#"{{"event_type":"Reading","value":{value},"ts":{}}}"#, second + value));
@@ -111,7 +111,7 @@ stream Hours = Reading
     publisher.finish();
     let results = wait_for_lines(&process, 1);
     assert_eq!((&results[0]["data"]["total"], &results[0]["data"]["n"]), (&Value::from(6), &Value::from(3)));
-    // What is open at a stop is neither decided nor forgotten to be said.
+    // A stop does not fire open windows, but reports them.
     let said = stop(process);
     assert!(said.contains("in 3, out 1, late 0, dead 0") && said.contains("1 open window discarded"), "{said}");
 }
@@ -139,7 +139,7 @@ fn what_waits_at_a_broker_that_cannot_be_reached_is_not_late() {
         publisher.publish("in", 1, sums::reading(seq));
     }
     publisher.finish();
-    // The clock of a source that is silent for so long has passed all that waits.
+    // An idle source's clock would pass the whole backlog in this time.
     std::thread::sleep(Duration::from_millis(4500));
     relay.mend();
     let expected = sums::expected(COUNT);
@@ -164,7 +164,7 @@ fn timers_follow_the_wall_clock() {
     assert!(taken >= Duration::from_millis(450), "ten ticks in {taken:?}");
     println!("ten ticks of 50 ms, with the start of the process, in {taken:?}");
     let said = stop(process);
-    assert!(!said.contains("a crash loses"), "no record has left anything in a timer: {said}");
+    assert!(!said.contains("a crash loses"), "timers hold no record state: {said}");
 }
 
 #[test]
@@ -202,7 +202,7 @@ stream Sums = Reading
     observer.wait_for(20, PATIENCE);
     let seen = observer.seen();
     let total: u64 = seen[..10].iter().map(|seen| seen.json()["n"].as_u64().expect("a count")).sum();
-    assert_eq!(total, 1000, "the end of the file decides the last window");
+    assert_eq!(total, 1000, "the end of the file closes the last window");
     let ids = |range: std::ops::Range<usize>| seen[range].iter().map(|seen| seen.id.clone()).collect::<Vec<_>>();
     assert_eq!(ids(0..10), ids(10..20), "the same windows have the same ids");
     let distinct: std::collections::BTreeSet<_> = ids(0..10).into_iter().collect();
@@ -273,8 +273,8 @@ stream Last = Order
         publisher.publish(topic, 1, format!(r#"{{"event_type":"{event}","n":{n},"ts":{}}}"#, base + n * 100));
     }
     publisher.finish();
-    // Thirty seconds of event time, none of wall time: only clocks close windows, those of both sources.
-    // The last order comes out beside what its time closes: from then on nothing is under way.
+    // Thirty seconds of event time pass in almost no wall time, so only the clocks of both sources close windows. The
+    // last order is output together with the windows it closes, so nothing is in flight afterwards.
     wait_for_text(&process, "\"Last\"");
     let results = wait_for_lines(&process, 57);
     let of = |event: &str| -> i64 {

@@ -10,7 +10,7 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
@@ -29,7 +29,7 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
     run.wait_for_stderr("(in): connected", PATIENCE);
     assert!(run.stderr().contains("resuming from checkpoint"), "{}", run.stderr());
 
-    // The checkpoint stands behind reading 1499; the last reading closes the window of the others.
+    // The checkpoint was taken after reading 1499. The last reading closes the open window.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     for seq in 1500..=2000 {
         publisher.publish("in", 1, reading(seq));

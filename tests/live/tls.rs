@@ -1,4 +1,4 @@
-//! MQTT over TLS, in both versions of the protocol: what is promised holds, and what cannot be trusted is named.
+//! MQTT 5 and 3.1.1 over TLS: the delivery guarantees hold, and trust failures are explained.
 
 use rarog_connectors::access::{AccessPolicy, Resource};
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttError, MqttSource, Protocol, SourceConfig};
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
@@ -25,7 +25,7 @@ fn secure(certificate: &'static str, demanding: bool) -> Secure {
     Secure { certificate, demanding }
 }
 
-/// The seed's program over a port that asks for certificates.
+/// The standard filter program, on a port that requires client certificates.
 fn seed(broker: &Broker, protocol: &str) -> String {
     let port = broker.secure_ports()[0];
     let file = |name: &str| tls_file(name).display().to_string();
@@ -38,7 +38,7 @@ fn seed(broker: &Broker, protocol: &str) -> String {
     program::seed("m", port, "in", "out").replace(&format!("port: {port})"), &more)
 }
 
-/// Outputs without an id, with one that says what they are: 3.1.1 has no place for it.
+/// Gives each output an id derived from its sequence number, because MQTT 3.1.1 cannot carry one.
 fn identified(seen: Vec<Seen>) -> Vec<Seen> {
     assert!(seen.iter().all(|output| output.id.is_none()));
     seen.into_iter().map(|output| Seen { id: Some(format!("{:032}", seq(&output))), ..output }).collect()
@@ -133,7 +133,7 @@ fn what_cannot_be_trusted_is_named_with_the_way_out() {
                 Ok(LinkState::Disconnected { reason }) if !is_allowed => {
                     assert!(reason.contains("--allow-hosts"), "{reason}");
                 }
-                end => panic!("everybody can be proven where {hosts} is allowed: {end:?}"),
+                end => panic!("unexpected state with {hosts} allowed: {end:?}"),
             }
         }
     }

@@ -24,7 +24,7 @@ stream Fraud = Twice .lookup(Limits as l, on: user == l.user) .where(second > l.
     )
 }
 
-/// Returns the `eur` of the events that are named, once the pipeline answers.
+/// Polls `path` until it succeeds and returns the `eur` of each reported event.
 fn amounts(rest: &Rest, path: &str) -> Vec<Value> {
     let ask = || rest.get(path).expect("it answers");
     let answer =

@@ -1,4 +1,4 @@
-"""Trains small models on seeded data, exports them with default options, and stores what ONNX Runtime computes.
+"""Trains small models on seeded data, exports them with default options, and stores ONNX Runtime's outputs.
 
     pip install scikit-learn skl2onnx onnxmltools onnxruntime xgboost-cpu lightgbm
     python export.py FOLDER           the models of the tests, and expected.json

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the MQTT tests against newer versions of mosquitto: tests/mqtt/brokers.sh [SUITE…]
 #
-# Each is the version of a suite of Debian (trixie and forky, if none is named), built from its sources, which apt fetches from the
-# mirror that this machine uses. Lists, sources and programs stay in the cache: nothing of the machine's apt changes.
+# Builds the version in each Debian suite (default: trixie and forky) from sources that apt fetches from the host's
+# mirror. Lists, sources and binaries stay in the cache, so the host's apt state is unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/needs.sh
@@ -26,7 +26,7 @@ END
 export APT_CONFIG="$folder/apt/apt.conf"
 apt-get update -qq
 
-# What no test needs is left out, and with it most libraries.
+# Disable features that no test needs, which removes most library dependencies.
 options=(WITH_{DOCS,WEBSOCKETS,SQLITE,HTTP_API,EDITLINE,GMOCK,CJSON,SYSTEMD,SHARED_LIBRARIES}=no WITH_STATIC_LIBRARIES=yes)
 
 build() { # VERSION: the broker and the program that writes its password files, in FOLDER/VERSION
@@ -41,7 +41,7 @@ build() { # VERSION: the broker and the program that writes its password files, 
     done
     make -C "$sources/src" -j "$(nproc)" "${options[@]}" mosquitto
     mkdir -p "$folder/$1"
-    # The broker comes last: one that is there is whole.
+    # Copy the broker last, so its presence marks a complete build.
     cp "$sources/apps/mosquitto_passwd/mosquitto_passwd" "$sources/src/mosquitto" "$folder/$1"
     rm -rf "$sources"
 }

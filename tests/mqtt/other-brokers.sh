@@ -42,7 +42,7 @@ if [ ! -e "$folder/complete" ]; then
     touch "$folder/complete"
 fi
 
-# Several Erlang schedulers that are bound to cores spin while they wait for each other on a busy machine.
+# Several Erlang schedulers that are bound to cores spin while they wait for each other on a busy host.
 export RABBITMQ_SCHEDULER_BIND_TYPE=u RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS='+S 1:1 +SDio 1'
 case "$broker" in
     rabbitmq-conda) PATH="$folder/bin:$PATH" tests=rabbitmq_ ;;

@@ -45,7 +45,7 @@ def final(query, outputs):
         for row in outputs:
             sums[row["bidder"]] += row["bid_count"]
         return [dict(bidder=bidder, bid_count=n) for bidder, n in sums.items()]
-    # An output with `rows` stands for all of them.
+    # An output with a `rows` field expands to those rows.
     return [row for output in outputs for row in output.get("rows", [output])]
 
 

@@ -3,7 +3,7 @@
 
 Of every 50 events 1 is a person, 3 are auctions and 46 are bids. Half of the bids go to a hot auction, three
 quarters come from a hot bidder, and ids may be up to 10 ahead of the newest one, as in the benchmark.
-Unlike there, events are 10 ms apart and 3 hours pass after every 5000, so that a small input has many windows,
+Unlike in Nexmark, events are 10 ms apart and 3 hours pass after every 5000, so that a small input has many windows,
 several hours and two days. One price in ten is rounded to one digit, so that there are ties. No auction is open
 for longer than 34 s.
 """

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Holds the OpenAPI documents to their specification, and running servers to their documents: schemathesis sends them random requests,
-# right ones and wrong ones, and checks statuses and shapes of what comes back. The same requests every time. Builds the binary if it is
-# not there.
+# Validates the OpenAPI documents, and checks running servers against them: schemathesis sends deterministic random
+# requests, valid and invalid, and checks the status and schema of each response. Builds the binary if necessary.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/needs.sh
@@ -13,7 +12,7 @@ if ! cmp -s tests/openapi/requirements.txt "$tools/installed.txt"; then
     python3 -m venv "$tools"
     pip() { "$tools/bin/pip" --quiet --disable-pip-version-check "$@"; }
     if ! pip install --no-deps --requirement tests/openapi/requirements.txt; then
-        # An index that answers has what is asked for, or the list is wrong.
+        # If the package index is reachable, the requirements file is wrong.
         ! pip download --no-deps --dest "$tools" schemathesis || exit 1
         rm -rf "$tools"
         skipped "OpenAPI conformance" "schemathesis cannot be installed from here"
@@ -22,7 +21,7 @@ if ! cmp -s tests/openapi/requirements.txt "$tools/installed.txt"; then
     cp tests/openapi/requirements.txt "$tools/installed.txt"
 fi
 
-# With the features that tests have, so that nothing is built twice.
+# Build with the tests' features, so that nothing is built twice.
 cargo test --workspace --locked --no-run --quiet --test integration
 rarog="$CARGO_TARGET_DIR/debug/rarog"
 work="$(mktemp -d)"
@@ -33,7 +32,7 @@ stop() {
     rm -rf "$work"
 }
 trap stop EXIT
-# Nothing that this user has set counts here.
+# Ignore the user's configuration.
 export XDG_CONFIG_HOME="$work" RAROG_API_KEY=key
 
 failed=0
@@ -54,7 +53,7 @@ serve() { # NAME OPTION…: starts a server
 coordinator="http://127.0.0.1:$(free_port)"
 worker="http://127.0.0.1:$(free_port)"
 serve coordinator coordinator --port "${coordinator##*:}" --raft-data-dir "$work/coordinator"
-# Random connectors are tested, too, and must reach nothing.
+# Random connector definitions are tested too, and must not reach any host.
 serve member server --allow-hosts none --port 0 --state-dir "$work/member" --worker-id member --coordinator "$coordinator"
 serve worker server --allow-hosts none --port "${worker##*:}" --state-dir "$work/worker"
 
@@ -77,8 +76,8 @@ RAROG_PIPELINE="$("$rarog" ls --server "$worker" --json | grep -m 1 -o '"id": "[
 export RAROG_PIPELINE
 
 config="$PWD/tests/openapi/schemathesis.toml"
-ask() { # URL: holds a server to its document
-    # It keeps notes in the folder in which it runs.
+ask() { # URL: checks a server against its document
+    # schemathesis writes state to its working directory.
     (cd "$work" && "$tools/bin/schemathesis" --config-file "$config" run "$1/openapi.json" --header "x-api-key: key")
 }
 ask "$worker" > "$work/asked.log" 2>&1 &

@@ -11,16 +11,16 @@ cd "$work"
 cp "$stored"/*.vpl .
 
 processes=()
-stop() { # PROCESS…: ends them as a power cut would
+stop() { # PROCESS…: kills them with SIGKILL
     kill -9 "$@" 2> /dev/null || true
     wait "$@" 2> /dev/null || true
 }
 trap 'stop "${processes[@]}"; rm -rf "$work"' EXIT
-begin() { # LOG COMMAND…: starts something that goes on beside this
+begin() { # LOG COMMAND…: starts it in the background
     "${@:2}" > "$work/$1.log" 2>&1 &
     processes+=($!)
 }
-wait_for() { # COMMAND…: until it succeeds, for 60 s
+wait_for() { # COMMAND…: retries until it succeeds, for up to 60 s
     for _ in {1..600}; do
         "$@" && return
         sleep 0.1
@@ -29,13 +29,13 @@ wait_for() { # COMMAND…: until it succeeds, for 60 s
     tail -n 5 ./*.log >&2
     exit 1
 }
-keep() { # FOLDER FILE…: puts files and folders there instead of what there was
+keep() { # FOLDER FILE…: replaces the contents of FOLDER with the files
     rm -rf "${here:?}/$1"
     mkdir "$here/$1"
     cp -r "${@:2}" "$here/$1"
     find "$here/$1" -name lock -delete
 }
-records() { # Of three types; some come late, some cannot be used
+records() { # Prints records of three types, some late and some invalid
     local i at
     for ((i = 0; i < 200; i++)); do
         at=$((1767254400000 + i * 1000 - (i % 17 == 16 ? 9000 : 0)))
@@ -47,12 +47,12 @@ records() { # Of three types; some come late, some cannot be used
         [ $((i % 60)) -ne 30 ] || echo "{\"type\":\"Reading\",\"at\":$at,\"sensor\":\"s1\",\"celsius\":\"warm\"}"
     done
 }
-interrupted() { # FOLDER PROGRAM OPTION…: a run that is killed in the middle of its input; keeps its checkpoint, and what has to follow
+interrupted() { # FOLDER PROGRAM OPTION…: kills a run mid-input; stores its checkpoint and the remaining expected output
     local folder=$1 code=0
     shift
     cp all.jsonl input.jsonl
     "$rarog" run "$@" > whole.jsonl 2> run.log
-    # A live run takes as much at once as there is, so its file grows between the two.
+    # A live run reads all available input in one go, so its file is extended between the two runs.
     [ "$folder" != from-file ] || head -n 100 all.jsonl > input.jsonl
     "$rarog" run "$@" --checkpoint-dir "$folder" --checkpoint-cut --batch-rows 100 > first.jsonl 2> run.log || code=$?
     [ "$code" -eq 86 ] || { echo "the run has ended with $code" >&2; exit 1; }

@@ -1,6 +1,6 @@
-//! A PostgreSQL server of a test's own, in a temporary folder. It needs `ports.rs` as a module `ports` beside it.
+//! A per-test PostgreSQL server in a temporary directory. Requires `ports.rs` as the sibling module `ports`.
 //!
-//! Logins over TCP use SCRAM. Invariant: server and folder are gone when it is dropped.
+//! Logins over TCP use SCRAM. Invariant: dropping it stops the server and removes the directory.
 #![allow(dead_code, reason = "each test uses a part")]
 
 use super::ports::free_port;
@@ -11,14 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
-/// Of the user `postgres`.
+/// The password of the user `postgres`.
 pub const PASSWORD: &str = "hush-hush";
-/// Who runs the server in place of root, whom it refuses.
+/// The uid to use under root, because PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
 
-/// A server.
 pub struct Postgres {
-    /// Its port on 127.0.0.1.
+    /// The port on 127.0.0.1.
     pub port: u16,
     folder: PathBuf,
     user: Option<u32>,
@@ -26,7 +25,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Makes a database and waits until it takes connections.
+    /// Creates a database and waits until it accepts connections.
     pub fn start() -> Postgres {
         let port = free_port();
         let folder = env::temp_dir().join(format!("rarog-postgres-{}-{port}", std::process::id()));
@@ -44,7 +43,7 @@ impl Postgres {
         server
     }
 
-    /// With user, password and database.
+    /// Returns the connection URL, with user, password and database.
     pub fn url(&self) -> String {
         format!("postgres://postgres:{PASSWORD}@127.0.0.1:{}/postgres", self.port)
     }
@@ -68,13 +67,13 @@ impl Postgres {
         format!("postgres://postgres@127.0.0.1:{port}/postgres")
     }
 
-    /// Runs statements; gives rows as lines, with `|` between their values.
+    /// Runs statements and returns one line per row, with `|` between values.
     pub fn sql(&self, sql: &str) -> String {
         let port = self.port.to_string();
         run(self.program("psql").arg("-h").arg(&self.folder).args(["-XAtq", "-p", &port, "-U", "postgres", "-c", sql]))
     }
 
-    /// Writes a file of its folder, such as `pg_hba.conf` or `server.key`.
+    /// Writes a file into the data directory, such as `pg_hba.conf` or `server.key`.
     pub fn write(&self, name: &str, content: &[u8]) {
         let path = self.folder.join(name);
         fs::write(&path, content).expect("the folder can be written");
@@ -82,18 +81,18 @@ impl Postgres {
         chown(&path, self.user, self.user).expect("it is ours");
     }
 
-    /// Ends it and its connections; the data stay.
+    /// Stops the server and closes its connections, keeping the data.
     pub fn stop(&mut self) {
         run(self.program("pg_ctl").args(["stop", "-D", ".", "-m", "fast"]));
     }
 
-    /// Starts it at the same port, and waits until it takes connections.
+    /// Starts the server on the same port and waits until it accepts connections.
     pub fn start_again(&mut self) {
         run(self.program("pg_ctl").args(["start", "-D", ".", "-l", "log"]));
     }
 
     fn program(&self, name: &str) -> Command {
-        // Debian keeps them outside of the PATH.
+        // Debian installs the binaries outside the PATH.
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let folders = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join(name).exists());
         let mut command = Command::new(folders.max().as_deref().unwrap_or(Path::new("")).join(name));

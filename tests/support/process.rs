@@ -1,4 +1,4 @@
-//! Runs the binary and waits for it, but not for ever: a hang is a failure that names itself.
+//! Runs the binary with a timeout, so a hang fails with the command in the message.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -7,25 +7,23 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-/// A run takes milliseconds; this is for a machine that is busy with other things.
+/// A run takes milliseconds. The margin is for heavily loaded hosts.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// What a process left behind.
+/// The exit code and output of a process.
 #[derive(Debug)]
 pub struct Finished {
-    /// Its exit code; `None`: a signal ended it.
+    /// `None` if the process was killed by a signal.
     pub code: Option<i32>,
-    /// Standard output.
     pub stdout: String,
-    /// Standard error.
     pub stderr: String,
 }
 
-/// Runs `rarog` with these arguments in a folder and this on its standard input.
+/// Runs `rarog` in `folder` with the given arguments and standard input.
 pub fn rarog(folder: &Path, args: &[String], stdin: Vec<u8>) -> Result<Finished, String> {
     let mut child = start(folder, args)?;
     let mut pipe = child.stdin.take().expect("stdin is piped");
-    // A process that does not read its input closes the pipe, which is no failure.
+    // A broken pipe is fine: the process need not read its input.
     thread::spawn(move || drop(pipe.write_all(&stdin)));
     let stdout = drain(child.stdout.take().expect("stdout is piped"));
     let stderr = drain(child.stderr.take().expect("stderr is piped"));
@@ -44,7 +42,7 @@ pub fn start(folder: &Path, args: &[String]) -> Result<Child, String> {
         .map_err(|error| format!("cannot start {}: {error}", env!("CARGO_BIN_EXE_rarog")))
 }
 
-/// Waits for the end of a process whose streams are being drained.
+/// Waits for a process whose streams are being drained to exit.
 pub fn finish(
     mut child: Child,
     what: &str,
@@ -52,7 +50,7 @@ pub fn finish(
     stderr: &Receiver<Vec<u8>>,
 ) -> Result<Finished, String> {
     let (Ok(stdout), Ok(stderr)) = (stdout.recv_timeout(LIMIT), stderr.recv_timeout(LIMIT)) else {
-        // It may have ended on its own by now; either way it is waited for.
+        // The process may have exited by now. Reap it either way.
         drop(child.kill());
         drop(child.wait());
         return Err(format!("rarog {what} did not end within {LIMIT:?}"));
@@ -61,7 +59,7 @@ pub fn finish(
     Ok(Finished { code: status.code(), stdout: utf8(stdout)?, stderr: utf8(stderr)? })
 }
 
-/// Reads a stream to its end in a thread of its own.
+/// Reads a stream to EOF on a background thread.
 pub fn drain(mut pipe: impl Read + Send + 'static) -> Receiver<Vec<u8>> {
     let (send, receive) = channel();
     thread::spawn(move || {
@@ -73,5 +71,5 @@ pub fn drain(mut pipe: impl Read + Send + 'static) -> Receiver<Vec<u8>> {
 }
 
 fn utf8(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(bytes).map_err(|error| format!("rarog wrote what is not UTF-8: {error}"))
+    String::from_utf8(bytes).map_err(|error| format!("rarog wrote invalid UTF-8: {error}"))
 }

@@ -1,6 +1,6 @@
-//! A Redis server of a test's own, in a temporary folder. It needs `ports.rs` as a module `ports` beside it.
+//! A per-test Redis server in a temporary directory. Requires `ports.rs` as the sibling module `ports`.
 //!
-//! Invariant: server and folder are gone when it is dropped.
+//! Invariant: dropping it stops the server and removes the directory.
 #![allow(dead_code, reason = "each test uses a part")]
 
 use super::ports::free_port;
@@ -9,25 +9,24 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-/// Of the default user.
+/// The default user's password.
 pub const PASSWORD: &str = "hush-hush";
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// A server.
 pub struct Redis {
-    /// Its port on 127.0.0.1.
+    /// The port on 127.0.0.1.
     pub port: u16,
     folder: PathBuf,
     process: Option<Child>,
 }
 
 impl Redis {
-    /// Starts an empty one and waits until it answers.
+    /// Starts an empty server and waits until it responds.
     pub fn start() -> Redis {
         Redis::with_settings("")
     }
 
-    /// The same with further lines of `redis.conf`.
+    /// Like `start`, with extra lines for `redis.conf`.
     pub fn with_settings(settings: &str) -> Redis {
         let port = free_port();
         let folder = env::temp_dir().join(format!("rarog-redis-{}-{port}", std::process::id()));
@@ -39,23 +38,23 @@ impl Redis {
         server
     }
 
-    /// With the password.
+    /// Returns the connection URL, with the password.
     pub fn url(&self) -> String {
         format!("redis://:{PASSWORD}@127.0.0.1:{}", self.port)
     }
 
-    /// Runs a command; gives its answer as `redis-cli` prints it.
+    /// Runs a command and returns the output of `redis-cli`.
     pub fn command(&self, words: &[&str]) -> String {
         self.try_command(words).unwrap_or_else(|why| panic!("{words:?}: {why}"))
     }
 
-    /// Ends it; the data stay.
+    /// Saves the data and stops the server.
     pub fn stop(&mut self) {
         self.command(&["SAVE"]);
         self.kill();
     }
 
-    /// Starts it at the same port, and waits until it answers.
+    /// Starts the server on the same port and waits until it responds.
     pub fn start_again(&mut self) {
         assert!(self.process.is_none(), "it runs");
         let process =

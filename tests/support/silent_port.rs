@@ -1,16 +1,16 @@
-//! A port that neither accepts nor refuses, like one of a machine that is off: its queue of new connections is full.
+//! A port that neither accepts nor refuses connections, like a host that is down. Its accept backlog is kept full.
 
 use socket2::SockRef;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Loopback answers at once, or not at all.
+/// On loopback, a connection succeeds immediately or not at all.
 const SILENCE: Duration = Duration::from_millis(200);
 
 pub struct SilentPort {
     listener: TcpListener,
-    /// They fill the queue.
+    /// The connections that fill the backlog.
     _waiting: Vec<TcpStream>,
 }
 
@@ -34,7 +34,7 @@ impl SilentPort {
         self.listener.local_addr().expect("it is bound")
     }
 
-    /// From here on somebody accepts what comes.
+    /// Returns the listener, so the caller can start accepting connections.
     #[allow(dead_code, reason = "not every test wakes it")]
     pub fn wake(self) -> TcpListener {
         self.listener

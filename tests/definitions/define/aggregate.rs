@@ -1,4 +1,4 @@
-//! Aggregates over a list of records: section 9, literally.
+//! Aggregates over a list of records: a literal implementation of section 9.
 
 use super::key;
 use crate::definitions::expr::{Agg, Ex, Ranking, Scope, holds};
@@ -46,7 +46,7 @@ impl Scope for Content<'_> {
     }
 }
 
-/// The result record of some records with one key: keys, items, `_partition`, `_revision`.
+/// Builds the result for records with the same key: keys, items, `_partition`, `_revision`.
 pub fn result(items: &[Item], records: &[Rec], time: i64) -> Rec {
     let first = &records[0];
     let content = Content { records, keys: &first.keys };
@@ -89,7 +89,7 @@ pub fn set(fields: &mut Vec<(String, V)>, name: &str, value: V) {
     }
 }
 
-/// Over the records that an alias has captured: `count(b)`, `sum(b.v * b.q)`.
+/// Aggregates the records that an alias has captured: `count(b)`, `sum(b.v * b.q)`.
 pub fn over_alias(agg: Agg, argument: Option<&Ex>, alias: &str, records: &[Rec]) -> V {
     if matches!(argument, Some(Ex::Name(name)) if name == alias) {
         return V::Int(records.len() as i64);
@@ -138,7 +138,7 @@ fn sum(values: &[V]) -> V {
     finite(total(&[floats, vec![ints as f64]].concat()))
 }
 
-/// The sum with what each addition has lost: nothing of 1e16 + 1 - 1e16 is.
+/// Compensated (Neumaier) summation, so that 1e16 + 1 - 1e16 is exact.
 fn total(numbers: &[f64]) -> f64 {
     let (sum, lost) = numbers.iter().fold((0.0_f64, 0.0), |(sum, lost), number| {
         let next = sum + number;
@@ -148,7 +148,8 @@ fn total(numbers: &[f64]) -> f64 {
     sum + lost
 }
 
-/// Of the numbers, if none of the strs, then timestamps; of equal numbers the int.
+/// Returns the minimum or maximum of the numbers, falling back to strings and then timestamps. An int wins a tie with a
+/// float.
 fn extreme(values: &[V], largest: bool) -> V {
     let kinds: [fn(&V) -> bool; 3] =
         [|value| value.number().is_some(), |value| matches!(value, V::Str(_)), |value| matches!(value, V::Time(_))];
@@ -177,7 +178,7 @@ fn ema(numbers: &[f64], span: i64) -> V {
     numbers.iter().fold(None, fold).map_or(V::Null, finite)
 }
 
-/// Distinct values with how often they come, in order of first occurrence.
+/// Returns distinct values with their counts, in order of first occurrence.
 fn counted<'v>(values: &[&'v V]) -> Vec<(&'v V, usize)> {
     let mut counts: Vec<(&V, usize)> = Vec::new();
     for value in values {

@@ -1,4 +1,4 @@
-//! Where the windows of time lie: section "Windows" of the reference, looked up anew for every record.
+//! Time window bounds as in section "Windows" of the reference, recomputed for every record.
 
 use crate::definitions::program::{Calendar, Period, Window};
 use crate::definitions::value::SECOND;
@@ -6,7 +6,7 @@ use crate::definitions::zones::Zone;
 
 const DAY: i128 = 86_400 * SECOND as i128;
 
-/// Start and end of every window that a time is in, in order.
+/// Returns the start and end of every window that contains `time`, in order.
 pub fn covering(window: Window, time: i64) -> Vec<(i128, i128)> {
     let time = i128::from(time);
     match window {
@@ -40,7 +40,7 @@ fn of_calendar(calendar: Calendar, time: i128) -> Vec<(i128, i128)> {
     (piece + 1 - pieces..=piece).map(|first| (begins[first], begins[first + pieces])).collect()
 }
 
-/// What clocks show when pieces begin, from long before a time until long behind it.
+/// Returns the local start times of panes, from well before `time` to well after it.
 fn beginnings(calendar: Calendar, time: i128, pieces: usize) -> Vec<i128> {
     let every = |width: i128, first: i128| {
         let around = 2 * pieces as i128 + 3 * DAY / width + 2;
@@ -57,7 +57,7 @@ fn beginnings(calendar: Calendar, time: i128, pieces: usize) -> Vec<i128> {
     shown.into_iter().map(|shown| shown + i128::from(calendar.offset)).collect()
 }
 
-/// The first days of some months, over six years.
+/// Returns the first day of each selected month, from 1970 to three years after `time`.
 fn first_days(time: i128, wanted: impl Fn(usize) -> bool) -> Vec<i128> {
     let mut days = 0;
     let mut firsts = Vec::new();
@@ -78,8 +78,8 @@ fn first_days(time: i128, wanted: impl Fn(usize) -> bool) -> Vec<i128> {
     firsts
 }
 
-/// When a piece begins that begins when the clocks show this: as soon as they show it or more, and again whenever they do so
-/// because they were set back by a whole piece or more.
+/// Converts a pane's local start time to instants: the first one at which local time reaches it, and any repeat caused
+/// by setting the clocks back by at least one pane.
 fn moments(zone: Option<&Zone>, shown: i128, length: i128) -> Vec<i128> {
     let Some(zone) = zone else { return vec![shown] };
     let second = i128::from(SECOND);

@@ -1,4 +1,4 @@
-//! A stream: its source, and its operators in the order of the text.
+//! The model of a stream: its source and its operators in program order.
 
 use super::aggregate;
 use super::join::Joined;
@@ -12,15 +12,15 @@ use crate::definitions::record::{Output, Rec};
 use crate::definitions::value::{SECOND, V};
 use std::rc::Rc;
 
-/// A stream that runs.
+/// A running stream.
 pub struct Chain<'p> {
     front: Front<'p>,
     stages: Vec<Stage<'p>>,
-    /// What has been put out since it was last asked.
+    /// Outputs since the last drain.
     pub outputs: Vec<Output>,
-    /// What was late since it was last asked.
+    /// Late records since the last drain.
     pub late: Vec<Rec>,
-    /// The watermark by which records are judged that come now.
+    /// The watermark that applies to the current records.
     before: i128,
     /// Whether the current records were fired by the watermark.
     is_firing: bool,
@@ -37,11 +37,11 @@ enum Front<'p> {
 
 enum Stage<'p> {
     Where(&'p Ex),
-    /// New fields; put out under this type.
+    /// Replaces the fields, and emits the record if an event type is given.
     Project(&'p [Item], Option<String>),
-    /// New records, so many for each.
+    /// Produces one record per item list for each input record.
     Process(&'p [Vec<Item>]),
-    /// Put out under this type as they are.
+    /// Emits records unchanged with this event type.
     Output(&'p str),
     /// Names and values of keys.
     Keys(&'p [Item]),
@@ -49,7 +49,7 @@ enum Stage<'p> {
     /// The records that wait for the watermark.
     Reorder(Vec<Rec>),
     Remember(Remembering<'p>),
-    /// Per release of the window before it, or running: all records so far.
+    /// Aggregates each release of the preceding window or, if `running`, all records so far.
     Aggregate {
         items: &'p [Item],
         running: Option<Vec<Rec>>,
@@ -66,7 +66,7 @@ enum Stage<'p> {
     },
 }
 
-/// What `distinct` let through.
+/// A record that passed `distinct`.
 struct Passed {
     release: Option<u64>,
     values: Vec<V>,
@@ -74,7 +74,6 @@ struct Passed {
 }
 
 impl<'p> Chain<'p> {
-    /// A stream that has seen nothing.
     pub fn new(stream: &'p Stream, reads_sessions: bool, is_delayed: bool) -> Chain<'p> {
         let front = match &stream.source {
             Source::One(_) | Source::Late(_) => Front::Pass,
@@ -88,17 +87,17 @@ impl<'p> Chain<'p> {
         Chain { front, stages, outputs, late, before: super::BEFORE, is_firing: false, fired_up_to: super::BEFORE }
     }
 
-    /// Has it more to do than anybody would wait for? Then it has not found everything.
+    /// Returns whether the work limit was exceeded, in which case the results are incomplete.
     pub fn is_lost(&self) -> bool {
         matches!(&self.front, Front::Join(join) if join.is_lost())
     }
 
-    /// Takes a record; gives what comes out at the end.
+    /// Processes a record and returns the last stage's output.
     pub fn take(&mut self, from: &str, record: Rec) -> Vec<Rec> {
         self.take_all([(from.into(), record)], false)
     }
 
-    /// Takes the records of one cause, each with the name of its source.
+    /// Processes records with the same cause, each paired with its source's name.
     pub fn take_all(&mut self, records: impl IntoIterator<Item = (String, Rec)>, are_fired: bool) -> Vec<Rec> {
         let w = self.fired_up_to;
         (self.before, self.is_firing) = (w, are_fired);
@@ -106,7 +105,7 @@ impl<'p> Chain<'p> {
         passed_on(self.through(passed, 0, w))
     }
 
-    /// Gives a record to the source; returns it if it goes on at once.
+    /// Feeds a record to the source stage. Returns it if it passes straight through.
     fn enter(&mut self, from: &str, record: Rec, w: i128) -> Option<Rec> {
         match &mut self.front {
             Front::Pass => Some(record),
@@ -137,7 +136,7 @@ impl<'p> Chain<'p> {
         }
     }
 
-    /// The watermark is w: gives what that brings out at the end.
+    /// Advances the watermark to `w` and returns the last stage's output.
     pub fn fire(&mut self, w: i128) -> Vec<Rec> {
         let before = std::mem::replace(&mut self.fired_up_to, w);
         (self.before, self.is_firing) = (before, true);
@@ -146,7 +145,7 @@ impl<'p> Chain<'p> {
             Front::Join(join) => join.fire(before, w),
             Front::Sequence(sequence) => sequence.fire(w),
         };
-        // What a join or sequence gives now is judged before w moves past it.
+        // Join and sequence results are checked against the previous watermark, so they are not late.
         let mut results = self.through(matched, 0, before);
         for index in 0..self.stages.len() {
             if let Stage::Reorder(waiting) = &mut self.stages[index] {
@@ -165,7 +164,7 @@ impl<'p> Chain<'p> {
         for index in first..self.stages.len() {
             let is_output = matches!(self.stages[index], Stage::Project(_, Some(_)) | Stage::Output(_));
             if is_output && records.len() > 1 {
-                // What becomes of one comes before the next.
+                // Process each record to the end before starting the next.
                 return records.into_iter().flat_map(|record| self.through(vec![record], index, w)).collect();
             }
             records = match &mut self.stages[index] {
@@ -211,7 +210,7 @@ impl<'p> Chain<'p> {
                 }
                 Stage::Distinct { by, within, per_release, passed } => {
                     if let (Some(within), false) = (*within, *per_release) {
-                        // They are remembered for `within` again, at least a minute.
+                        // Entries are retained for another `within`, and at least a minute.
                         let remembered = within + within.max(60 * SECOND);
                         passed.retain(|before| self.before < i128::from(before.time + remembered));
                     }
@@ -268,7 +267,7 @@ fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<
     stages
 }
 
-/// Readers see its time and fields, and whether it is a result of a window.
+/// Keeps only what downstream streams see: time, fields and the window result flag.
 fn passed_on(results: Vec<Rec>) -> Vec<Rec> {
     let passed = |Rec { time, fields, is_result, .. }| Rec { time, fields, is_result, ..Rec::default() };
     results.into_iter().map(passed).collect()
@@ -303,7 +302,7 @@ fn aggregate_releases(items: &[Item], records: Vec<Rec>) -> Vec<Rec> {
     releases.flat_map(of_release).collect()
 }
 
-/// The result of all records of the key so far. The key shows the value that it had first.
+/// Aggregates all records of the key so far. The key keeps its first representation.
 fn aggregate_running(items: &[Item], all: &mut Vec<Rec>, record: Rec) -> Rec {
     let key = key::of(&record);
     let time = record.time;
@@ -319,7 +318,7 @@ fn is_new(by: &[Ex], within: Option<i64>, per_release: bool, passed: &mut Vec<Pa
         before.release == release
             && before.values.len() == values.len()
             && key::same(&before.values, &values)
-            // Until d after the record that passed.
+            // Duplicates are dropped until `within` after the record that passed.
             && within.is_none_or(|within| record.time < before.time + within)
     };
     if passed.iter().any(repeats) {
@@ -329,7 +328,7 @@ fn is_new(by: &[Ex], within: Option<i64>, per_release: bool, passed: &mut Vec<Pa
     true
 }
 
-/// The record as values: its fields by name. What is null is not there.
+/// Flattens a record into names and values, sorted by name and without nulls.
 fn whole(record: &Rec) -> Vec<V> {
     let mut fields: Vec<&(String, V)> = record.fields.iter().filter(|(_, value)| !matches!(value, V::Null)).collect();
     fields.sort_by(|a, b| a.0.cmp(&b.0));

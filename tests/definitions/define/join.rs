@@ -1,52 +1,51 @@
-//! Joins: section 11. All rows are looked for among all records, again whenever time advances.
+//! Joins (section 11), as a brute-force search over all records whenever time advances.
 
 use crate::definitions::expr::holds;
 use crate::definitions::program::{Input, Join, Kept};
 use crate::definitions::record::{Part, Rec};
 use std::rc::Rc;
 
-/// So many choices of records a join of a case may have to look at; one that has more is not run.
+/// Cases whose join examines more record combinations than this are skipped.
 const MOST_LOOKED_AT: usize = 100_000;
-/// So many rows it may find: the operators behind it look at all records before, for each.
+/// Limits the output rows, because the downstream operators take quadratic time.
 const MOST_ROWS: usize = 5_000;
 
 /// A record of one input.
 struct Side {
     input: usize,
     record: Rec,
-    /// The watermark had reached it when rows were last looked for.
+    /// Whether the watermark had reached the record at the last search.
     entered: bool,
-    /// It has been in a row.
+    /// Whether the record has been part of a row.
     matched: bool,
 }
 
-/// A join that runs.
+/// A running join.
 pub struct Joined<'p> {
     join: &'p Join,
     sides: Vec<Side>,
-    /// Choices of records that were looked at.
+    /// Number of record combinations examined.
     looked_at: usize,
-    /// Rows that were found.
+    /// Number of rows found.
     found: usize,
 }
 
 impl<'p> Joined<'p> {
-    /// A join without records.
     pub fn new(join: &'p Join) -> Joined<'p> {
         Joined { join, sides: Vec::new(), looked_at: 0, found: 0 }
     }
 
-    /// Has it more to do than anybody would wait for? Then it gives no more rows.
+    /// Returns whether a work limit was exceeded. If so, the join produces no more rows.
     pub fn is_lost(&self) -> bool {
         self.looked_at > MOST_LOOKED_AT || self.found > MOST_ROWS
     }
 
-    /// Does an input take it?
+    /// Returns whether any input accepts the record.
     pub fn lets_in(&self, from: &str, record: &Rec) -> bool {
         self.join.inputs.iter().any(|input| is_of(input, from, record))
     }
 
-    /// Takes a record: for every input that it is one of.
+    /// Adds a record to every input that accepts it.
     pub fn take(&mut self, from: &str, record: Rec) {
         for (input, of) in self.join.inputs.iter().enumerate() {
             if is_of(of, from, &record) {
@@ -55,7 +54,7 @@ impl<'p> Joined<'p> {
         }
     }
 
-    /// Rows that the advance of the watermark brings, by row time, pairs before unmatched records.
+    /// Returns the rows released by advancing the watermark, sorted by time, with matches before unmatched records.
     pub fn fire(&mut self, before: i128, w: i128) -> Vec<Rec> {
         let reached = |side: &Side| i128::from(side.record.time) <= w;
         let mut pairs = Vec::new();
@@ -87,7 +86,8 @@ impl<'p> Joined<'p> {
         rows.into_iter().map(|(_, _, row)| row).collect()
     }
 
-    /// Every choice of one record per input that w has reached, near enough in time, with one that is new among them.
+    /// Returns every combination of one record per input that `w` has reached, that fits the window and that includes a
+    /// new record.
     fn combinations(&mut self, w: i128) -> Vec<Vec<usize>> {
         let reached = |index: &usize| i128::from(self.sides[*index].record.time) <= w;
         if !(0..self.sides.len()).any(|index| reached(&index) && !self.sides[index].entered) {
@@ -125,7 +125,7 @@ impl<'p> Joined<'p> {
         }
     }
 
-    /// The row of some sides: of all inputs, all `input_f` in order.
+    /// Builds the row for `members`, with the fields `<input>_<field>` in input order.
     fn row(&self, members: &[usize], time: i64) -> Rec {
         let part = |(input, of): (usize, &Input)| {
             let record = members.iter().map(|member| &self.sides[*member]).find(|side| side.input == input);

@@ -1,4 +1,4 @@
-//! Keys: by what records are grouped, and how that is shown.
+//! Grouping records by key, and formatting keys.
 
 use crate::definitions::record::Rec;
 use crate::definitions::value::V;
@@ -8,12 +8,12 @@ pub fn of(record: &Rec) -> Vec<V> {
     record.keys.iter().map(|(_, value)| value.clone()).collect()
 }
 
-/// One key: 1 and 1.0 are the same, null is one.
+/// Key equality: 1 equals 1.0, and null equals null.
 pub fn same(a: &[V], b: &[V]) -> bool {
     a.iter().zip(b).all(|(a, b)| a.same(b))
 }
 
-/// The texts joined by `|`, null as `default`; without keys `default`.
+/// Joins the key values with `|`. Null and the empty key become `default`.
 pub fn partition(key: &[V]) -> V {
     if key.is_empty() {
         return V::Str("default".into());
@@ -22,7 +22,7 @@ pub fn partition(key: &[V]) -> V {
     V::Str(key.iter().map(text).collect::<Vec<_>>().join("|"))
 }
 
-/// Members by key, keys in the order of their first member.
+/// Groups members by key, in order of first occurrence.
 pub fn group<T>(members: Vec<T>, key: impl Fn(&T) -> Vec<V>) -> Vec<(Vec<V>, Vec<T>)> {
     let mut groups: Vec<(Vec<V>, Vec<T>)> = Vec::new();
     for member in members {

@@ -1,11 +1,11 @@
-//! The definition: what a program puts out for an input, as docs/language.md says it, record by record and with everything kept.
+//! The reference model: computes a program's output record by record, as specified in docs/language.md.
 //!
 //! ```text
 //! record ─► its direct results, breadth first, streams in the order of the text
 //!        ─► w moves ─► what that fires, producers before readers, each stream by result time
 //! ```
-//! Nothing here is fast, and nothing is forgotten: a window is what the list of all records says about its bounds, whenever
-//! it is asked. It shares no code with the engine.
+//! It is deliberately slow and keeps every record: a window's content is recomputed from the full list each time. It
+//! shares no code with the engine.
 
 pub mod aggregate;
 mod bounds;
@@ -26,13 +26,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A watermark before the first record.
 pub const BEFORE: i128 = i128::MIN / 4;
-/// The watermark behind the last record.
+/// The watermark after the last record.
 pub const END: i128 = i128::MAX / 4;
 
-/// What comes of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Outputs, those of one stream in order.
+    /// Outputs, ordered within each stream.
     pub outputs: Vec<Output>,
     /// Late records that no stream reads.
     pub late: usize,
@@ -57,7 +57,7 @@ fn reads(stream: &Stream) -> Vec<String> {
     }
 }
 
-/// A program on its way through an input.
+/// The state of a running program.
 struct Run<'p> {
     program: &'p Program,
     chains: Vec<Chain<'p>>,
@@ -66,7 +66,7 @@ struct Run<'p> {
     clock: i128,
 }
 
-/// Runs a program; `None`: it takes too long.
+/// Runs a program. Returns `None` if it exceeds the work limit.
 pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
     let chain = |stream| Chain::new(stream, reads_sessions(program, stream), is_delayed(program, stream));
     let chains = program.streams.iter().map(chain).collect();
@@ -105,7 +105,7 @@ fn reads_sessions(program: &Program, stream: &Stream) -> bool {
         && program.streams.iter().filter(|other| stream.reads().contains(&other.name.as_str())).any(gives_sessions)
 }
 
-/// The record with its fields as the event declares them. The generator makes no misfits.
+/// Converts an event's fields to their declared types. The generator produces no type mismatches.
 fn declared(program: &Program, event: &Event) -> Rec {
     let mut fields = event.fields.clone();
     if let Some((_, types)) = program.events.iter().find(|(name, _)| *name == event.of) {
@@ -146,7 +146,7 @@ impl Run<'_> {
         }
     }
 
-    /// What a chain has put out goes to the outcome; what it passes on and what was late goes to readers.
+    /// Moves a chain's outputs to the outcome, and returns its results and late records for downstream streams.
     fn collect(&mut self, index: usize, results: Vec<Rec>) -> Vec<Sent> {
         let chain = &mut self.chains[index];
         let name = &self.program.streams[index].name;
@@ -161,7 +161,7 @@ impl Run<'_> {
         results.chain(late.into_iter().map(|record| Sent { from: late_of(name), record })).collect()
     }
 
-    /// The clock has moved: what it fires, stream by stream.
+    /// Fires each stream after the clock has advanced.
     fn fire(&mut self) {
         let mut fired: BTreeMap<String, Vec<Rec>> = BTreeMap::new();
         for index in self.program.in_order() {
@@ -172,14 +172,14 @@ impl Run<'_> {
                 let records = fired.get(&from).cloned().unwrap_or_default();
                 sent.extend(records.into_iter().map(|record| Sent { from: from.clone(), record }));
             }
-            // What one record fires enters by result time; at one time in the order of the producers in the text.
+            // Results fired by one record enter in time order, with ties in the producers' program order.
             sent.sort_by_key(|sent| sent.record.time);
             let taken = self.chains[index].take_all(sent.into_iter().map(|sent| (sent.from, sent.record)), true);
             let mut results = self.collect(index, taken);
             let w = self.watermark(stream, self.clock);
             let of_time = self.chains[index].fire(w);
             results.extend(self.collect(index, of_time));
-            // By result time; a count window's may be behind those that are completed after it.
+            // Sort by result time: a count window's result may have a later time than results completed after it.
             self.outcome.outputs[earlier..].sort_by_key(|output| output.record.time);
             let (mut results, late): (Vec<Sent>, Vec<Sent>) =
                 results.into_iter().partition(|sent| sent.from == stream.name);

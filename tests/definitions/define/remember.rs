@@ -9,7 +9,7 @@ use crate::definitions::value::V;
 pub struct Remembering<'p> {
     items: &'p [Item],
     ttl: Option<i64>,
-    /// The records with their items, each with the time at which it was taken.
+    /// The records with their remembered items, each with the event time at which it was processed.
     taken: Vec<(Rec, i128)>,
 }
 
@@ -35,7 +35,7 @@ impl<'p> Remembering<'p> {
         Remembering { items, ttl, taken: Vec::new() }
     }
 
-    /// Takes a record while the watermark is w.
+    /// Processes a record at watermark `w`.
     pub fn take(&mut self, mut record: Rec, w: i128) -> Rec {
         let key = key::of(&record);
         let now = w.max(record.time.into());

@@ -1,4 +1,4 @@
-//! Sequences and patterns: section 10, rule by rule. Every run is looked at for every event.
+//! Sequences and patterns: section 10, rule by rule. Every event is tested against every run.
 
 use super::key;
 use super::steps::{Candidate, Iteration, Loop, Place, Scan, scan};
@@ -8,10 +8,10 @@ use crate::definitions::record::{Part, Rec, alias_of};
 use crate::definitions::value::V;
 use std::rc::Rc;
 
-/// `max_runs` where the program does not say.
+/// The default for `max_runs`.
 const MAX_RUNS: usize = 10_000;
 
-/// An event on its way into the sequence.
+/// An input event of the sequence.
 #[derive(Clone)]
 struct Arrived {
     number: u64,
@@ -19,7 +19,7 @@ struct Arrived {
     record: Rec,
 }
 
-/// An event that a run has captured: which element, which member of a group.
+/// An event captured by a run, with its element index and group member index.
 #[derive(Clone)]
 struct Capture {
     element: usize,
@@ -42,11 +42,11 @@ struct Run {
     survived: Vec<(Place, Arrived)>,
     key: Vec<V>,
     deadline: i128,
-    /// When it was opened or copied, on the clock of steps.
+    /// The value of the step counter when the run was opened or forked.
     created: u64,
 }
 
-/// A match that was reported, for containment.
+/// A reported match, kept for containment checks.
 struct Reported {
     key: Vec<V>,
     events: Vec<u64>,
@@ -60,7 +60,7 @@ impl Run {
     }
 }
 
-/// A sequence that runs.
+/// A running sequence.
 pub struct Matching<'p> {
     sequence: &'p Sequence,
     waiting: Vec<Arrived>,
@@ -68,19 +68,18 @@ pub struct Matching<'p> {
     taken: u64,
     runs: Vec<Run>,
     reported: Vec<Reported>,
-    /// Counts everything that is done, so that "while the run was open" can be asked.
+    /// A logical clock, used to determine what happened while a run was open.
     step: u64,
     matches: Vec<Rec>,
-    /// By key, the number of the last event that its matches have used up.
+    /// Per key, the number of the last event consumed by a match.
     used: Vec<(Vec<V>, u64)>,
     /// The events that matched a leading `not`: key, alternative and time.
     absences: Vec<(Vec<V>, usize, i64)>,
-    /// While an event is taken, `step` before it.
+    /// The value of `step` before the event that is being processed.
     step_before: u64,
 }
 
 impl<'p> Matching<'p> {
-    /// No runs.
     pub fn new(sequence: &'p Sequence) -> Matching<'p> {
         let waiting = Vec::new();
         let runs = Vec::new();
@@ -104,7 +103,7 @@ impl<'p> Matching<'p> {
         }
     }
 
-    /// Is the event with this number used up for the key?
+    /// Returns whether a match for `key` has consumed the event with this number.
     fn is_used(&self, key: &[V], number: u64) -> bool {
         self.used.iter().any(|(other, until)| key::same(other, key) && number <= *until)
     }
@@ -113,7 +112,8 @@ impl<'p> Matching<'p> {
         run.captures.first().is_none_or(|first| !self.is_used(&run.key, first.event.number))
     }
 
-    /// No match begins any more with what this one has used up. It has only `length` elements of the last Kleene step.
+    /// Applies the skip strategy: no later match may start with an event this one consumed. Only `length` elements of
+    /// the last Kleene step count.
     fn use_up(&mut self, run: &Run, length: Option<usize>) {
         let elements = &self.sequence.alternatives[run.alternative];
         let is_kleene = |capture: &&Capture| Some(capture.element) == last_kleene(elements);
@@ -137,20 +137,20 @@ impl<'p> Matching<'p> {
         self.used.extend(until.map(|until| (run.key.clone(), until)));
     }
 
-    /// Takes a record; it waits until the watermark has reached it.
+    /// Buffers a record until the watermark reaches it.
     pub fn take(&mut self, from: &str, record: Rec) {
         self.arrived += 1;
         self.waiting.push(Arrived { number: self.arrived, of: from.into(), record });
     }
 
-    /// The watermark has reached w: the matches that this brings.
+    /// Advances the watermark to `w` and returns the resulting matches.
     pub fn fire(&mut self, w: i128) -> Vec<Rec> {
         let reached = |arrived: &Arrived| i128::from(arrived.record.time) <= w;
         let (mut due, waiting) = std::mem::take(&mut self.waiting).into_iter().partition::<Vec<_>, _>(reached);
         self.waiting = waiting;
         due.sort_by_key(|arrived| (arrived.record.time, arrived.number));
         for event in due {
-            // From here on they are numbered as they are taken.
+            // Renumber events in processing order.
             self.taken += 1;
             self.event(Arrived { number: self.taken, ..event });
         }
@@ -158,7 +158,7 @@ impl<'p> Matching<'p> {
         std::mem::take(&mut self.matches)
     }
 
-    /// Rule 1: runs whose deadline is over.
+    /// Rule 1: ends the runs whose deadline has passed.
     fn end_before(&mut self, time: i128) {
         let over = |run: &Run| run.deadline < time;
         let (mut ended, open) = std::mem::take(&mut self.runs).into_iter().partition::<Vec<_>, _>(over);
@@ -172,7 +172,7 @@ impl<'p> Matching<'p> {
         }
     }
 
-    /// A run ends without capturing an event.
+    /// Ends a run without capturing an event.
     fn end(&mut self, run: &Run, time: i64) {
         let scan = self.scan(run);
         let emits_at_once = self.matches_per_element(run) || self.sequence.mode == Mode::Any && scan.only_forks();
@@ -297,7 +297,7 @@ impl<'p> Matching<'p> {
         in_leading_and
     }
 
-    /// The run takes x; it goes on unless that completes it.
+    /// Captures `x`. The run stays open unless that completes it.
     fn capture(&mut self, run: Run, chosen: (Candidate, usize), x: &Arrived) {
         let (candidate, member) = chosen;
         let mut run = run.without_iteration(candidate.drops);
@@ -392,7 +392,7 @@ impl<'p> Matching<'p> {
         scan(self.sequence, run.alternative, &run.place)
     }
 
-    /// The member of an element that takes x.
+    /// Returns the element's member that accepts `x`.
     fn member_for(&self, run: &Run, element: usize, x: &Arrived) -> Option<usize> {
         let of = &self.sequence.alternatives[run.alternative][element];
         let open = |member: &usize| {
@@ -403,7 +403,7 @@ impl<'p> Matching<'p> {
         (0..steps.len()).filter(open).find(|member| self.takes(run, &steps[*member], Some(element), x))
     }
 
-    /// Type, step limit, monotone field, condition.
+    /// Returns whether `x` satisfies the step's type, time limit, monotone field and condition.
     fn takes(&self, run: &Run, step: &Step, element: Option<usize>, x: &Arrived) -> bool {
         if step.of != x.of {
             return false;
@@ -431,7 +431,7 @@ impl<'p> Matching<'p> {
         step.condition.as_ref().is_none_or(|condition| holds(condition, &scope))
     }
 
-    /// What a run has captured, by alias or type. Of the last Kleene element at most `limit`.
+    /// Returns a run's captures by alias or type, with at most `limit` for the last Kleene element.
     fn parts(&self, run: &Run, limit: usize) -> Vec<Part> {
         let elements = &self.sequence.alternatives[run.alternative];
         let mut parts: Vec<Part> = Vec::new();
@@ -468,7 +468,7 @@ impl<'p> Matching<'p> {
         self.sequence.each && self.trailing_loop(run.alternative).is_some()
     }
 
-    /// A run is complete: one match, or with `.each()` one per element.
+    /// Completes a run, emitting one match, or one per element with `.each()`.
     fn complete(&mut self, run: &Run, time: i64) {
         let elements = &self.sequence.alternatives[run.alternative];
         if self.sequence.each
@@ -532,7 +532,7 @@ impl<'p> Matching<'p> {
         if is_cut { prefix.last() } else { last }.is_some_and(|capture| capture.is_too_soon)
     }
 
-    /// Puts a match out.
+    /// Emits a match.
     fn report(&mut self, run: &Run, length: Option<usize>, time: i64) {
         if self.ends_too_soon(run, length) {
             return;
@@ -550,7 +550,7 @@ impl<'p> Matching<'p> {
         self.use_up(run, length);
     }
 
-    /// `alias_f`, `_count_alias`, keys, `_partition`.
+    /// Returns the fields of a match: `alias_f`, `_count_alias`, keys, `_partition`.
     fn fields(&self, run: &Run, parts: &[Part]) -> Vec<(String, V)> {
         let elements = &self.sequence.alternatives[run.alternative];
         let mut fields = Vec::new();
@@ -572,7 +572,7 @@ fn last_kleene(elements: &[Element]) -> Option<usize> {
     elements.iter().rposition(|element| matches!(element, Element::Event(step) if step.many()))
 }
 
-/// What names mean in the condition of a step: the record that is tried, and what was captured before.
+/// The scope of a step condition: the candidate record and the earlier captures.
 struct Tried<'t> {
     step: &'t Step,
     x: &'t Rec,

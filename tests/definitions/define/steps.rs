@@ -1,4 +1,4 @@
-//! What a run of a sequence can do next, worked out again for every event: counts, contiguity, `.until` and groups.
+//! The possible transitions of a sequence run, recomputed for every event: counts, contiguity, `.until` and groups.
 
 use crate::definitions::program::{Clauses, Element, Group, Mode, Sequence, Step, Times};
 use std::ops::Range;
@@ -19,11 +19,11 @@ pub struct Iteration {
     pub is_optional: bool,
 }
 
-/// Where a run stands.
+/// A run's position in the pattern.
 #[derive(Clone, Default)]
 pub struct Place {
     pub element: usize,
-    /// The events that it has captured there.
+    /// Number of events captured at this element.
     pub count: usize,
     pub iteration: Option<Iteration>,
     pub closed: Vec<Loop>,
@@ -71,7 +71,7 @@ impl Scan<'_> {
 /// The candidates of consecutive steps and groups, up to the first that is required.
 #[derive(Default)]
 struct Reach {
-    /// Each with whether it is greedy.
+    /// Candidate lists, each with its greedy flag.
     lists: Vec<(bool, Vec<Candidate>)>,
     is_stopped: bool,
 }
@@ -137,7 +137,7 @@ impl<'p> Scanner<'p> {
         step.clauses.follows.unwrap_or(self.sequence.mode) == Mode::Strict
     }
 
-    /// The steps and groups from an element on.
+    /// Scans the steps and groups starting at `element`.
     fn rest(&mut self, mut element: usize, mut count: usize, reach: &mut Reach) {
         while element < self.sequence.alternatives[self.alternative].len() && !reach.is_stopped {
             if let Some(group) = self.sequence.group(self.alternative, element) {
@@ -169,7 +169,7 @@ impl<'p> Scanner<'p> {
         !is_optional && inner.is_stopped
     }
 
-    /// Steps without groups between them. `entry` is the contiguity that their group gives its first event.
+    /// Scans consecutive steps. `entry` is the contiguity that their group imposes on its first event.
     fn steps(
         &mut self,
         elements: Range<usize>,
@@ -204,7 +204,7 @@ impl<'p> Scanner<'p> {
         }
     }
 
-    /// Adds what the run can do without its unfinished iteration.
+    /// Adds the transitions available if the run drops its unfinished iteration.
     fn without(&mut self, iteration: Iteration, group: &'p Group) {
         let guards = std::mem::take(&mut self.found.guards);
         let mut reach = Reach::default();

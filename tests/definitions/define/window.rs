@@ -1,5 +1,5 @@
-//! Windows: section 8, and late records and corrections of section 7. Every record that was ever taken is kept, and what a
-//! window holds is looked up among all of them whenever it fires.
+//! Windows (section 8), with late records and corrections (section 7). All accepted records are kept, and a window's
+//! content is recomputed from them whenever it fires.
 
 use super::bounds::covering;
 use super::key;
@@ -8,16 +8,16 @@ use crate::definitions::record::Rec;
 use crate::definitions::value::V;
 use std::collections::BTreeMap;
 
-/// A record that a window took.
+/// A record accepted by a window.
 #[derive(Clone)]
 struct Kept {
     record: Rec,
     key: Vec<V>,
-    /// The watermark when it came.
+    /// The watermark at arrival.
     w: i128,
-    /// Its session has been reported, when so many records had come.
+    /// Once its session has fired, the number of records kept at that point.
     closed: Option<usize>,
-    /// Starts and ends of the windows of time that it is in.
+    /// Bounds of the time windows that contain the record.
     windows: Vec<Bounds>,
 }
 
@@ -41,16 +41,15 @@ pub struct Windowed {
     releases: u64,
 }
 
-/// What came of a record.
+/// The outcome of inserting a record.
 pub enum Taken {
-    /// It is late.
     Late(Rec),
-    /// What it released at once.
+    /// The records released immediately.
     Released(Vec<Rec>),
 }
 
 impl Windowed {
-    /// A window by the records' keys.
+    /// Creates a window partitioned by the records' keys.
     pub fn new(window: Window, lateness: i64, aggregated: bool, reads_sessions: bool) -> Windowed {
         let kept = Vec::new();
         let fired = Vec::new();
@@ -67,7 +66,7 @@ impl Windowed {
         }
     }
 
-    /// Takes a record while the watermark is w.
+    /// Inserts a record at watermark `w`.
     pub fn take(&mut self, record: Rec, w: i128) -> Taken {
         let time = i128::from(record.time);
         let key = key::of(&record);
@@ -88,7 +87,7 @@ impl Windowed {
                 let gap = i128::from(gap);
                 let of_key = |other: &&Kept| key::same(&other.key, &kept.key);
                 let begun = self.session_begun(&kept, gap);
-                // A closed session is known for two gaps, and as long as the one behind it is open.
+                // A closed session is remembered for two gaps, and for as long as the next session is open.
                 let (since, known) = begun.unwrap_or((self.kept.len(), w));
                 let mut ends: BTreeMap<usize, i128> = BTreeMap::new();
                 for (at, other) in self.kept.iter().filter(of_key).filter_map(|other| Some((other.closed?, other))) {
@@ -119,7 +118,7 @@ impl Windowed {
         }
     }
 
-    /// The first record of the open session that a record belongs to: its number, and the watermark when it came.
+    /// Finds the open session that `new` belongs to, and returns the index and arrival watermark of its first record.
     fn session_begun(&self, new: &Kept, gap: i128) -> Option<(usize, i128)> {
         let of_key = |index: &usize| self.kept[*index].closed.is_none() && key::same(&self.kept[*index].key, &new.key);
         let mut open: Vec<usize> = (0..self.kept.len()).filter(of_key).collect();
@@ -130,7 +129,7 @@ impl Windowed {
         touched.flatten().min().map(|first| (*first, self.kept[*first].w))
     }
 
-    /// The records of a time window, in order of (instant, arrival): those that were not late for it.
+    /// Returns a time window's non-late records, ordered by (instant, arrival).
     fn content(&self, key: &[V], window: Bounds) -> Vec<Rec> {
         let inside = |kept: &&Kept| {
             key::same(&kept.key, key) && kept.windows.contains(&window) && kept.w < window.1 + self.lateness
@@ -140,7 +139,7 @@ impl Windowed {
         content
     }
 
-    /// A window fires: how often it had fired before.
+    /// Records a firing and returns the number of earlier ones.
     fn count_firing(&mut self, key: &[V], window: Bounds) -> i64 {
         let known = self.fired.iter_mut().find(|(other, at, _)| *at == window && key::same(other, key));
         match known {
@@ -162,7 +161,7 @@ impl Windowed {
         self.as_before(&late.key, window, released)
     }
 
-    /// A window that releases late records alone goes on with what it has released before.
+    /// Without an aggregate, late records are released individually and reuse the window's original release id.
     fn as_before(&self, key: &[V], window: Bounds, released: Vec<Rec>) -> Vec<Rec> {
         let first = self.fired.iter().position(|(other, at, _)| *at == window && key::same(other, key));
         let release = |record: Rec| Rec { release: first.map(|first| first as u64), ..record };
@@ -180,7 +179,7 @@ impl Windowed {
         content.into_iter().map(released).collect()
     }
 
-    /// The watermark has reached w: what that fires, by end.
+    /// Advances the watermark to `w` and returns the released records, ordered by window end.
     pub fn fire(&mut self, w: i128) -> Vec<Rec> {
         let w = w - i128::from(self.closes_after_end);
         let before = std::mem::replace(&mut self.w, w);
@@ -225,7 +224,7 @@ impl Windowed {
                 }
             }
         }
-        // At one time in the order in which they began.
+        // Sessions with the same end fire in creation order.
         due.sort_by_key(|(end, chain)| (*end, chain.iter().min().copied()));
         let mut released = Vec::new();
         for (end, chain) in due {

@@ -1,5 +1,5 @@
-//! Inputs: ties and gaps in time, arrival out of order inside the tolerance and beyond, nulls, missing fields, ints beside
-//! floats.
+//! Random inputs with timestamp ties and gaps, out-of-order arrival within and beyond the tolerance, nulls, missing
+//! fields, and mixed ints and floats.
 
 use crate::definitions::events::{Event, Format};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
@@ -11,10 +11,10 @@ use super::{FIELDS, TYPES};
 
 /// Longest input.
 const MOST_EVENTS: usize = 45;
-/// Longest input where joins have more than two inputs, or read each other: the definition tries every combination.
+/// A lower limit for multiway or nested joins, because the reference model tries every combination.
 const MOST_OF_MANY_INPUTS: usize = 11;
 
-/// The input of a program.
+/// Generates input for a program.
 pub fn make(random: &mut Random, program: &Program, pace: Pace) -> (Vec<Event>, Format) {
     let format = if random.once_in(2) { Format::Evt } else { Format::Jsonl };
     let reads = |name: &&&str| program.streams.iter().any(|stream| stream.reads().contains(name));
@@ -61,7 +61,7 @@ fn step(random: &mut Random, unit: i64) -> i64 {
     }
 }
 
-/// How much earlier than the clock: inside the tolerance, at its edge, or beyond.
+/// Picks an event's lag behind the clock: within, at or beyond the tolerance.
 fn disordered(random: &mut Random, tolerance: i64, unit: i64) -> i64 {
     match random.below(4) {
         0 => tolerance,
@@ -102,7 +102,7 @@ fn value(random: &mut Random, name: &str, ty: Option<FieldType>, keys: usize) ->
         _ => match random.below(10) {
             0..4 => V::Int(small),
             4..9 => V::Float(small as f64 / 4.0),
-            // A number is asked for, and there is none. A declared field is of its type.
+            // A string where a number is expected. Fields with a declared type always conform to it.
             _ if ty.is_none_or(|ty| ty == FieldType::Any) => V::Str("none".into()),
             _ => V::Int(small),
         },

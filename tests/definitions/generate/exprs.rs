@@ -5,12 +5,12 @@ use crate::definitions::expr::{Agg, Ex, Func, Op, Ranking};
 use crate::definitions::program::Item;
 use crate::definitions::value::V;
 
-/// Does the field's name begin with one of these letters?
+/// Returns whether the field name starts with one of `letters`.
 fn is_of(field: &str, letters: &str) -> bool {
     letters.contains(&field[..1])
 }
 
-/// Is its value the same to the last digit whatever the order of what it adds up?
+/// Returns whether the value is bit-identical for any summation order.
 fn is_exact(value: &Ex) -> bool {
     match value {
         Ex::Name(field) | Ex::Of(_, field) => !is_of(field, "r"),
@@ -31,26 +31,26 @@ fn is_exact(value: &Ex) -> bool {
         }
         Ex::Bin(Op::Div, ..) => false,
         Ex::Bin(_, left, right) => is_exact(left) && is_exact(right),
-        // A condition decides, whatever it reads.
+        // The condition only selects a branch, so its inputs do not matter.
         Ex::If(_, yes, no) => is_exact(yes) && is_exact(no),
         Ex::Neg(inner) => is_exact(inner),
         _ => true,
     }
 }
 
-/// The letter for the name of a number.
+/// Returns the field name prefix for a numeric expression.
 fn letter_of(value: &Ex) -> &'static str {
     if is_exact(value) { "v" } else { "r" }
 }
 
 impl Maker<'_> {
-    /// A field of one of these kinds.
+    /// Picks a field whose name starts with one of `letters`.
     pub(super) fn field(&mut self, of: &Readable, letters: &str) -> Option<String> {
         let fields: Vec<String> = of.fields.iter().filter(|field| is_of(field, letters)).cloned().collect();
         (!fields.is_empty()).then(|| self.random.pick(&fields))
     }
 
-    /// A number, mostly.
+    /// Generates an expression that is usually numeric.
     pub(super) fn number(&mut self, of: &Readable, depth: u32) -> Ex {
         let leaf = depth == 0 || self.random.once_in(2);
         if leaf {
@@ -98,7 +98,7 @@ impl Maker<'_> {
         Ex::bin(op, self.number(of, 1), Ex::int(self.random.between(-1, 6)))
     }
 
-    /// Items that keep some fields and compute others, and the names of the new record.
+    /// Generates items that keep some fields and compute others.
     pub(super) fn items(&mut self, of: &Readable, windowed: bool) -> Vec<Item> {
         let mut items: Vec<Item> = Vec::new();
         for field in &of.fields {
@@ -202,7 +202,7 @@ impl Maker<'_> {
     }
 }
 
-/// No name twice: the first counts.
+/// Removes items with duplicate names, keeping the first.
 fn unique(items: Vec<Item>) -> Vec<Item> {
     let mut kept: Vec<Item> = Vec::new();
     for item in items {

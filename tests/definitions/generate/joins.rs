@@ -1,4 +1,4 @@
-//! Joins: all kinds, two to four inputs, joins with oneself, equalities and other conditions.
+//! Random joins of all kinds: two to four inputs, self-joins, equalities and other conditions.
 
 use super::{Maker, Readable};
 use crate::definitions::expr::{Ex, Op as Binary};
@@ -46,7 +46,7 @@ impl Maker<'_> {
         (Stream { name, source: Source::Join(Join { kept, inputs, on, window }), ops }, fields)
     }
 
-    /// A field of one of these kinds of some input.
+    /// Picks an input and one of its fields that starts with one of `letters`.
     fn side_field(&mut self, of: &[Readable], letters: &str) -> (usize, String) {
         let place = self.random.below(of.len());
         let field = self.field(&of[place], letters).unwrap_or_else(|| of[place].fields[0].clone());
@@ -92,7 +92,7 @@ impl Maker<'_> {
                 }
             }
         }
-        // A bare name is that of the first input where it is not null.
+        // A bare name resolves to the first input in which it is not null.
         if self.random.once_in(3) || items.is_empty() {
             let bare: Vec<&String> = of[0].fields.iter().filter(|field| !field.starts_with('_')).collect();
             let field = self.random.pick(&bare).clone();

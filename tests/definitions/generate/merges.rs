@@ -1,5 +1,5 @@
-//! Streams that part and meet again: what one record causes comes to a merge by several ways, and what reads the merge goes
-//! by position.
+//! Diamond-shaped programs: the results of one record reach a merge by several paths, and an order-sensitive stream
+//! reads the merge.
 
 use super::{Maker, Readable};
 use crate::definitions::expr::Ex;
@@ -26,7 +26,7 @@ impl Maker<'_> {
         (Stream { name, source, ops }, fields)
     }
 
-    /// A stream that reads a merge by position.
+    /// Generates an order-sensitive stream that reads a merge.
     pub(super) fn positional_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let (source, mut of) = self.met_again();
         let mut ops = Vec::new();
@@ -56,7 +56,7 @@ impl Maker<'_> {
         (Source::One(of.name.clone()), of)
     }
 
-    /// A merge of several, each once.
+    /// Generates a merge of several distinct inputs.
     pub(super) fn met_again(&mut self) -> (Source, Readable) {
         let mut all = self.readable.clone();
         self.random.shuffle(&mut all);

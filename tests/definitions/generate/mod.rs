@@ -1,6 +1,6 @@
-//! Random programs and inputs out of a seed. What a field holds goes by the first letter of its name: `k` anything that can
-//! be a key, `v` numbers of both kinds, `n` ints, `s` text, `a` arrays, `t` times; `r` numbers whose last digits go by the
-//! order in which they were added up, so nothing is decided by them.
+//! Seeded random programs and inputs. The first letter of a field name encodes its type: `k` any key, `v` int or float,
+//! `n` int, `s` string, `a` array, `t` timestamp. `r` is a number whose last digits depend on summation order, so it is
+//! never used in conditions or keys.
 
 mod events;
 mod exprs;
@@ -22,7 +22,7 @@ use crate::definitions::random::Random;
 use crate::definitions::text::vpl;
 use pace::Pace;
 
-/// Which part of the language.
+/// The part of the language under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Area {
     /// Windows, aggregates, distinct, limit, merges, running aggregates.
@@ -37,7 +37,7 @@ pub enum Area {
     Steps,
     /// `.remember`, before and after windows.
     Remember,
-    /// Streams that part and meet again in merges.
+    /// Streams that fork and merge again.
     Merges,
     /// Windows over the results of windows, also merged with events, and the order of their results.
     Rollups,
@@ -47,25 +47,26 @@ pub enum Area {
     Keys,
 }
 
-/// Something that can be read: its name and its fields.
+/// An event type or stream that can serve as an input.
 #[derive(Clone, Debug)]
 pub struct Readable {
     /// Type or stream.
     pub name: String,
     /// Field names.
     pub fields: Vec<String>,
-    /// Is it a stream (or a merge of streams without rough numbers)? Then nulls are left out and no value is of a wrong kind.
+    /// Whether this is a stream, or a merge of streams without inexact numbers. If so, nulls are omitted and all values
+    /// have the expected type.
     pub derived: bool,
 }
 
 impl Readable {
-    /// Are whole records the same whenever they look the same?
+    /// Returns whether whole records can be compared exactly.
     fn is_exact(&self) -> bool {
         self.derived && !self.fields.iter().any(|field| field.starts_with('r'))
     }
 }
 
-/// A program in the making.
+/// Generates a random program.
 pub struct Maker<'r> {
     random: &'r mut Random,
     area: Area,
@@ -74,17 +75,17 @@ pub struct Maker<'r> {
     readable: Vec<Readable>,
 }
 
-/// Types of events from outside.
+/// Input event types.
 const TYPES: [&str; 4] = ["A", "B", "C", "D"];
 const FIELDS: [&str; 4] = ["k", "v", "n", "s"];
 
-/// The case of a seed.
+/// Generates the case for a seed.
 pub fn case(area: Area, seed: u64) -> Case {
     let mut random = Random::new(seed);
     loop {
         let pace = Pace::pick(area, &mut random);
         let program = program(area, pace, &mut random);
-        // The generator does not follow types, nor which clauses of steps contradict each other.
+        // The generator tracks neither types nor conflicting step clauses, so retry on these errors.
         let unforeseen: &[&str] = if area == Area::Steps { &["E0301", "E0403", "E0405", "E0905"] } else { &["E0301"] };
         if is_decided(&program) && !has_error(&vpl(&program), unforeseen) {
             let (events, format) = events::make(&mut random, &program, pace);
@@ -98,8 +99,8 @@ pub fn case(area: Area, seed: u64) -> Case {
     }
 }
 
-/// The settings that a seed is run with: one chunk on one worker always, then every size and number of threads and processes comes up,
-/// every other time cut by checkpoints.
+/// Returns the settings for a seed: one chunk on one worker, plus a seed-dependent chunk size, thread count and process
+/// count. About half of the seeds also restart from checkpoints.
 pub fn settings(seed: u64) -> Vec<Setting> {
     let at = seed as usize;
     let rows = [1, 7, 1, 3][at % 4];
@@ -151,7 +152,7 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
         maker.add(stream, fields);
     }
     if maker.random.once_in(2) {
-        // The order of the text need not be that of the dependencies.
+        // Program order need not match dependency order.
         maker.random.shuffle(&mut maker.program.streams);
     }
     maker.program
@@ -161,7 +162,7 @@ impl Maker<'_> {
     fn add(&mut self, stream: Stream, fields: Vec<String>) {
         let late = matches!(stream.source, Source::Late(_));
         if !late && !fields.is_empty() {
-            // What reads late records may not have operators of event time, so nobody reads them on.
+            // Streams over late records may not use event-time operators, so they are not offered as inputs.
             self.readable.push(Readable { name: stream.name.clone(), fields, derived: true });
         }
         self.program.streams.push(stream);
@@ -186,7 +187,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Something to read, mostly the newest.
+    /// Picks an input, favoring the most recent.
     fn readable(&mut self) -> Readable {
         let all = self.readable.len();
         let is_newest = if self.area == Area::Rollups { !self.random.once_in(4) } else { self.random.once_in(2) };
@@ -194,7 +195,7 @@ impl Maker<'_> {
         self.readable[index].clone()
     }
 
-    /// A length of time.
+    /// Picks a duration.
     fn span(&mut self) -> i64 {
         self.random.pick(&[1, 2, 2, 3, 4, 5, 5, 7, 10, 10, 20]) * self.pace.unit
             / if self.random.once_in(6) { 2 } else { 1 }

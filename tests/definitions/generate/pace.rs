@@ -1,24 +1,24 @@
-//! When events come: mostly a second after each other from the epoch on; half an hour in programs that have calendars, about
-//! when some zone sets its clocks.
+//! Event timing. Events are usually a second apart, starting at the epoch. Programs with calendar windows use half-hour
+//! steps around a time zone transition.
 
 use super::Area;
 use crate::definitions::random::Random;
 use crate::definitions::value::SECOND;
 use crate::definitions::zones::{IN_2011, IN_2026, Zone};
 
-/// When events come.
+/// The timing of generated events.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// When the first ones come, ns.
+    /// Time of the first events, in ns.
     pub begin: i64,
-    /// What is usual between events, ns: a multiple of a second.
+    /// Typical gap between events in ns; a whole number of seconds.
     pub unit: i64,
-    /// The zones whose clocks are known then, the one that sets them first.
+    /// The zone with the transition, and all zones whose offsets are known for that period.
     zones: Option<(&'static Zone, &'static [Zone])>,
 }
 
 impl Pace {
-    /// For a program of an area.
+    /// Picks a pace suitable for `area`.
     pub fn pick(area: Area, random: &mut Random) -> Pace {
         if !matches!(area, Area::Windows | Area::Lateness | Area::Rollups) || !random.once_in(4) {
             return Pace { begin: 0, unit: SECOND, zones: None };
@@ -31,7 +31,8 @@ impl Pace {
         Pace { begin: change * SECOND - random.between(0, 20) * unit, unit, zones: Some((zone, all)) }
     }
 
-    /// A zone for a window, mostly the one that sets its clocks; `None`: the program has no calendars.
+    /// Picks a window's time zone, usually the one with the transition. Returns `None` if the program has no calendar
+    /// windows.
     pub fn zone(&self, random: &mut Random) -> Option<&'static Zone> {
         let (changing, all) = self.zones?;
         Some(if random.once_in(3) { &all[random.below(all.len())] } else { changing })

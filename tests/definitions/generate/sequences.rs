@@ -5,7 +5,7 @@ use crate::definitions::expr::{Agg, Ex, Op as Binary};
 use crate::definitions::program::{Clauses, Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
 use crate::definitions::value::SECOND;
 
-/// What has an alias already.
+/// A step that already has an alias.
 #[derive(Clone)]
 pub(super) struct Named {
     alias: String,
@@ -85,7 +85,7 @@ impl Maker<'_> {
         (Stream { name, source: Source::Sequence(sequence), ops }, fields)
     }
 
-    /// Limits between steps, which `sequence(a: A, …)` has.
+    /// Adds time limits between steps, as in `sequence(a: A, …)`.
     fn limit_steps(&mut self, sequence: &mut Sequence) {
         let [elements] = &mut sequence.alternatives[..] else { return };
         if elements.iter().all(|element| matches!(element, Element::Event(_))) {
@@ -173,7 +173,7 @@ impl Maker<'_> {
         Step { of: of.name, alias: Some(alias), times, condition, within: None, monotone, clauses: Clauses::default() }
     }
 
-    /// A step that is to be absent.
+    /// Generates a negated step.
     pub(super) fn guard(&mut self, before: &[Named]) -> Step {
         let of = self.readable();
         let condition = self.random.once_in(2).then(|| self.step_condition(&of, before, None));
@@ -193,7 +193,7 @@ impl Maker<'_> {
         let from = named.len();
         let mut steps: Vec<Step> = Vec::new();
         for _ in 0..count {
-            // A member of an AND reads what the others have taken.
+            // A member of an AND may read the other members' captures.
             let seen = if and { [before, &named[from..]].concat() } else { before.to_vec() };
             steps.push(self.step(Times::Once, &seen, named));
         }
@@ -201,14 +201,14 @@ impl Maker<'_> {
             return Element::And(steps);
         }
         if self.random.once_in(4) {
-            // The whole has a name beside those of its members.
+            // The group has an alias in addition to those of its members.
             let alias = format!("e{}", named.len());
             let of = named[from].of.clone();
             named.push(Named { alias: alias.clone(), of, many: false });
             return Element::Or(steps, Some(alias));
         }
         let alias = self.random.once_in(3).then(|| {
-            // Members without an alias go by type, so they have to be of different types.
+            // Members without an alias are identified by type, so their types must differ.
             let of = named[from].of.clone();
             named.truncate(from);
             let alias = format!("e{from}");
@@ -232,7 +232,7 @@ impl Maker<'_> {
         Element::Or(steps, alias)
     }
 
-    /// About the record, about what was captured before, or about the step's own elements so far.
+    /// Generates a condition on the record, on earlier captures, or on the step's own captures so far.
     fn step_condition(&mut self, of: &Readable, before: &[Named], own: Option<&str>) -> Ex {
         if let (Some(own), Some(field), true) = (own, self.field(of, "vn"), self.random.once_in(3)) {
             let alias = own.to_string();
@@ -305,7 +305,7 @@ impl Maker<'_> {
     }
 }
 
-/// Does nothing else end it?
+/// Returns whether only a timeout can end the sequence.
 fn needs_within(elements: &[Element]) -> bool {
     match elements.last() {
         Some(Element::Absence(_)) => true,

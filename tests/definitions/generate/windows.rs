@@ -32,7 +32,7 @@ impl Maker<'_> {
             let event = self.random.once_in(8).then(|| format!("T{name}"));
             ops.push(Op::Emit(event, items));
             if self.random.once_in(8) {
-                // Readers get what the last one puts out.
+                // Downstream streams see the output of the last `.emit`.
                 let items = self.items(&Readable { derived: true, ..of.clone() }, windowed);
                 of.fields = items.iter().map(|item| item.name.clone()).collect();
                 ops.push(Op::Emit(None, items));
@@ -42,7 +42,7 @@ impl Maker<'_> {
         (Stream { name, source, ops }, of.fields)
     }
 
-    /// The late records of a stream that has some.
+    /// Generates a stream over the late records of a windowed stream.
     pub(super) fn late_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let has_late = |stream: &&Stream| {
             let windowed = |op: &Op| matches!(op, Op::Window(window) if !matches!(window, Window::Count { .. }));
@@ -54,7 +54,7 @@ impl Maker<'_> {
             return self.windowed_stream(name);
         }
         let of = self.random.pick(&with_late);
-        // Before the window there may be a select, so only what every record of it has is read.
+        // A `.select` may precede the window, so read only the fields that reach the window.
         let before = of.ops.iter().take_while(|op| !matches!(op, Op::Window(_)));
         let selected = before.filter_map(|op| if let Op::Select(items) = op { Some(items) } else { None }).last();
         let source = self.readable.iter().find(|readable| of.reads().contains(&readable.name.as_str()));
@@ -102,7 +102,7 @@ impl Maker<'_> {
         }
     }
 
-    /// What stands before the window.
+    /// Adds the operators that precede the window.
     pub(super) fn filters(&mut self, ops: &mut Vec<Op>, of: &mut Readable) {
         if self.random.once_in(3) {
             ops.push(Op::Where(self.condition(of, 2), false));
@@ -127,7 +127,7 @@ impl Maker<'_> {
         for _ in 0..1 + self.random.below(2) {
             by.extend(self.field(of, "kvns").map(Ex::Name));
         }
-        // Whole records are compared where a null is no field, in records that a stream made, and where all digits count.
+        // Only compare whole records if they come from a stream, which omits nulls, and have no inexact numbers.
         let whole = of.is_exact();
         if whole && self.random.once_in(3) {
             by.clear();
@@ -138,7 +138,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Up to some keys; none as often as not.
+    /// Picks up to `max` keys, often none.
     pub(super) fn keys(&mut self, of: &Readable, most: usize) -> Vec<Item> {
         let mut keys: Vec<Item> = Vec::new();
         for _ in 0..self.random.below(most + 1) {
@@ -200,7 +200,7 @@ impl Maker<'_> {
         Calendar { period, offset: offset / 900 * 900 * SECOND, zone }
     }
 
-    /// A window and, mostly, an aggregate. True if there is one.
+    /// Adds a window and usually an aggregate. Returns whether it added an aggregate.
     fn window(&mut self, ops: &mut Vec<Op>, of: &mut Readable, keys: &[Item]) -> bool {
         let bounds = self.bounds();
         let corrects = self.area == Area::Lateness || (self.area == Area::Rollups && self.random.once_in(2));
@@ -212,10 +212,10 @@ impl Maker<'_> {
             between = false;
         }
         if !keys.is_empty() && self.random.once_in(8) {
-            // Keys go with the record, whatever becomes of its fields.
+            // A record keeps its keys when its fields change.
             let items = self.items(of, false);
             if self.random.once_in(2) {
-                // What a function emits has the key of the record for which it was called.
+                // Records emitted by a function inherit the key of the input record.
                 let mut emits = vec![items.clone()];
                 if self.random.once_in(2) {
                     let other = |item: &Item| Item { value: self.number(of, 1), ..item.clone() };

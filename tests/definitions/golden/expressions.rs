@@ -1,10 +1,10 @@
-//! Expressions of the language's tree in the form of the definition.
+//! Converts AST expressions to those of the reference model.
 
 use crate::definitions::expr::{Agg, Ex, Func, Op};
 use crate::definitions::value::V;
 use rarog_lang::ast::{Arg, AstExpr, BinOp, ExprKind, UnOp};
 
-/// The expression, if it can be said.
+/// Converts an expression. Returns `None` if the model cannot express it.
 pub fn of(expr: &AstExpr) -> Option<Ex> {
     let boxed = |expr: &AstExpr| Some(Box::new(of(expr)?));
     let binary = |op, left: &AstExpr, right: &AstExpr| Some(Ex::Bin(op, boxed(left)?, boxed(right)?));
@@ -18,7 +18,7 @@ pub fn of(expr: &AstExpr) -> Option<Ex> {
         ExprKind::Name(name) => Ex::name(name),
         ExprKind::Unary(UnOp::Neg, _, inner) => Ex::Neg(boxed(inner)?),
         ExprKind::Unary(UnOp::Not, _, inner) => Ex::Not(boxed(inner)?),
-        // Beside the literal null it is the null test.
+        // A comparison with the literal `null` is a null test.
         ExprKind::Binary(BinOp::Eq, _, left, right) if right.kind == ExprKind::Null => Ex::IsNull(boxed(left)?),
         ExprKind::Binary(BinOp::Ne, _, left, right) if right.kind == ExprKind::Null => {
             Ex::Not(Box::new(Ex::IsNull(boxed(left)?)))

@@ -1,4 +1,4 @@
-//! Inputs of golden cases, as far as they are plain.
+//! Parses the simple subset of golden case inputs.
 
 use crate::definitions::events::Event;
 use crate::definitions::json::Json;
@@ -44,7 +44,7 @@ fn offset_of(text: &str) -> Option<i64> {
     Some(digits.parse::<i64>().ok()? * unit)
 }
 
-/// Parts between commas that stand outside of brackets and quotes.
+/// Splits at commas outside brackets and quotes.
 fn split(body: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut depth = 0;
@@ -88,7 +88,7 @@ fn json_line(line: &str) -> Option<Event> {
     Some(Event { of: json.text(key)?.into(), time, fields })
 }
 
-/// The unit of a number that is a time, ns.
+/// Infers the unit of a numeric timestamp, in ns.
 fn unit_of(number: i128) -> i64 {
     match number.to_string().len() {
         0..=8 | 12..=14 => MILLI,
@@ -98,7 +98,7 @@ fn unit_of(number: i128) -> i64 {
     }
 }
 
-/// Of a time on the first day of the epoch.
+/// Parses a timestamp on 1970-01-01 into seconds.
 fn seconds_of_day(text: &str) -> Option<i64> {
     let time = text.strip_prefix("1970-01-01T")?.strip_suffix('Z')?;
     let parts: Vec<i64> = time.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
@@ -120,7 +120,7 @@ fn value_of(json: &Json) -> Option<V> {
     })
 }
 
-/// The number of late records among the dead letters; `None`: there are others.
+/// Counts the late records among the dead letters. Returns `None` if any has another reason.
 pub fn late(dead: &str) -> Option<usize> {
     let mut late = 0;
     for line in dead.lines().filter(|line| !line.trim().is_empty()) {

@@ -1,6 +1,6 @@
-//! The definition against the golden cases: what their authors worked out by hand is what it must say, too.
+//! Checks the reference model against the expected outputs of the golden cases.
 //!
-//! A case that uses more of the language than programs here can say is left out; how many are not is checked.
+//! Cases that use features the model lacks are skipped, but a minimum number must run.
 
 mod expressions;
 mod input;
@@ -14,10 +14,10 @@ use rarog_lang::parser::parse;
 use std::fs;
 use std::path::Path;
 
-/// So many cases are expressible at least.
+/// Minimum number of cases that the model must be able to express.
 const LEAST: usize = 90;
 
-/// Runs the definition on every case that can be said in its form.
+/// Runs the model on every case it can express.
 pub fn all() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
     let mut names: Vec<String> = fs::read_dir(&folder)
@@ -35,10 +35,10 @@ pub fn all() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(said.len() >= LEAST, "only {} cases can be said: {said:?}", said.len());
+    assert!(said.len() >= LEAST, "only {} cases are supported: {said:?}", said.len());
 }
 
-/// `None`: it cannot be said.
+/// Returns `None` if the model cannot express the case.
 fn check(folder: &Path) -> Option<Result<(), String>> {
     let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
     let expected = read("expected.jsonl")?;

@@ -1,4 +1,4 @@
-//! Programs of the language's tree in the form of the definition.
+//! Converts AST programs to those of the reference model.
 
 use super::expressions;
 use crate::definitions::expr::{Ex, Op as Binary};
@@ -11,7 +11,7 @@ use rarog_lang::ast::{
     self, Arg, ExprKind, JoinKind, PatternDecl, PatternExpr, PatternExprKind, Quantifier, StepTarget, TypeKind,
 };
 
-/// The program, if it can be said.
+/// Converts a program. Returns `None` if the model cannot express it.
 pub fn of(tree: &ast::Program) -> Option<Program> {
     let mut program = Program::default();
     let patterns: Vec<&PatternDecl> = tree
@@ -32,7 +32,7 @@ pub fn of(tree: &ast::Program) -> Option<Program> {
             _ => return None,
         }
     }
-    // Streams must stand behind what they read.
+    // Streams must be declared after their inputs.
     let late = |stream: &Stream, place: usize| {
         stream.reads().iter().any(|read| names.iter().position(|name| name == read).is_some_and(|of| of >= place))
     };
@@ -86,7 +86,7 @@ fn stream(tree: &ast::StreamDecl, patterns: &[&PatternDecl]) -> Option<Stream> {
         ast::StreamSource::Timer(..) | ast::StreamSource::Unsupported(_) => return None,
     };
     if let Source::Sequence(sequence) = &mut source {
-        // Where nothing ends a Kleene step, a match for each event is meant.
+        // An unbounded trailing Kleene step implies one match per event.
         let repeats = |step: &Step| matches!(step.times, Times::Plus | Times::Star);
         let is_open = |elements: &Vec<Element>| matches!(elements.last(), Some(Element::Event(step)) if repeats(step));
         sequence.each |= sequence.within.is_none() && sequence.alternatives.iter().any(is_open);
@@ -111,12 +111,12 @@ fn from_step(first: &ast::SequenceStep, patterns: &[&PatternDecl], ops: &mut Vec
             found.keys.splice(..0, of_pattern.collect::<Option<Vec<_>>>()?);
             return Some(Source::Sequence(found));
         }
-        // `.where` of the record reads the record by its type or alias: no part of it, so the fields themselves.
+        // In a plain stream, the type or alias in `.where` refers to the record's own fields.
         return (first.conditions.is_empty() && first.clauses.is_empty()).then(|| Source::One(name.name.to_string()));
     }
     let mut elements = vec![element(first, true)?];
     let arrow = ops.iter().rposition(|op| matches!(op, ast::AstOp::Then(..)))?;
-    // The last `.within` limits the match, wherever it stands; the others limit the step before them.
+    // The last `.within` limits the whole match, wherever it appears. The others limit the preceding step.
     let of_whole = ops.iter().rposition(|op| matches!(op, ast::AstOp::Call(name, _) if &*name.name == "within"));
     let mut whole = None;
     for (index, op) in ops.drain(..=arrow).enumerate() {
@@ -213,7 +213,7 @@ fn sequence(alternatives: Vec<Vec<Element>>, ops: &mut Vec<ast::AstOp>) -> Optio
                     let ExprKind::Name(key) = &value.kind else { return None };
                     sequence.keys.push(key.to_string());
                 }
-                // A window behind it goes by the same keys.
+                // A later window uses the same keys.
                 ops.push(op);
             }
             _ => {
@@ -298,7 +298,7 @@ fn step(tree: &ast::SequenceStep, first: bool) -> Option<Step> {
     })
 }
 
-/// No operator: it has no effect on results.
+/// Returns `Some(None)` for an operator that does not affect results.
 fn operator(op: &ast::AstOp) -> Option<Option<Op>> {
     let (name, arguments) = match op {
         ast::AstOp::EmitAs { ty, args, .. } => return Some(Some(Op::Emit(Some(ty.name.to_string()), items(args)?))),
@@ -332,13 +332,13 @@ fn operator(op: &ast::AstOp) -> Option<Option<Op>> {
     }))
 }
 
-/// The argument with a name, or the one without.
+/// Finds the argument called `name`, or the positional one for `None`.
 fn argument<'a>(arguments: &'a [Arg], name: Option<&str>) -> Option<&'a ast::AstExpr> {
     let is = |argument: &&Arg| argument.name.as_ref().map(|ident| &*ident.name) == name;
     arguments.iter().find(is).map(|argument| &argument.value)
 }
 
-/// A window of `calendar:`, `time_zone:` or `offset:`.
+/// Converts a window with `calendar:`, `time_zone:` or `offset:`.
 fn calendar(arguments: &[Arg]) -> Option<Calendar> {
     let of = |name| argument(arguments, Some(name));
     let text = |name| match of(name).map(|value| &value.kind) {

@@ -1,4 +1,4 @@
-//! The tables of the language's description: what it says in them is what the definition must say.
+//! Checks the reference model against the example tables of the language reference.
 
 use super::programs;
 use crate::definitions::define;
@@ -6,7 +6,7 @@ use crate::definitions::events::Event;
 use crate::definitions::value::{SECOND, V};
 use rarog_lang::parser::parse;
 
-/// A source, what comes in, and the values and times (in s) that come out.
+/// A stream's source text, its input, and the expected values and times (in s).
 type Row = (&'static str, &'static str, &'static str);
 
 /// Sequences: `A3` is an event with number 3 at 3 s, `A4@9` one at 9 s.
@@ -74,7 +74,7 @@ const CORRECTIONS: Row = (
     "1@5 2,1@5 1@10 1@15",
 );
 
-/// Checks them all.
+/// Checks every table.
 pub fn all() {
     for (source, input, expected) in SEQUENCES {
         assert_eq!(sorted(&answer(source, input)), sorted(expected), "{source} for {input}");
@@ -88,7 +88,7 @@ pub fn all() {
     assert_eq!(run(source, input).late, 1);
 }
 
-/// Results of one time come in any order; times are part of the texts.
+/// Sorts results, because those with equal times may come in any order. Each result's text includes its time.
 fn sorted(answer: &str) -> Vec<&str> {
     let mut results: Vec<&str> = answer.split(' ').collect();
     results.sort_unstable();
@@ -98,7 +98,7 @@ fn sorted(answer: &str) -> Vec<&str> {
 fn run(source: &str, input: &str) -> define::Outcome {
     let (tree, problems) = parse(&format!("stream S = {source}\n"), 0);
     assert!(problems.is_empty(), "{source}: {problems:?}");
-    let program = programs::of(&tree).unwrap_or_else(|| panic!("{source} can be said"));
+    let program = programs::of(&tree).unwrap_or_else(|| panic!("{source} is not supported by the model"));
     let events: Vec<_> = input.split(' ').map(event).collect();
     define::run(&program, &events).expect("a table has few records")
 }

@@ -1,6 +1,6 @@
-//! The Docker engine, as far as the suites need it: containers of one Compose project, by the names of their services.
+//! A minimal Docker client that addresses the containers of one Compose project by service name.
 //!
-//! Spoken to over its socket, in plain HTTP. Invariant: no container of another project is ever touched.
+//! Uses plain HTTP over the engine's socket. Invariant: it never touches another project's containers.
 
 use rarog_mqtt_tests::rest::{Answer, exchange};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long one call may take: stopping a container waits for its process.
+/// Timeout per call. Stopping a container waits for its process to exit.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ pub struct Docker {
     project: String,
 }
 
-/// A container's place in the network of its project.
+/// A container's attachment to the project's network.
 #[derive(Debug, Clone)]
 pub struct Plug {
     network: String,
@@ -26,7 +26,7 @@ pub struct Plug {
 }
 
 impl Docker {
-    /// The engine behind a socket, and the Compose project that may be touched.
+    /// Creates a client for the engine at `socket`, restricted to `project`.
     pub fn new(socket: PathBuf, project: String) -> Docker {
         Docker { socket, project }
     }
@@ -37,32 +37,32 @@ impl Docker {
         format!("Docker {}", version["Version"].as_str().unwrap_or("of unknown version"))
     }
 
-    /// Ends a container's processes at once.
+    /// Kills a container with SIGKILL.
     pub fn kill(&self, service: &str) {
         self.act(service, "kill?signal=KILL");
     }
 
-    /// Starts it again, with the file system and the volumes that it had.
+    /// Restarts a stopped container with its existing file system and volumes.
     pub fn start(&self, service: &str) {
         self.act(service, "start");
     }
 
-    /// Asks its processes to end (SIGTERM), and waits until they have.
+    /// Sends SIGTERM to a container and waits for it to exit.
     pub fn stop(&self, service: &str) {
         self.act(service, "stop?t=15");
     }
 
-    /// Holds its processes.
+    /// Freezes a container's processes.
     pub fn pause(&self, service: &str) {
         self.act(service, "pause");
     }
 
-    /// Lets them go on.
+    /// Resumes a paused container.
     pub fn unpause(&self, service: &str) {
         self.act(service, "unpause");
     }
 
-    /// Takes a container from its network; where it was.
+    /// Disconnects a container from its network and returns its former attachment.
     pub fn disconnect(&self, service: &str) -> Plug {
         let inspected = self.inspect(service);
         let networks = inspected["NetworkSettings"]["Networks"].as_object().expect("it is in a network");
@@ -74,7 +74,7 @@ impl Docker {
         plug
     }
 
-    /// Puts it back where it was: the same address, so that open connections live on, and the same names.
+    /// Reconnects a container with the same aliases and address, so open connections survive.
     pub fn connect(&self, service: &str, plug: &Plug) {
         let endpoint = json!({"IPAMConfig": {"IPv4Address": plug.address}, "Aliases": plug.aliases});
         let body = json!({"Container": self.id(service), "EndpointConfig": endpoint});
@@ -99,30 +99,29 @@ impl Docker {
         assert_eq!(ended["StatusCode"], 0, "cannot change the route from {from} to {to}");
     }
 
-    /// Limits what a running container may use, MiB.
+    /// Sets a running container's memory limit in MiB.
     pub fn limit_memory(&self, service: &str, mib: u64) {
         let bytes = mib << 20;
         let body = json!({"Memory": bytes, "MemorySwap": bytes});
         self.demand("POST", &format!("/containers/{}/update", self.id(service)), Some(&body));
     }
 
-    /// Is it running?
     pub fn is_running(&self, service: &str) -> bool {
         self.inspect(service)["State"]["Running"] == true
     }
 
-    /// Was it ended by a SIGKILL? The engine does not always notice that it came from the kernel, for its memory.
+    /// Returns whether the container exited on SIGKILL. Docker does not reliably detect OOM kills.
     pub fn was_killed(&self, service: &str) -> bool {
         let state = &self.inspect(service)["State"];
         state["Running"] == false && state["ExitCode"] == 137
     }
 
-    /// What it has written to its log.
+    /// Returns a container's log.
     pub fn log(&self, service: &str) -> String {
         self.demand("GET", &format!("/containers/{}/logs?stdout=1&stderr=1", self.id(service)), None).body
     }
 
-    /// Removes a container together with its volumes, and makes the same one with empty volumes. It is not started.
+    /// Recreates a container with empty volumes, without starting it.
     pub fn replace_with_empty(&self, service: &str) {
         let old = self.inspect(service);
         let id = old["Id"].as_str().expect("containers have ids");
@@ -166,7 +165,7 @@ impl Docker {
         id.unwrap_or_else(|| panic!("project {} has no container for {service}", self.project)).to_owned()
     }
 
-    /// A call that has to succeed.
+    /// Calls the engine and panics on failure.
     fn demand(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
         let answer = self.call(method, path, body);
         let answer = answer.unwrap_or_else(|error| panic!("the Docker engine at {}: {error}", self.socket.display()));

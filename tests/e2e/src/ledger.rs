@@ -1,29 +1,29 @@
-//! The exact account of numbered readings, per phase and pipeline.
+//! Exact accounting of numbered readings, per phase and pipeline.
 //!
-//! The collector is never cleared: a reading belongs to the phase that numbered it, whenever its output comes. Pure: what was
-//! published and what has arrived go in, rows come out.
+//! The collector is never cleared: a reading belongs to the phase that numbered it, regardless of when its output
+//! arrives. The rows are a pure function of the published readings and the received outputs.
 
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// What a broker that is killed may have confirmed and forgotten: readings that it got within this time before.
+/// A killed broker may lose confirmed readings that it received this shortly before the kill.
 pub const UNSAVED: Duration = Duration::from_secs(1);
 
-/// A reading, by its number.
+/// A published reading.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     /// The phase that numbered it.
     pub phase: usize,
-    /// The pipeline that it goes to.
+    /// The target pipeline.
     pub input: usize,
-    /// Is there to be an output for it?
+    /// Whether the reading should produce an output.
     pub hot: bool,
     /// When it was published.
     pub at: Instant,
 }
 
-/// An output as it arrived.
+/// A received output.
 #[derive(Debug, Clone)]
 pub struct Output {
     /// The number of its reading.
@@ -34,53 +34,53 @@ pub struct Output {
     pub at: Instant,
 }
 
-/// Everything that the account is made of.
+/// The inputs of the accounting.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// By number.
+    /// Indexed by reading number.
     pub readings: Vec<Reading>,
     /// Numbers of readings that the generator had to publish again.
     pub again: BTreeSet<u64>,
     /// In order of arrival.
     pub outputs: Vec<Output>,
-    /// When each phase was over, by phase; absent while it runs.
+    /// The end time of each finished phase.
     pub ends: BTreeMap<usize, Instant>,
     /// When the broker was killed.
     pub broker_kills: Vec<Instant>,
 }
 
-/// What became of the readings of one phase for one pipeline.
+/// The outcome of one phase's readings for one pipeline.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Row {
-    /// Outputs that were to come.
+    /// Number of expected outputs.
     pub expected: usize,
-    /// Of these, those that came while the phase lasted.
+    /// Expected outputs that arrived during the phase.
     pub received: usize,
-    /// Those that never came.
+    /// Expected outputs that never arrived.
     pub lost: usize,
-    /// Those that came in a later phase.
+    /// Expected outputs that arrived in a later phase.
     pub late: usize,
-    /// Outputs beyond the first of a reading, with an id that was not delivered before.
+    /// Duplicate outputs with a new id.
     pub repeated: usize,
-    /// The same with an id that was: consumers can tell.
+    /// Duplicate outputs with an id already delivered, which consumers can deduplicate.
     pub known: usize,
-    /// Outputs that came behind one of a later reading.
+    /// Outputs that arrived after the output of a later reading.
     pub disordered: usize,
-    /// What a killed broker forgot although it had confirmed it, and what it got twice because it had not.
+    /// Readings that a killed broker lost after confirming them, or received twice because it had not confirmed them.
     pub broker: usize,
     /// Outputs that no published reading explains.
     pub invented: usize,
-    /// The longest time for which outputs were due and none came, ms.
+    /// The longest wait for a due output, in ms.
     pub gap_ms: u64,
 }
 
 impl Row {
-    /// Is it as it has to be?
+    /// Returns whether no output was lost, late, duplicated or spurious.
     pub fn is_exact(&self) -> bool {
         self.lost + self.late + self.repeated + self.invented == 0
     }
 
-    /// Both together.
+    /// Merges two rows.
     pub fn and(mut self, other: &Row) -> Row {
         self.expected += other.expected;
         self.received += other.received;
@@ -96,7 +96,7 @@ impl Row {
     }
 }
 
-/// What is remembered of a pipeline while its outputs are gone through.
+/// Per-pipeline state while scanning the outputs.
 #[derive(Default)]
 struct Passed {
     highest: Option<u64>,
@@ -104,7 +104,7 @@ struct Passed {
 }
 
 impl Ledger {
-    /// The account, by phase and pipeline.
+    /// Computes the rows, keyed by phase and pipeline.
     pub fn rows(&self) -> BTreeMap<(usize, usize), Row> {
         let mut rows: BTreeMap<(usize, usize), Row> = BTreeMap::new();
         for reading in self.readings.iter().filter(|reading| reading.hot) {
@@ -149,7 +149,7 @@ impl Ledger {
         rows
     }
 
-    /// Takes note of the first output of a reading.
+    /// Records the first output of a reading.
     fn first(&self, reading: &Reading, output: &Output, passed: &mut Passed, row: &mut Row) {
         match self.ends.get(&reading.phase) {
             Some(end) if output.at > *end => row.late += 1,

@@ -1,11 +1,11 @@
-//! Drives a cluster in containers through the phases of a suite, and judges what came out by exact sets.
+//! Drives a containerized cluster through the phases of a suite and verifies the exact set of outputs.
 //!
 //! ```text
 //! rarog-e2e scaling|raft [--phases base|all] [--phase N]
-//! rarog-e2e publish DIRECTORY…        what the runs there have measured, as a document
+//! rarog-e2e publish DIRECTORY…        prints the results of those runs as Markdown
 //! ```
-//! Runs beside the containers, in their network, with the socket of the Docker engine at `/var/run/docker.sock` and the name of
-//! the Compose project in `PROJECT`. Writes `run-<RUN>.jsonl` and `.html` to `RESULTS`. Exit code 1 if a phase failed.
+//! Runs in the containers' network, with the Docker socket at `/var/run/docker.sock` and the Compose project name in
+//! `PROJECT`. Writes `run-<RUN>.jsonl` and `.html` to `RESULTS`. Exits with 1 if a phase failed.
 
 mod docker;
 mod ledger;
@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use traffic::Traffic;
 
-/// How long nothing may have come before a phase is over, and how long it is waited for at the most.
+/// A phase ends once no output has arrived for this long, or after `LIMIT` at the latest.
 const QUIET: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -95,7 +95,7 @@ fn arguments() -> Option<(&'static str, Suite, Choice)> {
     Some((name, suite, choice))
 }
 
-/// The phases that run. One alone brings along what it needs: the setup, or the phases that it builds on.
+/// Selects the phases to run. A single phase also runs its prerequisites: the setup, or the phases it builds on.
 fn chosen(suite: Suite, choice: &Choice) -> Vec<Phase> {
     let needed = |number: usize| match choice {
         Choice::All => true,
@@ -106,7 +106,7 @@ fn chosen(suite: Suite, choice: &Choice) -> Vec<Phase> {
     phases::of(suite).into_iter().filter(|phase| needed(phase.number)).collect()
 }
 
-/// Runs a phase, waits for its outputs, and says how it went.
+/// Runs a phase, waits for its outputs and prints the result.
 fn perform(run: &mut Run, phase: Phase) -> Ended {
     let since = run.stage.began.elapsed();
     let began = Instant::now();
@@ -126,7 +126,7 @@ fn perform(run: &mut Run, phase: Phase) -> Ended {
     ended
 }
 
-/// What a panic said.
+/// Extracts the message from a panic payload.
 fn message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
     text.unwrap_or("it panicked").to_owned()

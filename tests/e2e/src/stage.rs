@@ -1,7 +1,7 @@
-//! The cluster in containers: who is there, what is asked of it, and faults whose cost is measured.
+//! The containerized cluster: its members, status queries and timed fault injection.
 //!
-//! A fault is timed from the last answer that its victim gave, not from the return of the call that struck it: the engine
-//! returns when the container is cleared away, long after its process is gone.
+//! A fault is timed from the victim's last response, not from the return of the Docker call. Docker returns only after
+//! cleaning up the container, long after the process has died.
 
 use crate::docker::Docker;
 use crate::traffic::Ending;
@@ -14,14 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the cluster may take for anything.
+/// Timeout for any cluster operation.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How often a victim, and those who are to notice, are asked.
+/// How often the victim and the coordinators are polled.
 const LOOK: Duration = Duration::from_millis(5);
-/// An answer that takes longer is none.
+/// A slower health check counts as no response.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// What a suite's cluster is made of.
+/// The cluster topology of a suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suite {
     /// Two coordinators that share nothing, three workers.
@@ -31,7 +31,7 @@ pub enum Suite {
 }
 
 impl Suite {
-    /// By worker, the index of its home.
+    /// Returns the index of each worker's home coordinator.
     pub fn homes(self) -> &'static [usize] {
         match self {
             Suite::Scaling => &[0, 0, 1],
@@ -50,37 +50,35 @@ impl Suite {
     }
 }
 
-/// What a fault cost.
+/// The detection and recovery times of a fault.
 #[derive(Debug, Clone, Serialize)]
 pub struct Fault {
     /// The phase in which it happened.
     pub phase: usize,
-    /// What was done to whom.
+    /// The victim and the kind of fault.
     pub what: String,
     /// Seconds since the run began.
     pub at_s: f64,
-    /// From the last sign of life until a coordinator called it lost, ms.
+    /// Milliseconds from the victim's last response until a coordinator declared it lost.
     pub detected_ms: Option<u64>,
-    /// From the last sign of life until everything that it did was done by others, ms.
+    /// Milliseconds from the victim's last response until all its work had failed over.
     pub recovered_ms: Option<u64>,
 }
 
 pub struct Stage {
-    /// Which cluster it is.
     pub suite: Suite,
-    /// Its containers.
     pub docker: Docker,
-    /// Its coordinators.
+    /// Clients for the coordinators.
     pub calls: Calls,
     pub broker: SocketAddr,
     /// When the run began.
     pub began: Instant,
-    /// What was done to it.
+    /// The faults injected so far.
     pub faults: Vec<Fault>,
 }
 
 impl Stage {
-    /// The cluster of a suite, whose containers are up.
+    /// Connects to a suite's cluster. Its containers must be running.
     pub fn new(suite: Suite, docker: Docker) -> Stage {
         let coordinators = (0..suite.coordinators()).map(|index| address_of(&coordinator(index), 9100)).collect();
         let calls = Calls::new(coordinators, "mosquitto", 1883);
@@ -88,7 +86,7 @@ impl Stage {
         Stage { suite, docker, calls, broker, began: Instant::now(), faults: Vec::new() }
     }
 
-    /// A coordinator that decides about a pipeline: of those that share nothing the only one, else any that is up.
+    /// Returns a coordinator responsible for a pipeline: its home without shared state, otherwise any running one.
     pub fn decider(&self, input: usize) -> usize {
         let home = self.suite.homes()[input - 1];
         match self.suite {
@@ -105,7 +103,7 @@ impl Stage {
         self.calls.wait_placed(self.decider(input), &pipeline(input), "", PATIENCE).0
     }
 
-    /// Waits until every container's process takes part again and every pipeline runs.
+    /// Waits until all processes have rejoined and all pipelines are running.
     pub fn wait_whole(&self) {
         let homes = self.suite.homes();
         if self.suite == Suite::Raft {
@@ -122,7 +120,7 @@ impl Stage {
         }
     }
 
-    /// Strikes a victim. `noticed` and `healed` are asked until they hold.
+    /// Injects a fault, then polls `detected` and `recovered` until they hold.
     pub fn strike(
         &mut self,
         phase: usize,
@@ -139,14 +137,14 @@ impl Stage {
         let calls = &self.calls;
         let (noticed, healed) = thread::scope(|scope| {
             scope.spawn(|| pulse.take());
-            // Also if the engine refuses.
+            // Stops the probe even if the Docker call panics.
             let _ending = Ending(&pulse.over);
             let noticed = scope.spawn(|| first(calls, noticed));
             let healed = scope.spawn(|| first(calls, healed));
             act(&self.docker);
             (noticed.join().unwrap_or(None), healed.join().unwrap_or(None))
         });
-        let last = *pulse.last.lock().expect("nobody panics with it");
+        let last = *pulse.last.lock().expect("not poisoned");
         let since = |at: Option<Instant>| at.map(|at| at.saturating_duration_since(last).as_millis() as u64);
         let detected_ms = since(noticed);
         let recovered_ms = since(healed);
@@ -155,7 +153,7 @@ impl Stage {
         assert!(recovered_ms.is_some(), "the cluster did not recover after {victim} was {what}");
     }
 
-    /// Strikes a worker; over when its pipelines run elsewhere.
+    /// Injects a fault into a worker and waits until its pipelines run elsewhere.
     pub fn strike_worker(&mut self, phase: usize, what: &str, worker: &str, act: impl FnOnce(&Docker)) {
         let inputs = self.suite.inputs();
         let of_it: Vec<usize> = inputs.into_iter().filter(|input| self.runs(*input) == worker).collect();
@@ -171,7 +169,7 @@ impl Stage {
         self.strike(phase, what, worker, act, lost, elsewhere);
     }
 
-    /// Strikes the leader; over when another one serves writes.
+    /// Kills the leader and waits until a new one serves writes.
     pub fn strike_leader(&mut self, phase: usize) -> usize {
         let leader = self.calls.wait_for_leader(PATIENCE);
         let others: Vec<usize> = (0..self.suite.coordinators()).filter(|index| *index != leader).collect();
@@ -190,7 +188,7 @@ impl Stage {
         leader
     }
 
-    /// Notes a fault that is measured by its outputs alone.
+    /// Records a fault that is measured only by its effect on outputs.
     pub fn note(&mut self, phase: usize, what: &str) {
         let at_s = self.began.elapsed().as_secs_f64();
         self.faults.push(Fault { phase, what: what.into(), at_s, detected_ms: None, recovered_ms: None });
@@ -207,7 +205,7 @@ pub fn pipeline(input: usize) -> String {
     format!("sensor_filter_{input}")
 }
 
-/// When something first held; `None`: not in time.
+/// Polls a condition and returns when it first held, or `None` on timeout.
 fn first(calls: &Calls, holds: impl Fn(&Calls) -> bool) -> Option<Instant> {
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
@@ -219,7 +217,7 @@ fn first(calls: &Calls, holds: impl Fn(&Calls) -> bool) -> Option<Instant> {
     None
 }
 
-/// The last answer of a victim.
+/// Tracks the time of a victim's last response.
 struct Pulse {
     rest: Rest,
     last: Mutex<Instant>,
@@ -231,14 +229,14 @@ impl Pulse {
         while !self.over.load(Ordering::Acquire) {
             let asked = Instant::now();
             if self.rest.raw("GET", "/health", &[], &[], ANSWER).is_ok() {
-                *self.last.lock().expect("nobody panics with it") = asked;
+                *self.last.lock().expect("not poisoned") = asked;
             }
             thread::sleep(LOOK);
         }
     }
 }
 
-/// A server by its address: the names of containers go with them.
+/// Returns a client that uses the IP address, because a stopped container's name no longer resolves.
 fn address_of(service: &str, port: u16) -> Rest {
     Rest::on(&resolve(service, port).ip().to_string(), port)
 }

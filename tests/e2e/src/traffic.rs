@@ -1,7 +1,7 @@
-//! Numbered readings into the cluster, and the collector of what comes out.
+//! Publishes numbered readings to the cluster and collects its outputs.
 //!
-//! Generator and collector are the C client of the tests, each over one connection: QoS 1, and a persistent session for the
-//! collector, which is never cleared.
+//! The generator and the collector each use one QoS 1 connection of the tests' C client. The collector has a persistent
+//! session and is never cleared.
 
 use crate::ledger::{Ledger, Output, Reading};
 use rarog_mqtt_tests::program::{is_hot, reading};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Readings per second while something is done to the cluster.
+/// Readings per second during a fault.
 const RATE: f64 = 100.0;
 
 pub struct Traffic {
@@ -23,7 +23,7 @@ pub struct Traffic {
     phase: usize,
 }
 
-/// Ends what goes on in the background also when what it accompanies panics.
+/// Stops a background thread on drop, including during a panic.
 pub struct Ending<'a>(pub &'a AtomicBool);
 
 impl Drop for Ending<'_> {
@@ -33,19 +33,19 @@ impl Drop for Ending<'_> {
 }
 
 impl Traffic {
-    /// Connects both to a broker.
+    /// Connects the generator and the collector to a broker.
     pub fn connect(uri: &str) -> Traffic {
         let observer = Observer::subscribe(uri, "e2e-collector", "e2e/output", 1);
         let publisher = Publisher::connect(uri, "e2e-generator");
         Traffic { publisher, observer, readings: Vec::new(), ends: BTreeMap::new(), broker_kills: Vec::new(), phase: 0 }
     }
 
-    /// What is published from now on belongs to this phase.
+    /// Attributes subsequent readings to `phase`.
     pub fn begin(&mut self, phase: usize) {
         self.phase = phase;
     }
 
-    /// Publishes readings over these pipelines in turn, as fast as the broker takes them; waits for its confirmations.
+    /// Publishes readings round-robin to `inputs` as fast as the broker accepts them, and waits for its confirmations.
     pub fn burst(&mut self, count: usize, inputs: &[usize]) {
         for _ in 0..count {
             self.one(inputs);
@@ -53,7 +53,7 @@ impl Traffic {
         self.publisher.finish();
     }
 
-    /// Publishes readings over these pipelines, evenly, for as long as `act` takes.
+    /// Publishes readings to `inputs` at a steady rate while `act` runs.
     pub fn during<T>(&mut self, inputs: &[usize], act: impl FnOnce() -> T) -> T {
         let over = AtomicBool::new(false);
         thread::scope(|scope| {
@@ -83,12 +83,12 @@ impl Traffic {
         self.publisher.publish(&format!("e2e/input/{input}"), 1, reading(number));
     }
 
-    /// The broker is about to be killed.
+    /// Records that the broker is about to be killed.
     pub fn broker_is_killed(&mut self) {
         self.broker_kills.push(Instant::now());
     }
 
-    /// Ends the phase: all outputs are in and nothing has come for `quiet`, or `limit` is over.
+    /// Ends the phase once all outputs have arrived and `quiet` has passed without another, or after `limit`.
     pub fn end(&mut self, quiet: Duration, limit: Duration) {
         let expected = self.readings.iter().filter(|reading| reading.hot).count();
         let mut distinct = judge::Distinct::default();
@@ -106,7 +106,7 @@ impl Traffic {
         self.ends.insert(self.phase, Instant::now());
     }
 
-    /// The account so far.
+    /// Returns a snapshot of the ledger.
     pub fn ledger(&self) -> Ledger {
         let output = |seen: &rarog_mqtt_tests::Seen| Output {
             number: judge::seq(seen),
@@ -123,7 +123,7 @@ impl Traffic {
     }
 }
 
-/// The number in a reading.
+/// Parses a reading's sequence number.
 fn number(payload: &[u8]) -> Option<u64> {
     serde_json::from_slice::<serde_json::Value>(payload).ok()?["seq"].as_u64()
 }

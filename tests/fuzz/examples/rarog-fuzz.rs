@@ -1,4 +1,4 @@
-//! The targets for libFuzzer: `RAROG_TARGET=csv rarog-fuzz FOLDER`. `run.sh` builds it so that it sees which code an input reaches.
+//! The libFuzzer entry point: `RAROG_TARGET=csv rarog-fuzz FOLDER`. `run.sh` builds it with coverage instrumentation.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,7 +15,7 @@ static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     targets::named(&name).unwrap_or_else(|| panic!("there is no target {name}"))
 });
 
-/// Writes the seeds of the target and the words of its format to this folder.
+/// Writes the target's seed corpus to `folder` and its dictionary next to it.
 fn write_seeds(folder: &str) {
     fs::create_dir_all(folder).expect("RAROG_SEED_FOLDER can be written");
     for (number, seed) in (TARGET.seeds)().iter().enumerate() {

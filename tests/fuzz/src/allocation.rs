@@ -1,4 +1,4 @@
-//! Counts the memory that a thread holds.
+//! Tracks allocated memory per thread.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -9,19 +9,19 @@ thread_local! {
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-/// The system's allocator, counted. A program that measures has it as its own.
+/// A counting wrapper around the system allocator. Must be installed as the global allocator.
 pub struct CountingAllocator;
 
 fn count(bytes: isize) {
-    // A thread that ends gives things back when its counters are gone.
+    // An exiting thread may free memory after its thread-locals are destroyed.
     _ = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         PEAK.with(|peak| peak.set(peak.get().max(held.get())));
     });
 }
 
-// SAFETY: every call is handed to the system's allocator as it came. Counting allocates nothing: the counters need no setting up and
-// nothing is done when they go.
+// SAFETY: every call is forwarded unchanged to the system allocator. Counting does not allocate, because the counters
+// are const-initialized and have no destructor.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
@@ -44,7 +44,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// The most memory that this thread held more than before while it did something, in bytes.
+/// Returns this thread's peak additional memory while running `act`, in bytes.
 pub fn peak(act: impl FnOnce()) -> usize {
     let before = HELD.get();
     PEAK.set(before);

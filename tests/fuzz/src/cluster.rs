@@ -1,4 +1,4 @@
-//! Servers of a cluster whose sockets, disks and clocks are in memory: nothing that an input names can be reached.
+//! Cluster servers with in-memory sockets, disks and clocks, so no input can reach a real resource.
 
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig, StartError};
 use rarog_control::raft::Flush;
@@ -17,22 +17,21 @@ use tokio::time::{sleep, timeout};
 /// Where the coordinator listens.
 pub const COORDINATOR: &str = "coordinator:9100";
 
-/// Bytes that a socket holds until they are read.
+/// Socket buffer size.
 const SOCKET_BYTES: usize = 64 * 1024;
 
-/// Time for an answer. It passes at once when nothing is left to be done.
+/// Response timeout in virtual time, which elapses immediately when all tasks are idle.
 const ANSWER: Duration = Duration::from_secs(120);
 
-/// Between looks whether a cluster is ready.
 const READY: Duration = Duration::from_millis(250);
 
-/// Does something that waits. Time passes only while all wait for it, and then at once.
+/// Runs a future in virtual time, which only advances when all tasks are idle.
 pub fn simulate<T>(acts: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("it needs nothing of the system").block_on(acts)
 }
 
-/// Sockets between those who listen here and those who call them.
+/// An in-memory network.
 #[derive(Clone, Default)]
 pub struct MemoryNet(Arc<parking_lot::Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>);
 
@@ -42,7 +41,7 @@ struct MemoryListener {
 }
 
 impl MemoryNet {
-    /// Calls somebody.
+    /// Connects to `address`.
     pub fn call(&self, address: &str) -> io::Result<DuplexStream> {
         let (near, far) = duplex(SOCKET_BYTES);
         let listener = self.0.lock().get(address).cloned();
@@ -50,7 +49,7 @@ impl MemoryNet {
         if is_taken { Ok(near) } else { Err(ErrorKind::ConnectionRefused.into()) }
     }
 
-    /// Takes calls.
+    /// Listens on `address` and returns the incoming connections.
     pub fn calls(&self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
         let (listener, calls) = mpsc::unbounded_channel();
         self.0.lock().insert(address.into(), listener);
@@ -84,7 +83,7 @@ impl Listener for MemoryListener {
     }
 }
 
-/// A clock that stands still.
+/// A clock that never advances.
 pub struct StillClock;
 
 impl Clock for StillClock {
@@ -93,7 +92,7 @@ impl Clock for StillClock {
     }
 }
 
-/// Draws 1, 2, 3, so that inputs can name what is made.
+/// Yields 1, 2, 3, ... so that inputs can refer to generated ids.
 #[derive(Default)]
 pub struct Counting(AtomicU64);
 
@@ -103,7 +102,7 @@ impl Entropy for Counting {
     }
 }
 
-/// Seams with this disk.
+/// Returns in-memory seams that use `disk`.
 pub fn seams(net: &MemoryNet, disk: MemoryDisk) -> Seams {
     Seams {
         net: Arc::new(net.clone()),
@@ -113,7 +112,7 @@ pub fn seams(net: &MemoryNet, disk: MemoryDisk) -> Seams {
     }
 }
 
-/// Starts a cluster of one with what is on this disk.
+/// Starts a single-node cluster from the state on `disk`.
 pub async fn coordinator(net: &MemoryNet, disk: MemoryDisk) -> Result<Coordinator, StartError> {
     let rules = rarog::connector_kinds::rules();
     let config =
@@ -121,32 +120,32 @@ pub async fn coordinator(net: &MemoryNet, disk: MemoryDisk) -> Result<Coordinato
     Coordinator::start(config, seams(net, disk)).await
 }
 
-/// The same with an empty disk, once it is ready.
+/// Starts a single-node cluster with an empty disk and waits until it is ready.
 pub async fn new_cluster(net: &MemoryNet) -> Coordinator {
-    let coordinator = coordinator(net, MemoryDisk::new()).await.expect("nothing is in its way");
+    let coordinator = coordinator(net, MemoryDisk::new()).await.expect("starts on an empty disk");
     while status(&request(net, COORDINATOR, b"GET /ready", b"").await) != Some(200) {
         sleep(READY).await;
     }
     coordinator
 }
 
-/// What is answered to a request, `METHOD PATH` and a body: all of it, or what has come in time.
+/// Sends a request (`METHOD PATH` and a body) and returns the response bytes received before the timeout.
 pub async fn request(net: &MemoryNet, address: &str, call: &[u8], body: &[u8]) -> Vec<u8> {
     let mut stream = net.call(address).expect("it listens");
     let head = format!("content-type: application/json\r\ncontent-length: {}\r\nconnection: close", body.len());
     let request = [call, b" HTTP/1.1\r\nhost: here\r\n", head.as_bytes(), b"\r\n\r\n", body].concat();
     let mut answer = Vec::new();
     let exchange = async {
-        // Whoever refuses a request need not read all of it.
+        // A server may reject a request without reading all of it.
         _ = stream.write_all(&request).await;
         _ = stream.read_to_end(&mut answer).await;
     };
-    // Some answers go on for ever.
+    // Streaming responses never end.
     _ = timeout(ANSWER, exchange).await;
     answer
 }
 
-/// The status of an answer.
+/// Parses the status code of a response.
 pub fn status(answer: &[u8]) -> Option<u16> {
     std::str::from_utf8(answer.strip_prefix(b"HTTP/1.1 ")?.get(..3)?).ok()?.parse().ok()
 }

@@ -1,10 +1,10 @@
-//! Everything of rarog that reads bytes from outside, each as a function of any bytes.
+//! Fuzz targets for every part of rarog that reads external bytes.
 //!
 //! ```text
 //!  seeds ──> Mutator ──> Target::check ──> no panic, no more memory than stated     tests/any_input.rs: seconds, in every test run
 //!        └─> libFuzzer ──────^                                                      run.sh: minutes for each target
 //! ```
-//! Invariant: what a target does depends on its input alone, so an input that fails fails again.
+//! Invariant: targets are deterministic, so every failure is reproducible from its input.
 
 pub mod allocation;
 mod cluster;
@@ -17,44 +17,44 @@ use std::path::{Path, PathBuf};
 /// Longest input, in bytes.
 pub const INPUT_BYTES: usize = 64 * 1024;
 
-/// Something that reads bytes.
+/// A fuzz target.
 pub struct Target {
     pub name: &'static str,
-    /// Inputs to begin with.
+    /// The seed corpus.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Words of its format.
+    /// Dictionary tokens of the input format.
     pub words: &'static [&'static str],
-    /// What it may take.
     pub memory: MemoryLimit,
-    /// Reads an input; panics if what has to hold does not.
+    /// Processes an input and panics if an invariant is violated.
     pub run: fn(&[u8]),
 }
 
-/// The memory that an input may take at a time, on the thread that reads it.
+/// The peak memory allowed on the thread that processes an input.
 pub struct MemoryLimit {
-    /// Whatever the input, in bytes.
+    /// Fixed allowance in bytes.
     pub base: usize,
-    /// For each byte of the input.
+    /// Additional bytes allowed per input byte.
     pub per_byte: usize,
 }
 
 impl Target {
-    /// Reads an input. Panics if that panics, whoever may have caught it, or if it takes too much memory.
+    /// Runs the target on an input. Panics if the target panicked, even if that was caught, or exceeded its memory
+    /// limit.
     pub fn check(&self, input: &[u8]) {
         let before = panics::count();
         let peak = allocation::peak(|| (self.run)(input));
-        assert_eq!(panics::count(), before, "something has panicked and gone on; see above");
+        assert_eq!(panics::count(), before, "a panic was caught; see above");
         let limit = self.memory.base + self.memory.per_byte * input.len();
         assert!(peak <= limit, "{} bytes of input take {peak} bytes of memory; the limit is {limit}", input.len());
     }
 }
 
-/// The folder of the sources.
+/// The repository root.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// A file of the sources.
+/// Reads a file relative to the repository root.
 fn file(path: &str) -> Vec<u8> {
     std::fs::read(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Makes inputs out of seeds. Invariant: an input follows from the target and its number alone.
+//! Generates inputs by mutating seeds. Invariant: an input depends only on the target and the input's number.
 
 use crate::{INPUT_BYTES, Target};
 
@@ -17,7 +17,7 @@ impl Chance {
         (self.next() % limit.max(1) as u64) as usize
     }
 
-    /// A range of something so long, mostly a short one.
+    /// Picks a subrange of `0..length`, usually a short one.
     fn range(&mut self, length: usize) -> (usize, usize) {
         let start = self.below(length + 1);
         let most = [8, 64, length][self.below(3)];
@@ -25,7 +25,7 @@ impl Chance {
     }
 }
 
-/// Numbers at whose edges something may break.
+/// Boundary values.
 const NUMBERS: [&str; 10] = [
     "0",
     "-1",
@@ -39,25 +39,24 @@ const NUMBERS: [&str; 10] = [
     "99999999999999999999",
 ];
 
-/// Bytes that are no letters.
+/// Bytes that parsers tend to treat specially.
 const BYTES: [u8; 8] = [0, 0xff, 0x80, b'\n', b'"', b'\\', b'[', b'{'];
 
-/// One in so many inputs has a part of it over and over, up to the longest input.
+/// One in this many inputs is grown to the maximum size by repeating a slice.
 const LONG: usize = 50;
 
-/// The seeds of a target, to be changed.
+/// Mutates the seeds of a target.
 pub struct Mutator {
     seeds: Vec<Vec<u8>>,
     words: &'static [&'static str],
 }
 
 impl Mutator {
-    /// Of a target.
     pub fn new(target: &Target) -> Mutator {
         Mutator { seeds: (target.seeds)(), words: target.words }
     }
 
-    /// The input of this number. The seeds as they are come first.
+    /// Returns input `number`. The first inputs are the unmodified seeds.
     pub fn input(&self, number: u64) -> Vec<u8> {
         if let Some(seed) = usize::try_from(number).ok().and_then(|number| self.seeds.get(number)) {
             return seed.clone();
@@ -94,7 +93,7 @@ impl Mutator {
     }
 }
 
-/// Puts a part of the input there again and again, up to this length.
+/// Repeats a random slice until the input is about `length` bytes long.
 fn repeat(input: &mut Vec<u8>, chance: &mut Chance, length: usize) {
     let (start, end) = chance.range(input.len());
     let part = input[start..end].to_vec();
@@ -102,7 +101,7 @@ fn repeat(input: &mut Vec<u8>, chance: &mut Chance, length: usize) {
     drop(input.splice(end..end, part.repeat(times)));
 }
 
-/// Puts a number in place of the next one.
+/// Replaces the next run of digits with `number`.
 fn replace_number(input: &mut Vec<u8>, from: usize, number: &str) {
     let Some(start) = input[from..].iter().position(u8::is_ascii_digit).map(|at| from + at) else { return };
     let length = input[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();

@@ -1,4 +1,4 @@
-//! Counts panics that are caught and survived: tasks and pipelines have their own ends.
+//! Counts panics, including those caught at task and pipeline boundaries.
 
 use std::collections::BTreeMap;
 use std::panic;
@@ -7,7 +7,7 @@ use std::thread;
 
 type PanicCounts = Mutex<BTreeMap<Option<String>, u64>>;
 
-/// By name of the thread.
+/// Keyed by thread name.
 static COUNTS: LazyLock<PanicCounts> = LazyLock::new(|| {
     let hook = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -21,7 +21,7 @@ fn name() -> Option<String> {
     thread::current().name().map(String::from)
 }
 
-/// Panics so far of threads that are called like this one.
+/// Returns the number of panics on threads with the current thread's name.
 pub fn count() -> u64 {
     COUNTS.lock().unwrap_or_else(PoisonError::into_inner).get(&name()).copied().unwrap_or(0)
 }

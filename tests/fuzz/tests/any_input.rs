@@ -1,6 +1,6 @@
-//! Every target reads its seeds and some hundred inputs that are made of them.
+//! Runs every target on its seeds and a few hundred mutations.
 //!
-//! An input that fails is said and kept. It can be read again by its number, `RAROG_SEED=17`, or out of a file, `RAROG_INPUT=FILE`:
+//! A failing input is printed and saved. Reproduce it by number (`RAROG_SEED=17`) or from the file:
 //! `RAROG_INPUT=FILE cargo test -p rarog-fuzz --test any_input csv`
 
 use rarog_fuzz::allocation::CountingAllocator;
@@ -14,13 +14,13 @@ use std::{env, fs, thread};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Time after which an input is taken for one that never ends. The longest take some hundred milliseconds.
+/// An input that takes longer counts as a hang. The slowest take a few hundred milliseconds.
 const HANG: Duration = Duration::from_secs(60);
 
-/// Bytes of an input that are shown.
+/// Maximum number of input bytes in a failure message.
 const SHOWN_BYTES: usize = 2000;
 
-/// The inputs that are to be read, with their names.
+/// Returns the inputs to run, with their names.
 fn inputs(target: &Target, count: u64) -> Box<dyn Iterator<Item = (String, Vec<u8>)> + Send> {
     if let Some(path) = env::var_os("RAROG_INPUT") {
         let input = fs::read(&path).expect("RAROG_INPUT is a file");
@@ -37,7 +37,7 @@ fn inputs(target: &Target, count: u64) -> Box<dyn Iterator<Item = (String, Vec<u
     Box::new(numbers.map(move |number| (number.to_string(), mutator.input(number))))
 }
 
-/// Reads inputs on a thread that has the stack of any other one.
+/// Runs the inputs on a thread with the default stack size.
 fn check(name: &str, count: u64) {
     let target = targets::named(name).expect("there is such a target");
     let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.input"));
@@ -45,7 +45,7 @@ fn check(name: &str, count: u64) {
     let kept = place.clone();
     let read = move || {
         for (number, input) in inputs(target, count) {
-            // It is there also if the whole process ends.
+            // Save the input first, in case the process aborts.
             fs::write(&kept, &input).expect("the target folder can be written");
             begun.send(number).expect("it is waited for");
             target.check(&input);

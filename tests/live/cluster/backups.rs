@@ -1,4 +1,4 @@
-//! Backups of pipelines and coordinators, judged by running counts per key.
+//! Backups of pipelines and coordinators, verified with running counts per key.
 
 use crate::cli::stored::copy;
 use crate::live::cluster::PATIENCE;

@@ -1,4 +1,4 @@
-//! Pipelines whose state reaches what it may take.
+//! Pipelines that reach their state limit.
 
 use crate::live::cluster::PATIENCE;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
-/// Ids of 200 characters: more than a state of 1 MB takes.
+/// This many 200-character ids exceed a 1 MB state limit.
 const COUNT: u64 = 8_000;
 const EVENT: &str = "event Seen:\n    id: str\n";
 
@@ -26,7 +26,7 @@ fn bounded(text: &str, max_state: &str) -> Value {
     json!({"name": "bounded", "pipelines": [{"name": "bounded", "source": text, "max_state": max_state}]})
 }
 
-/// Waits until the pipeline has this phase; why it has.
+/// Waits until the pipeline is in `phase` and returns the reason.
 fn wait_for(cluster: &Cluster, phase: &str) -> String {
     let path =
         format!("/api/v1/cluster/pipeline-groups/{}", cluster.group_id(0, "bounded").expect("the group is listed"));
@@ -90,7 +90,7 @@ fn a_state_that_nothing_frees_ends_its_pipeline_which_goes_on_with_a_larger_limi
     let answer = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");
     assert_eq!(answer.status, 200, "{answer}");
     wait_for(&cluster, "running");
-    // The first ones are counted again, so their counts say whether the state is still there.
+    // Resend the first ids. Their counts show whether the state survived.
     publish(&cluster, 0..100);
     let expected = vec![(1, COUNT as usize), (2, 100)];
     wait_until("all are counted", PATIENCE, || (ids_by_count(&observer) == expected).then_some(()));

@@ -1,4 +1,4 @@
-//! What people change while a cluster runs: deployments at the same time, moves, numbers of replicas, workers that join.
+//! Changes to a running cluster: concurrent deployments, migrations, rescaling and joining workers.
 
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{PATIENCE, assert_exact};
@@ -87,11 +87,11 @@ fn more_replicas_and_fewer_lose_nothing() {
     );
     let tally = load.account();
     println!("1, 3, 1 replicas: {tally:?}");
-    // A new incarnation may read again what the old one has not acknowledged; it has ids of its own.
+    // A new incarnation may reread unacknowledged input and emits it with new ids.
     assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
 }
 
-/// Instances that run.
+/// Returns the running pipeline instances.
 fn entries(cluster: &Cluster) -> Vec<Value> {
     let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").expect("it answers").json();
     let groups = topology["groups"].as_array().cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ fn a_pipeline_whose_broker_is_away_is_degraded_until_it_is_back() {
 #[test]
 fn a_worker_that_is_removed_while_it_runs_comes_back_at_once() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &[1]);
-    // One of them is at home at the leader, the others are not.
+    // One worker's home is the leader; the others' are followers.
     for worker in ["worker-1", "worker-2", "worker-3"] {
         let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/workers/{worker}")).expect("it answers");
         assert_eq!(answer.status, 200, "{answer}");

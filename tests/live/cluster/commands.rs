@@ -1,4 +1,4 @@
-//! What people type while messages flow: replicas, moves and drains from the command line lose nothing.
+//! Rescaling, migrating and draining from the command line lose no messages under load.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::scene::{name, running, under_load};
@@ -8,7 +8,7 @@ use rarog_mqtt_tests::rest::Rest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Runs a command against the cluster, or whom it names: exit code, standard output, standard error.
+/// Runs a command against the cluster, or against its `--server`. Returns the exit code, stdout and stderr.
 pub fn ended(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     let target: &[&str] = if words.contains(&"--server") { &[] } else { &["--coordinator", &url] };
@@ -17,7 +17,7 @@ pub fn ended(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     (status.code().expect("no signal has ended it"), process.stdout(), process.stderr())
 }
 
-/// Runs one that has to end well.
+/// Runs a command, asserts that it succeeds and returns its stdout.
 #[track_caller]
 pub fn rarog(cluster: &Cluster, words: &[&str]) -> String {
     let (code, stdout, stderr) = ended(cluster, words);
@@ -44,7 +44,7 @@ fn replicas_and_drains_lose_nothing() {
     );
     let tally = load.account();
     println!("2 replicas, then one worker: {tally:?}");
-    // A new incarnation may read again what the old one has not acknowledged; it has ids of its own.
+    // A new incarnation may reread unacknowledged input and emits it with new ids.
     assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
     let status = rarog(&cluster, &["status"]);
     assert!(status.starts_with("all is well: 1 coordinator, 1 worker, 2 pipelines"), "{status}");

@@ -1,4 +1,4 @@
-//! Copies of what a pipeline holds: one that is put back after a kill makes every window right.
+//! Restoring an exported checkpoint after a kill produces correct windows.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};
@@ -9,11 +9,11 @@ use rarog_mqtt_tests::{Observer, Publisher};
 use serde_json::json;
 use std::ops::Range;
 
-/// Readings before the kill, which leave windows open; and all of them.
+/// Number of readings before the kill, which leaves windows open, and in total.
 const BEFORE: u64 = 2500;
 const ALL: u64 = 5000;
 
-/// Readings behind the copy that close no window.
+/// Readings published after the export. They close no window.
 const FORGOTTEN: u64 = 400;
 
 #[test]
@@ -57,7 +57,7 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
     std::fs::write(&damaged, "rarogcp\n nothing").expect("the folder is writable");
     let (code, _, stderr) = ended(&cluster, &["restore", "sums", damaged.to_str().expect("text")]);
     assert!(code == 4 && stderr.contains("nothing has changed"), "{code}: {stderr}");
-    // What comes now is forgotten by the restore. One at a time, they take many chunks.
+    // The restore rolls these readings back. They are published one at a time to span many chunks.
     let stored = |cluster: &Cluster| cluster.checkpoint(0, "sums");
     let before = stored(&cluster);
     for seq in BEFORE..BEFORE + FORGOTTEN {
@@ -68,14 +68,14 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
     });
     let said = rarog(&cluster, &["restore", "sums", file]);
     assert!(said.starts_with(&format!("sums/sums resumes from {file}\n  kept: stream ")), "{said}");
-    // It outlives the next worker, also if nothing comes in before that dies.
+    // The restored state survives the next worker's death, even if no input arrives first.
     cluster.workers[killed].launch();
     cluster.wait_for_workers(0, 2, PATIENCE);
     wait_until("both workers have it", PATIENCE, || stored(&cluster).filter(|(_, copies)| *copies > 1));
     let killed = cluster.worker(&second);
     cluster.workers[killed].kill();
     cluster.wait_placed(0, "sums", &second, PATIENCE);
-    // One more that closes the last window of the others.
+    // One extra reading closes the last window.
     publish(BEFORE..ALL + 1);
     let wanted = expected(ALL);
     let is_whole = observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());
@@ -83,7 +83,7 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
     assert!(is_whole && (&got, repeats) == (&wanted, 0), "{repeats} repeats, {got:?}\n{}", cluster.logs());
 }
 
-/// What the cluster manages is put back through a coordinator alone.
+/// A cluster-managed pipeline can only be restored through a coordinator.
 fn changes_are_refused_at(worker: &Rest) {
     let list = worker.get("/api/v1/pipelines").expect("it answers").json();
     let id = list["pipelines"][0]["id"].as_str().unwrap_or_else(|| panic!("it runs there: {list}"));

@@ -1,4 +1,4 @@
-//! Workers that die while their pipelines hold state: it goes on elsewhere.
+//! Stateful pipelines resume with their state after their worker dies.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::windows::Windowed;
@@ -17,12 +17,12 @@ fn windows_go_on_elsewhere_when_their_worker_is_killed_again_and_again() {
         scene.cluster.workers[at].kill();
         let (next, took) = scene.cluster.wait_placed(0, "sums", &worker, PATIENCE);
         println!("{worker} was killed: on {next} after {took:?}");
-        assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+        assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
         scene.cluster.workers[at].launch();
         scene.cluster.wait_for_workers(0, 3, PATIENCE);
         worker = next;
     }
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn windows_go_on_when_all_processes_are_killed_and_started_again() {
         cluster.wait_for_leader(PATIENCE);
         cluster.wait_placed(0, "sums", "", PATIENCE);
     }
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_worker_that_is_alone_goes_on_with_its_windows_however_it_ended() {
         worker.launch();
         scene.cluster.wait_placed(0, "sums", "", PATIENCE);
     }
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
 }
 
 #[test]
@@ -68,19 +68,19 @@ fn a_disk_that_takes_no_checkpoints_is_said_and_costs_no_window() {
     let away = folder.with_extension("away");
     std::fs::rename(&folder, &away).expect("a worker has that folder");
     let status = || scene.placement()["status"].as_str().map(str::to_owned);
-    wait_until("it is said", PATIENCE, || (status()? == "degraded").then_some(()));
+    wait_until("the pipeline is degraded", PATIENCE, || (status()? == "degraded").then_some(()));
     let reason = scene.placement()["reason"].to_string();
     assert!(reason.contains("no checkpoint could be stored for more than 5 s"), "{reason}");
     std::fs::rename(&away, &folder).expect("it is put back");
     wait_until("checkpoints are stored again", PATIENCE, || (status()? == "running").then_some(()));
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
 }
 
 #[test]
 fn windows_go_on_without_any_coordinator() {
-    // A broker sends no more than this to a client of MQTT 3.1.1 before it waits for acknowledgements.
+    // The broker's in-flight limit for an MQTT 3.1.1 client.
     let layout = Layout { broker_window: 1000, ..Layout::raft(3, &[0, 1, 2]) };
-    // For how long they are away at least, s.
+    // Minimum coordinator downtime, in seconds.
     let away = std::env::var("RAROG_AWAY").map_or(0, |seconds| seconds.parse().expect("RAROG_AWAY is a number"));
     let mut scene = Windowed::start(&layout, 8 + away);
     scene.wait_for_windows(10);
@@ -88,7 +88,7 @@ fn windows_go_on_without_any_coordinator() {
         coordinator.kill();
     }
     sleep(Duration::from_secs(away));
-    // More than it can have sent, and than what was acknowledged before they were gone: 15 a second.
+    // Wait for more windows than the in-flight and already acknowledged input could produce. There are 15 per second.
     scene.wait_for_windows(25 + 14 * away as usize);
     for coordinator in &mut scene.cluster.coordinators {
         coordinator.launch();
@@ -96,7 +96,7 @@ fn windows_go_on_without_any_coordinator() {
     let worker = scene.worker();
     let at = scene.cluster.worker(&worker);
     scene.cluster.workers[at].kill();
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
 }
 
 #[test]
@@ -114,5 +114,5 @@ fn checkpoints_of_a_pipeline_that_rests_follow_the_workers_that_are_there() {
     let at = scene.cluster.worker(&owner);
     scene.cluster.workers[at].kill();
     scene.cluster.wait_placed(0, "sums", &owner, PATIENCE);
-    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+    assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
 }

@@ -1,4 +1,4 @@
-//! One fault each: what has to hold during it and after it.
+//! One fault per test, with the invariants that must hold during and after it.
 
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{PATIENCE, assert_exact};
@@ -49,7 +49,7 @@ fn a_worker_that_hangs_is_replaced_and_does_not_speak_when_it_wakes() {
     wait_until("the hung worker is healthy again", PATIENCE, || {
         (cluster.worker_status(0, &again)? == "ready").then_some(())
     });
-    // It has let go: what it would do now, the other one does.
+    // The woken worker has released the pipeline, which stays on its successor.
     assert_eq!(cluster.place(0, &name(1)).map(|(worker, _)| worker), Some(worker));
     load.publish(200, &inputs);
     assert_exact(&load, "after it woke");
@@ -80,7 +80,7 @@ fn all_coordinators_may_restart_and_nothing_is_deployed_again() {
         cluster.wait_for_workers(coordinator, 3, PATIENCE);
     }
     let tally = assert_exact(&load, "all coordinators restarted");
-    assert_eq!(tally.repeated, 0, "nobody had to take over: {tally:?}");
+    assert_eq!(tally.repeated, 0, "no failover expected: {tally:?}");
     for n in inputs {
         assert_eq!(cluster.place(0, &name(n)), Some((format!("worker-{n}"), "running".into())));
     }
@@ -165,7 +165,7 @@ fn a_coordinator_with_an_empty_disk_is_taken_back() {
         let metrics = cluster.coordinator(wiped).get("/raft/metrics").ok()?.json();
         (metrics["state"].as_str()?.contains("Follower") && cluster.place(wiped, &name(1)).is_some()).then_some(())
     };
-    wait_until("the wiped coordinator is a voter again and knows all", PATIENCE, knows);
+    wait_until("the wiped coordinator is a voter again and has caught up", PATIENCE, knows);
     load.publish(200, &inputs);
     assert_exact(&load, "a wiped coordinator");
 }

@@ -1,4 +1,4 @@
-//! Pausing, rollback, the audit log, cluster backups and alerts, judged by running counts per key.
+//! Pausing, rollback, the audit log, cluster backups and alerts, verified with running counts per key.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};

@@ -1,6 +1,7 @@
-//! Every kind of state in a cluster that meets one fault after the other: what comes out is what an undisturbed run gives.
+//! Every kind of stateful operator under a series of faults. The output must equal that of a fault-free run.
 //!
-//! `RAROG_KILLS` is how many faults, under 1,000 events per second. Unless it is set there is one of each kind, under fewer events.
+//! `RAROG_KILLS` sets the number of faults, injected at 1,000 events per second. The default is one of each kind at a
+//! lower rate.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::state_faults::StateFault;
@@ -16,12 +17,12 @@ use std::time::{Duration, Instant};
 
 /// Events per second of event time.
 const DENSITY: u64 = 1000;
-/// How many come in a second if nothing else is asked for.
+/// Events per second.
 const FEW: f64 = 250.0;
-/// How long nothing may come out before a run is taken to have said everything.
+/// A run's output is considered complete after this long without more.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// What reads `As` and `Bs`, by name.
+/// Named operator chains over `As` and `Bs`.
 const KINDS: [(&str, &str); 7] = [
     (
         "windows",
@@ -55,7 +56,7 @@ fn program(kind: &str, reads: &str, topic: &str) -> String {
     format!("{}{}stream Out = {reads}\n    .to(mqtt_1, topic: \"{topic}/{kind}\")\n", source("A"), source("B"))
 }
 
-/// A group of these kinds; each pipeline has these settings, too.
+/// Builds a group with one pipeline per kind, each with `settings`.
 fn group(kinds: &[(&str, &str)], settings: Value) -> Value {
     let pipeline = |(kind, reads): &(&str, &str)| {
         let mut pipeline = settings.clone();
@@ -73,7 +74,7 @@ fn event(v: u64) -> String {
     format!(r#"{{"type":"{kind}","k":"k{key}","v":{v},"w":{},"ts":{ms}}}"#, v / 50)
 }
 
-/// By topic, what came out, each thing once; panics if something came again with another id.
+/// Returns the distinct outputs per topic. Panics if a duplicate has a different id.
 fn outputs(seen: &[Seen], of: &str) -> BTreeMap<String, BTreeSet<String>> {
     let mut outputs = BTreeMap::<String, BTreeSet<String>>::new();
     let mut ids = BTreeMap::new();
@@ -82,21 +83,21 @@ fn outputs(seen: &[Seen], of: &str) -> BTreeMap<String, BTreeSet<String>> {
         let text = String::from_utf8_lossy(&output.payload).into_owned();
         let id = output.id.clone().expect("outputs have ids");
         let known = ids.entry((kind.to_owned(), text.clone())).or_insert_with(|| id.clone());
-        assert_eq!(*known, id, "{kind}: {text} came again as something else");
+        assert_eq!(*known, id, "{kind}: {text} was repeated with a different id");
         outputs.entry(kind.to_owned()).or_default().insert(text);
     }
     outputs
 }
 
-/// Held by whoever has such a cluster: two of them would take all that a small machine has.
+/// Serializes these tests, because two such clusters would overload a small host.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// A cluster that runs these kinds, the same on a process that nobody disturbs, and whoever sees what both put out.
+/// A cluster and a fault-free reference process that run the same pipelines, and an observer of both.
 struct Comparison<'k> {
     cluster: Cluster,
     observer: Observer,
     kinds: &'k [(&'k str, &'k str)],
-    /// Ends with this.
+    /// Killed on drop.
     _undisturbed: Process,
     _turn: MutexGuard<'static, ()>,
 }
@@ -128,7 +129,7 @@ impl<'k> Comparison<'k> {
         Comparison { cluster, observer, kinds, _undisturbed: undisturbed, _turn: turn }
     }
 
-    /// Disturbs the cluster under load, and sees whether it has put out what it would have without that.
+    /// Injects faults under load and asserts that the output equals the reference.
     fn disturb(mut self, rate: f64, disturb: impl FnOnce(&mut Cluster)) {
         let stop = AtomicBool::new(false);
         let uri = self.cluster.broker.uri();
@@ -140,7 +141,7 @@ impl<'k> Comparison<'k> {
                 let events = (0..).take_while(|_| !stop.load(Ordering::Acquire));
                 let count = |v: u64| published.store(v + 1, Ordering::Relaxed);
                 publisher.publish_paced("in", 1, rate, events.inspect(|v| count(*v)).map(|v| event(v).into_bytes()));
-                // Every key speaks once more, later than all that any operator waits for.
+                // One more event per key, late enough to flush every operator.
                 let last = published.into_inner() + 10 * DENSITY;
                 publisher.publish_paced("in", 1, rate, (last..last + 70).map(|v| event(v).into_bytes()));
                 assert_eq!(publisher.finish(), 0, "no event is published twice");
@@ -153,7 +154,7 @@ impl<'k> Comparison<'k> {
             drop(end);
             load.join().expect("it has published everything");
         });
-        // Whoever takes over may be silent for longer than that, so all that the undisturbed run has put out is waited for.
+        // A failover can outlast the quiet period, so wait for every output of the reference.
         let is_all_there = || {
             self.observer.settle(SILENCE);
             let seen = self.observer.seen();
@@ -187,7 +188,7 @@ fn every_kind_of_state_is_right_whatever_happens() {
     let (faults, rate) = asked.map_or((StateFault::ALL.len(), FEW), |faults| (faults, DENSITY as f64));
     Comparison::start(&KINDS).disturb(rate, |cluster| {
         for (turn, fault) in (0..faults).zip(StateFault::ALL.into_iter().cycle()) {
-            // Each worker in turn, at another moment between two checkpoints each time.
+            // Rotate through the workers, and vary the offset from the last checkpoint.
             thread::sleep(Duration::from_millis(300 + turn as u64 * 137 % 1000));
             println!("{turn}: {fault:?}");
             let at = (turn + turn / StateFault::ALL.len()) % cluster.workers.len();
@@ -200,7 +201,7 @@ fn every_kind_of_state_is_right_whatever_happens() {
 fn every_kind_of_state_is_divided_among_more_replicas_and_fewer() {
     let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
     Comparison::start(&kinds).disturb(FEW / 4.0, |cluster| {
-        // Each time another worker dies on the way, at another moment.
+        // Each rescale kills a different worker at a different point.
         for (at, replicas) in [3_usize, 2, 1].into_iter().enumerate() {
             let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
             let coordinator = cluster.coordinator(0);

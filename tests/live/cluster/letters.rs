@@ -1,4 +1,4 @@
-//! Records that a program could not use: counted, shown, sent again to the corrected program, deleted, wherever it has run.
+//! Counting, listing, replaying and purging dead letters across all workers that ran a pipeline.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Sends what it gets on; `kind` is the type of the temperature.
+/// A pass-through program. `kind` is the type of the temperature field.
 fn program(kind: &str) -> String {
     format!(
         "event SensorReading:\n    temperature: {kind}\n    seq: int\nstream Passed = SensorReading\n    \
@@ -16,7 +16,7 @@ fn program(kind: &str) -> String {
     )
 }
 
-/// The JSON that a command prints, which has to end so.
+/// Runs a command with `--json`, checks its exit code and parses its output.
 #[track_caller]
 fn answer(cluster: &Cluster, words: &[&str], code: i32) -> Value {
     let (ended, stdout, stderr) = ended(cluster, &[words, &["--json"]].concat());
@@ -24,7 +24,7 @@ fn answer(cluster: &Cluster, words: &[&str], code: i32) -> Value {
     serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{words:?}: {error}: {stdout}"))
 }
 
-/// Waits until there are so many dead letters.
+/// Waits until there are `total` dead letters.
 fn wait_for_letters(cluster: &Cluster, total: u64) -> Value {
     let look = || Some(answer(cluster, &["dlq", "ls", "letters"], 0)).filter(|found| found["total"] == total);
     wait_until(&format!("{total} dead letters"), PATIENCE, look).0
@@ -74,7 +74,7 @@ fn dead_letters_go_to_the_corrected_program() {
     assert_eq!((&letter["raw_hex"], &letter["topic"]), (&json!("6e6f20ff2074657874"), &json!("letters/in")), "{shown}");
     assert_eq!((&letter["connector"], &letter["worker_id"]), (&json!("mqtt_1"), &json!(first)), "{shown}");
 
-    // The program is still the wrong one: everything dies again, and nothing is lost or sent for ever.
+    // The program is not fixed yet, so every record is dead-lettered again, without loss or an endless loop.
     let sent = answer(&cluster, &["dlq", "replay", "letters"], 1);
     assert_eq!((&sent["replayed"], &sent["dead_again"]), (&json!(41), &json!(41)), "{sent}");
     wait_for_letters(&cluster, 41);
@@ -153,7 +153,7 @@ fn commands_cover_all_replicas_and_letters_of_removed_ones() {
     let of_removed = shown["entries"].as_array().into_iter().flatten().filter(|letter| letter["replica"] == 2);
     assert_eq!(of_removed.count() as u64, of_replicas[2], "{shown}");
 
-    // Each letter must reach the replica that has its key now, or the next event would be counted from 1 again.
+    // Each dead letter must reach the replica that now owns its key, or the next event would be counted from 1 again.
     deploy("float", 2);
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     assert_eq!(answer(&cluster, &["dlq", "replay", "letters", "--limit", "7"], 0)["replayed"], 7);

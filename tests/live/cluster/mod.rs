@@ -1,5 +1,5 @@
-//! Clusters of real processes under faults, judged by exact sets: every reading that the broker confirmed comes out, and what
-//! comes out twice carries the id that it had before.
+//! Clusters of real processes under faults. Every reading that the broker confirmed must be output, and a duplicate
+//! must carry its original id.
 
 mod autoscaling;
 mod backlogs;
@@ -36,10 +36,10 @@ mod windows;
 use rarog_mqtt_tests::cluster::{Load, Tally};
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Holds the account of all readings so far against what it has to be.
+/// Asserts that no output so far was lost, spurious, or repeated without its original id.
 fn assert_exact(load: &Load, phase: &str) -> Tally {
     let tally = load.account();
     println!("{phase}: {tally:?}");

@@ -1,7 +1,7 @@
-//! `delivery: "exactly_once"` under a pipeline whose worker is killed or paused again and again, and that is moved: a subscriber that
-//! compares no ids gets each output once and in order.
+//! `delivery: "exactly_once"` across repeated worker kills, pauses and a migration. A subscriber that does not
+//! deduplicate receives each output once and in order.
 //!
-//! `RAROG_KILLS` is how many times; 4 unless it is set.
+//! `RAROG_KILLS` sets the number of faults (default: 4).
 
 use crate::live::cluster::PATIENCE;
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttSource, SourceConfig};
@@ -18,11 +18,11 @@ use std::time::Duration;
 /// Readings per second.
 const RATE: f64 = 1000.0;
 
-/// Texts that are together more than workers store as one piece.
+/// Together, these strings exceed the size of one stored checkpoint part.
 const TEXTS: usize = 10;
 const TEXT_BYTES: usize = 900_000;
 
-/// Hot readings, to two topics: once, and at least once; and texts as they are.
+/// Sends hot readings to an exactly-once and an at-least-once topic, and forwards `Text` events.
 const PROGRAM: &str = r#"event SensorReading:
     sensor_id: str
     temperature: float
@@ -49,13 +49,13 @@ fn numbers(seen: &[Seen], topic: &str) -> Vec<u64> {
     of_topic.map(|output| output.json()["seq"].as_u64().expect("a number")).collect()
 }
 
-/// The client ids of rarog that a broker has had, from its log.
+/// Extracts rarog's client ids from a broker log.
 fn client_ids(log: &str) -> BTreeSet<String> {
     let ids = log.lines().filter_map(|line| line.split_once(" as ")?.1.split_once(' '));
     ids.map(|(id, _)| id.to_owned()).filter(|id| id.starts_with("rarog-")).collect()
 }
 
-/// Does the broker keep a session for a client id? It has none afterwards.
+/// Returns whether the broker has a session for `client_id`. The check deletes the session.
 fn has_session(port: u16, client_id: &str) -> bool {
     let mqtt = MqttConfig::new(Address::new("127.0.0.1", port), client_id);
     let config = SourceConfig { session_expiry: Duration::ZERO, ..SourceConfig::new(mqtt, ["none".to_owned()]) };
@@ -66,7 +66,7 @@ fn has_session(port: u16, client_id: &str) -> bool {
     state == LinkState::Connected { session_present: true }
 }
 
-/// Publishes readings until it is to stop; how many.
+/// Publishes readings until `stop` is set and returns their count.
 fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
     let mut publisher = Publisher::connect(uri, "load");
     let mut count = 0;
@@ -105,7 +105,7 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
             thread::sleep(Duration::from_millis(300 + loss as u64 * 137 % 1000));
             let (on, _) = cluster.place(0, "once").expect("it is placed");
             let at = cluster.worker(&on);
-            // One that is paused takes itself for the owner when it wakes, with outputs under way.
+            // A paused worker wakes up with outputs in flight, still assuming that it is the owner.
             let is_paused = loss % 2 == 1;
             if is_paused {
                 cluster.workers[at].pause()
@@ -143,7 +143,7 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
     println!("{count} readings, {losses} losses: {} outputs once, and {more} without", wanted.len());
     assert!(is_complete, "{} of {} arrived\n{}", once.len(), wanted.len(), cluster.logs());
     assert!(once == wanted, "{} in place of {}\n{}", once.len(), wanted.len(), cluster.logs());
-    assert!(more > wanted.len(), "no loss has hit anything");
+    assert!(more > wanted.len(), "no fault caused a duplicate");
     let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{group}"));
     assert!(answer.is_ok_and(|answer| answer.status < 300), "the group is deleted");
     let clients = client_ids(&cluster.broker.log());
@@ -157,7 +157,7 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
     assert!(left.is_empty(), "the broker keeps {left:?}");
 }
 
-/// How often each sensor was read so far.
+/// A running count of readings per sensor.
 const COUNTS: &str = r#"connector shown = console()
 stream Counts = SensorReading
     .from(mqtt_1, topic: "in")

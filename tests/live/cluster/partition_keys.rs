@@ -1,4 +1,4 @@
-//! Keyed replicas give the results of a single one, and commands report partition keys that do not fit.
+//! Keyed replicas produce the same results as one replica, and commands report unsuitable partition keys.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};

@@ -1,4 +1,4 @@
-//! Three coordinators that are one Raft cluster, four workers: the phases of the suite that users bring along.
+//! The standard end-to-end phases on three Raft coordinators and four workers.
 
 use crate::live::cluster::{PATIENCE, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};

@@ -76,7 +76,7 @@ impl Scene {
         assert!(self.observer.wait_until(PATIENCE, |seen| seen.len() >= count), "{}", self.cluster.logs());
     }
 
-    /// `DIR` stands for the directory of the scene.
+    /// Spawns `rarog`. `DIR` in `command` stands for the test directory.
     fn spawn(&self, name: &str, command: &str) -> Process {
         let command = command.replace("DIR/", &self.path(""));
         Process::rarog(self.cluster.directory(), name, &command.split(' ').collect::<Vec<_>>())
@@ -97,7 +97,7 @@ impl Scene {
         process
     }
 
-    /// Waits for the recording `case`, checks that it passes, and returns what it expects.
+    /// Waits for the recording `case`, checks that it passes, and returns its expected output.
     #[track_caller]
     fn finish(&self, mut recorder: Process) -> String {
         assert!(recorder.wait(PATIENCE).success(), "{}", recorder.stderr());
@@ -234,7 +234,7 @@ stream S = E.from(logs).lookup(Limits as l, on: k == l.k).emit(v, n: l.most).to(
         .replace("DIR/", &scene.path(""));
     scene.deploy(&streams, json!({}));
     scene.wait_for_outputs(1);
-    // A refresh counts with its begin and its end.
+    // A refresh's begin and end markers count toward the limit.
     let recorder = scene.record("case", &format!("p --limit 6 --api-key {KEY}"));
     log.write_all(b"a,2\na,too,many\n").unwrap();
     scene.wait_for_outputs(2);

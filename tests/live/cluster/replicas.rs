@@ -1,4 +1,4 @@
-//! Replicas of a pipeline whose messages tell the key by their topics.
+//! Replicas of a pipeline whose partition key comes from the topic.
 
 use crate::live::cluster::PATIENCE;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -27,7 +27,7 @@ fn group(replicas: u64, other: &str) -> Value {
     ]})
 }
 
-/// Waits until each device has been counted so often, one after the other.
+/// Waits until each device has produced the counts 1 to `rounds`.
 fn wait_for(observer: &Observer, rounds: u64) {
     let wanted: BTreeSet<(String, u64)> =
         (0..DEVICES).flat_map(|device| (1..=rounds).map(move |n| (format!("d{device}"), n))).collect();
@@ -69,7 +69,7 @@ fn devices_are_counted_on_whatever_their_messages_come_by() {
         assert_eq!(answer.status, 200, "{answer}");
     }
     wait_for(&observer, 3);
-    // What fails with it takes the change back, and the state goes along.
+    // Another pipeline's failure to start rolls back the rescale, and the state is kept.
     let broken = format!("{CLOSED}{}", PASSED.replace(".to(mqtt_1", ".to(closed"));
     let answer = rest.put(path, &group(2, &broken)).expect("it answers");
     assert_eq!((answer.status, &answer.json()["code"]), (409, &json!("start_failed")), "{answer}");

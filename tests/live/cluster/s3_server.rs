@@ -1,4 +1,4 @@
-//! An S3 server on loopback that keeps its objects in a folder, checks signatures, and can be away.
+//! A loopback S3 server that stores objects in a directory, checks signatures and can simulate outages.
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -14,18 +14,18 @@ use tokio::runtime::Runtime;
 const KEY: &str = "rarog-tests";
 const SECRET: &str = "a-secret-of-the-tests";
 
-/// The one bucket.
+/// The only bucket.
 pub const BUCKET: &str = "checkpoints";
 
 pub struct S3Server {
     port: u16,
     root: PathBuf,
-    /// Its connections end with it.
+    /// Shutting the runtime down closes all connections.
     running: Option<Runtime>,
 }
 
 impl S3Server {
-    /// Starts it with an empty bucket in this folder.
+    /// Starts the server with an empty bucket under `root`.
     pub fn start(root: &Path) -> S3Server {
         std::fs::create_dir_all(root.join(BUCKET)).expect("the folder is writable");
         let mut server = S3Server { port: free_port(), root: root.into(), running: None };
@@ -33,7 +33,7 @@ impl S3Server {
         server
     }
 
-    /// What its callers need in their environment. The keys are given, so nobody looks for others.
+    /// Returns the environment variables for clients. Explicit keys prevent any other credential lookup.
     pub fn environment(&self) -> Vec<(String, String)> {
         let endpoint = format!("http://127.0.0.1:{}", self.port);
         let variables = [
@@ -46,12 +46,12 @@ impl S3Server {
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    /// It answers nobody any more.
+    /// Stops serving.
     pub fn go_away(&mut self) {
         self.running.take().expect("it is there").shutdown_background();
     }
 
-    /// It answers again, with all its objects.
+    /// Starts or resumes serving the stored objects.
     pub fn come_back(&mut self) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a thread can be started");
@@ -62,7 +62,7 @@ impl S3Server {
         let listener = listener.expect("the port is free");
         runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                // A caller may go away at any time.
+                // Errors are ignored, because a client may disconnect at any time.
                 tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()));
             }
         });

@@ -1,4 +1,4 @@
-//! Two coordinators that share nothing, three workers: the phases of the suite that users bring along.
+//! The standard end-to-end phases on two independent coordinators and three workers.
 
 use crate::live::cluster::{PATIENCE, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
@@ -85,7 +85,7 @@ fn recovery(cluster: &mut Cluster, load: &mut Load) {
     cluster.wait_for_sockets(0, 2, PATIENCE);
     cluster.wait_for_sockets(1, 1, PATIENCE);
     for n in 1..=2 {
-        // Nothing has to be registered or deployed again; scripts that do so all the same change nothing.
+        // Redeploying is unnecessary, but must be a no-op for scripts that do it anyway.
         cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", PATIENCE);
         let answer = cluster.register_connector(0, n);
         assert_eq!(answer.status, 200, "{answer}");

@@ -1,10 +1,10 @@
-//! What most tests begin with: a cluster under load.
+//! The common fixture: a cluster under load.
 
 use crate::live::cluster::{PATIENCE, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
-/// A cluster with the groups of these inputs deployed over coordinator 1, and a load that has passed through it.
+/// Starts a cluster, deploys one group per input through coordinator 1, and verifies an initial load.
 pub fn running(layout: &Layout, inputs: &[usize]) -> (Cluster, Load) {
     let cluster = Cluster::start(layout);
     let mut load = Load::connect(&cluster.broker.uri());
@@ -35,7 +35,7 @@ pub fn name(n: usize) -> String {
     format!("sensor_filter_{n}")
 }
 
-/// Publishes at 250 per second; at 1 s `fault` happens, at 2 s `after`, and it goes on until `end`.
+/// Publishes 250 readings per second until `end`. Calls `fault` at 1 s and `after` at 4 s.
 pub fn under_load(
     load: &mut Load,
     inputs: &[usize],

@@ -1,4 +1,4 @@
-//! A cluster that speaks TLS alone: it is as fast and as exact, and who is not trusted hears why.
+//! A TLS-only cluster: failover is equally fast and exact, and trust failures are explained.
 
 use crate::live::cluster::scene::{name, running};
 use crate::live::cluster::{PATIENCE, assert_exact};
@@ -10,7 +10,7 @@ use std::net::TcpStream;
 
 #[test]
 fn a_cluster_over_tls_loses_a_worker_and_its_leader_and_nothing_else() {
-    // Silence is out of the question: only the end of a socket can say in time that a process is gone.
+    // The long ping deadline rules out timeouts, so only a closed socket can reveal a dead process in time.
     let layout = Layout {
         secure: true,
         know_all: true,
@@ -32,7 +32,7 @@ fn a_cluster_over_tls_loses_a_worker_and_its_leader_and_nothing_else() {
     assert_exact(&load, "the leader killed");
 }
 
-/// Options that name files of certificates.
+/// Builds options that take certificate paths.
 fn files(options: &[(&str, &str)]) -> Vec<String> {
     options.iter().flat_map(|(option, file)| [option.to_string(), tls_file(file).display().to_string()]).collect()
 }
@@ -43,7 +43,7 @@ fn who_is_not_trusted_hears_the_way_out() {
     let layout = Layout { secure: true, coordinator_options: own.clone(), ..Layout::independent(1, &[0]) };
     let cluster = Cluster::start(&layout);
     let port = cluster.coordinators[0].port;
-    // Who begins no handshake keeps nobody else waiting.
+    // Clients that never start a handshake must not block others.
     let _silent: Vec<TcpStream> = (0..20).filter_map(|_| TcpStream::connect(("127.0.0.1", port)).ok()).collect();
     let call = |scheme: &str, options: &[(&str, &str)]| {
         let url = format!("{scheme}://localhost:{port}");
@@ -53,7 +53,7 @@ fn who_is_not_trusted_hears_the_way_out() {
         (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
     };
     let trusted = [("--ca-cert", "ca.pem"), ("--client-cert", "client.pem"), ("--client-key", "client.key")];
-    // The worker shows its own certificate, and is let in.
+    // The worker presents its own certificate and is accepted.
     wait_until("the worker is there", PATIENCE, || {
         let (code, said) = call("https", &trusted);
         (code == Some(0) && said.contains("worker-1") && said.contains("ready")).then_some(())
@@ -75,7 +75,7 @@ fn who_is_not_trusted_hears_the_way_out() {
     *doubting.last_mut().expect("the authority is last") = tls_file("stranger.pem").display().to_string();
     let doubting: Vec<&str> = doubting.iter().map(String::as_str).collect();
     let doubting = Process::rarog(cluster.directory(), "doubting", &doubting);
-    wait_until("the worker says whom it does not trust", PATIENCE, || {
+    wait_until("the worker reports the untrusted certificate", PATIENCE, || {
         let said = doubting.stdout() + &doubting.stderr();
         said.contains("specify the CA with --tls-ca-cert").then_some(())
     });

@@ -13,7 +13,7 @@ fn restart_broker(cluster: &mut Cluster, keeps_sessions: bool) {
     cluster.broker.launch();
 }
 
-/// Waits until the worker has connected its input so often, and returns how many losses its current process has counted.
+/// Waits until the input has connected `connections` times, and returns the current process's count of lost sessions.
 fn lost_sessions(cluster: &Cluster, connections: usize) -> u64 {
     let worker = &cluster.workers[0];
     let is_connected = || worker.log().matches("(in): connected").count() >= connections;
@@ -36,7 +36,7 @@ fn a_lost_input_session_is_logged_and_counted() {
     assert_eq!(lost_sessions(&cluster, 2), 0);
     restart_broker(&mut cluster, false);
     assert_eq!(lost_sessions(&cluster, 3), 1);
-    // The pipeline has no checkpoint that could tell the next process about the session.
+    // The pipeline has no checkpoint that records the session for the next process.
     cluster.workers[0].kill();
     restart_broker(&mut cluster, false);
     cluster.workers[0].launch();

@@ -1,4 +1,4 @@
-//! What happens to a cluster whose pipelines hold state, one thing after the other.
+//! Faults to inject into a cluster with stateful pipelines.
 
 use crate::live::cluster::PATIENCE;
 use rarog_mqtt_tests::cluster::{Cluster, wait_until, wait_until_or_tell};
@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-/// How long nobody can store checkpoints.
+/// How long checkpoint storage is unavailable.
 const STORE_AWAY: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug)]
 pub enum StateFault {
     /// A worker is killed.
     Death,
-    /// A worker stands still until others have its pipelines, and wakes up.
+    /// A worker is paused until its pipelines have failed over, then resumed.
     Standstill,
-    /// A worker and the leader of the coordinators are killed at once.
+    /// A worker and the Raft leader are killed simultaneously.
     DeathWithLeader,
-    /// A byte of each checkpoint on a worker is another one, and another worker is killed.
+    /// Every checkpoint on one worker is corrupted, and another worker is killed.
     Damage,
-    /// Two of three workers stand still, so that checkpoints cannot be stored.
+    /// Two of three workers are paused, so checkpoints cannot be stored.
     StoreAway,
 }
 
 impl StateFault {
-    /// All of them, in turn.
+    /// All faults, in injection order.
     pub const ALL: [StateFault; 5] = [
         StateFault::Death,
         StateFault::Standstill,
@@ -34,7 +34,7 @@ impl StateFault {
         StateFault::StoreAway,
     ];
 
-    /// Lets it happen to the worker with this index, and to others if more are needed; everything is up again behind it.
+    /// Injects the fault into worker `at`, and into others if it needs more. Returns once the cluster has recovered.
     pub fn strike(self, cluster: &mut Cluster, at: usize, pipelines: &[&str]) {
         let next = (at + 1) % cluster.workers.len();
         match self {
@@ -58,7 +58,8 @@ impl StateFault {
                 cluster.workers[at].launch();
             }
             StateFault::Damage => {
-                // The third has them all, too. While the first stands still, nothing newer of its pipelines is committed.
+                // Ensure that the third worker has all checkpoints too. While the first is paused, its pipelines commit
+                // no newer ones.
                 let [second, third] =
                     [next, (at + 2) % cluster.workers.len()].map(|at| cluster.workers[at].data.clone());
                 let leader = cluster.wait_for_leader(PATIENCE);
@@ -95,7 +96,7 @@ impl StateFault {
                 for away in [at, next] {
                     cluster.workers[away].resume();
                 }
-                // Until then the third, which may be the next to die, is the only one that has them.
+                // Until they are replicated, only the third worker has the checkpoints, and it may be the next victim.
                 wait_until("others have the checkpoints again", PATIENCE, || {
                     let leader = cluster.leader()?;
                     let are_there =
@@ -127,7 +128,7 @@ fn run_where(cluster: &Cluster, what: &str, pipelines: &[&str], is_there: impl F
     });
 }
 
-/// The checkpoints that a worker has, of all pipelines.
+/// Lists all checkpoint files of a worker.
 fn checkpoints(data: &Path) -> Vec<PathBuf> {
     let files = std::fs::read_dir(data.join("checkpoints")).expect("a worker has that folder");
     let paths = files.filter_map(Result::ok).map(|entry| entry.path());
@@ -145,7 +146,7 @@ fn newest(data: &Path, pipeline: &str) -> Option<(u64, u64)> {
     checkpoints(data).iter().filter_map(number).max()
 }
 
-/// Of how many pipelines a worker has stored a checkpoint since then.
+/// Counts the pipelines for which a worker has stored a checkpoint since `then`.
 fn stored_since(data: &Path, then: SystemTime) -> usize {
     let is_fresh = |path: &PathBuf| {
         let written = std::fs::metadata(path).and_then(|metadata| metadata.modified());
@@ -155,10 +156,10 @@ fn stored_since(data: &Path, then: SystemTime) -> usize {
     checkpoints(data).into_iter().filter(is_fresh).filter_map(name).collect::<BTreeSet<_>>().len()
 }
 
-/// Turns a bit in the middle of every checkpoint of a worker; how many there were.
+/// Flips a bit in the middle of each of a worker's checkpoints and returns their count.
 fn damage(data: &Path) -> usize {
     let damage = |path: &PathBuf| {
-        // It may be replaced by a newer one at this moment.
+        // The file may just have been replaced by a newer checkpoint.
         let Ok(mut bytes) = std::fs::read(path) else { return false };
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;

@@ -1,4 +1,4 @@
-//! Windows that go from worker to worker and from program to program: every sum is judged.
+//! Window state across migrations and upgrades. Every sum is verified.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::windows::{Windowed, group};
@@ -63,7 +63,7 @@ fn a_worker_that_is_stopped_hands_its_windows_over() {
     let at = scene.cluster.worker(&first);
     assert_eq!(scene.cluster.workers[at].stop(), Some(0));
     scene.cluster.wait_placed(0, "sums", &first, PATIENCE);
-    wait_until("it is called unhealthy", PATIENCE, || {
+    wait_until("the worker is marked unhealthy", PATIENCE, || {
         (scene.cluster.worker_status(0, &first)? == "unhealthy").then_some(())
     });
     scene.judge();
@@ -76,7 +76,7 @@ fn a_move_to_a_worker_that_hangs_goes_back_with_all_windows() {
     let target = scene.other(&source);
     let at = scene.cluster.worker(&target);
     scene.cluster.workers[at].pause();
-    // It is not known to hang so far, or the move is refused.
+    // The hang is not detected yet, or the migration would be rejected.
     scene.migrate(0, &target);
     let path = "/api/v1/cluster/migrations";
     wait_until("the move has failed", PATIENCE, || {
@@ -110,7 +110,7 @@ fn a_newer_program_goes_on_with_the_windows_of_the_older_one() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]).patient(), 5);
     let text = sums::program("mqtt_1", "in", "sums").replace("Sums", "Totals");
     let text = format!("{text}stream First = Reading\n    .limit(3)\n    .to(mqtt_1, topic: \"first\")\n");
-    // It has taken events, and holds some for the next windows.
+    // Wait until the pipeline has open windows.
     scene.wait_for_windows(5);
     let path = format!("/api/v1/cluster/pipeline-groups/{}", scene.group);
     let answer = scene.cluster.coordinator(0).put(&path, &group(&text)).expect("it answers");
@@ -129,7 +129,7 @@ fn a_newer_program_that_cannot_be_started_leaves_the_older_one_with_its_windows(
         "connector closed = mqtt(host: \"127.0.0.1\", password: \"${{RAROG_SECRET_MISSING}}\")\n{}",
         text.replace(".to(mqtt_1", ".to(closed")
     );
-    // It has taken events, and holds some for the next windows.
+    // Wait until the pipeline has open windows.
     scene.wait_for_windows(5);
     let path = format!("/api/v1/cluster/pipeline-groups/{}", scene.group);
     let answer = scene.cluster.coordinator(0).put(&path, &group(&wrong)).expect("it answers");
@@ -151,7 +151,7 @@ fn a_broker_that_forbids_markers_leaves_the_replicas_that_there_are() {
     let path = "/api/v1/cluster/pipelines/sums/sums/replicas";
     let replicas = |count: u64| rest.put(path, &json!({"replicas": count, "partition_key": "k"})).expect("it answers");
     assert_eq!(replicas(2).status, 200);
-    wait_until("it is said", PATIENCE, || {
+    wait_until("the denial is reported", PATIENCE, || {
         let group = rest.get("/api/v1/cluster/pipeline-groups/sums").ok()?.json();
         let mut reasons = group["placements"].as_array()?.iter().filter_map(|it| it["reason"].as_str());
         reasons.find(|reason| reason.contains("rarog/marker/#")).map(drop)
@@ -179,5 +179,5 @@ fn a_connector_that_moves_leaves_nothing_at_its_former_broker() {
     wait_until("a session is to be removed", PATIENCE, || (left()? > 0.0).then_some(()));
     wait_until("it is removed", PATIENCE, || (left()? == 0.0).then_some(()));
     scene.cluster.wait_placed(0, "sums", "", PATIENCE);
-    assert_eq!(scene.placement()["note"], Value::Null, "it goes on with its windows");
+    assert_eq!(scene.placement()["note"], Value::Null, "the windows are kept");
 }

@@ -17,13 +17,13 @@ fn layout(store: &str, environment: Vec<(String, String)>) -> Layout {
     Layout { worker_options, worker_environment: environment, ..Layout::raft(1, &[0, 0]) }
 }
 
-/// All files in a folder and the folders in it.
+/// Lists the files in a directory recursively.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
     entries.flat_map(|entry| if entry.path().is_dir() { files(&entry.path()) } else { vec![entry.path()] }).collect()
 }
 
-/// Waits until the pipeline is in this state; why it is.
+/// Waits until the pipeline has the given status and returns the reason.
 fn wait_for_status(scene: &Windowed, wanted: &str) -> String {
     wait_until(wanted, PATIENCE, || (scene.placement()["status"] == wanted).then_some(()));
     scene.placement()["reason"].to_string()
@@ -37,7 +37,7 @@ fn windows_go_on_from_s3_when_their_worker_is_killed_and_wait_while_it_is_away()
     let mut scene = Windowed::start(&layout(&store, server.environment()), 11);
     scene.wait_for_windows(3);
     kill_worker(&mut scene);
-    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+    assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
 
     server.go_away();
     let reason = wait_for_status(&scene, "degraded");
@@ -49,7 +49,7 @@ fn windows_go_on_from_s3_when_their_worker_is_killed_and_wait_while_it_is_away()
     wait_for_status(&scene, "running");
     assert_eq!(scene.placement()["checkpoint"]["copies"], json!([store]));
     assert!(!scene.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
-    println!("{} windows came again", scene.judge_values());
+    println!("{} windows were repeated", scene.judge_values());
     fs::remove_dir_all(folder).expect("it is ours");
 }
 
@@ -60,7 +60,7 @@ fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_o
     let mut scene = Windowed::start(&layout(&store, Vec::new()), 4);
     scene.wait_for_windows(3);
     let first = kill_worker(&mut scene);
-    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+    assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
     start_again(&mut scene, &first);
     scene.judge_windows();
 
@@ -88,7 +88,7 @@ fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_o
     fs::remove_dir_all(folder).expect("it is ours");
 }
 
-/// Kills the worker that has the pipeline, and waits until another one has it; who had it.
+/// Kills the pipeline's worker, waits for the failover and returns the killed worker's name.
 fn kill_worker(scene: &mut Windowed) -> String {
     let worker = scene.worker();
     let at = scene.cluster.worker(&worker);

@@ -1,4 +1,4 @@
-//! The surface that scripts and people use, on real processes.
+//! The public HTTP API, tested on real processes.
 
 use crate::live::cluster::PATIENCE;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
@@ -49,7 +49,7 @@ fn answers_have_the_shapes_that_scripts_read() {
     assert_eq!(answer.expect("it answers").status, 413);
 }
 
-/// Clients that send half of a call, or never read their answer, and keep their connection.
+/// Clients that hold a connection open after sending half a request, or that never read the response.
 #[test]
 fn slow_clients_keep_nobody_waiting() {
     const EACH: usize = 100;

@@ -1,4 +1,5 @@
-//! Tables of a group: queries, moves, failovers, replicas, edits and recordings. No row is retained, so each has to come along.
+//! A group's tables across queries, migrations, failovers, rescales, edits and recordings. The broker retains no rows,
+//! so they must move with the state.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};

@@ -60,7 +60,7 @@ impl Numbers {
 struct Scene {
     cluster: Cluster,
     observer: Observer,
-    /// Where programs find the broker.
+    /// The broker port used in programs.
     port: u16,
 }
 
@@ -86,7 +86,7 @@ impl Scene {
         folder.display().to_string()
     }
 
-    /// Returns the warnings.
+    /// Applies the program and returns the warnings.
     fn apply(&self, filters: &str, streams: &str, settings: &str) -> String {
         let folder = self.write(filters, streams);
         fs::write(format!("{folder}/group.toml"), format!("[pipelines.p]\n{settings}")).expect("it is writable");
@@ -122,7 +122,7 @@ impl Scene {
         wait_until_or_tell(PATIENCE, || (self.sessions() == wanted).then_some(()), tell);
     }
 
-    /// Publishes some more, and asserts that each number has been put out once.
+    /// Publishes a few more messages and asserts that each number was output exactly once.
     #[track_caller]
     fn assert_exact(&self, numbers: &mut Numbers) {
         numbers.publish(20);

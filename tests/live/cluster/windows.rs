@@ -1,4 +1,4 @@
-//! A pipeline that keeps windows on a cluster, under load, and the verdict on every sum.
+//! A fixture that runs a windowed pipeline on a cluster under load and verifies every sum.
 
 use crate::live::cluster::PATIENCE;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 /// Readings per second.
 const RATE: f64 = 3000.0;
 
-/// A cluster with one pipeline that keeps windows, and readings on their way to it.
+/// A cluster with one windowed pipeline and a background publisher.
 pub struct Windowed {
     pub cluster: Cluster,
     observer: Observer,
@@ -20,7 +20,7 @@ pub struct Windowed {
 }
 
 impl Windowed {
-    /// With readings for so many seconds.
+    /// Starts the cluster and publishes readings for `seconds`.
     pub fn start(layout: &Layout, seconds: u64) -> Windowed {
         let cluster = Cluster::start(layout);
         cluster.wait_for_leader_or_alone();
@@ -29,7 +29,7 @@ impl Windowed {
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "sums", 1);
         let mut program = sums::program("mqtt_1", "in", "sums");
         if layout.broker_window > 0 {
-            // Version 5 would let the client say how much it takes.
+            // MQTT 5 would let the client set its own receive maximum.
             let port = cluster.broker.port();
             let narrow = format!("connector narrow = mqtt(host: \"127.0.0.1\", port: {port}, protocol: \"3.1.1\")\n");
             program = narrow + &program.replace(".from(mqtt_1", ".from(narrow");
@@ -42,7 +42,7 @@ impl Windowed {
         let count = seconds * RATE as u64;
         let load = std::thread::spawn(move || {
             let mut publisher = Publisher::connect(&uri, "load");
-            // One more that closes the last window of the others.
+            // One extra reading closes the last window.
             publisher.publish_paced("in", 1, RATE, (0..=count).map(reading));
             publisher.finish()
         });
@@ -54,19 +54,19 @@ impl Windowed {
         self.cluster.wait_placed(0, "sums", "", PATIENCE).0
     }
 
-    /// Waits until so many different windows have come out.
+    /// Waits for `count` distinct windows.
     pub fn wait_for_windows(&self, count: usize) {
         let is_there = self.observer.wait_until(PATIENCE, |seen| windows(seen).0.len() >= count);
         assert!(is_there, "{} of {count} windows\n{}", windows(&self.observer.seen()).0.len(), self.cluster.logs());
     }
 
-    /// Some other worker.
+    /// Returns a running worker other than `than`.
     pub fn other(&self, than: &str) -> String {
         let others = self.cluster.workers.iter().filter(|worker| worker.name != than && worker.is_up());
         others.map(|worker| worker.name.clone()).next().expect("there are several")
     }
 
-    /// Asks a coordinator to move it.
+    /// Requests a migration of the pipeline to `target`.
     pub fn migrate(&self, coordinator: usize, target: &str) {
         let path = format!("/api/v1/cluster/pipelines/{}/sums/migrate", self.group);
         let answer = self.cluster.coordinator(coordinator).post(&path, &json!({"target_worker_id": target}));
@@ -74,25 +74,25 @@ impl Windowed {
         assert_eq!(answer.status, 202, "{answer}");
     }
 
-    /// What is shown of its placement.
+    /// Returns the pipeline's placement from the REST API.
     pub fn placement(&self) -> Value {
         let path = format!("/api/v1/cluster/pipeline-groups/{}", self.group);
         self.cluster.coordinator(0).get(&path).expect("it answers").json()["placements"][0].clone()
     }
 
-    /// All sums are right, and none came twice.
+    /// Asserts that all sums are correct and none was repeated.
     pub fn judge(self) {
         assert_eq!(self.judge_values(), 0, "repeated");
     }
 
-    /// All sums are right; how many came again, as they were.
+    /// Asserts that all sums are correct and returns the number of identical duplicates.
     pub fn judge_values(mut self) -> usize {
         self.judge_windows()
     }
 
-    /// The same, for more to happen behind it.
+    /// Like `verify_values`, but keeps the cluster running.
     pub fn judge_windows(&mut self) -> usize {
-        let load = self.load.take().expect("it is judged once");
+        let load = self.load.take().expect("called only once");
         assert_eq!(load.join().expect("the load is published"), 0);
         let wanted = expected(self.count);
         self.wait_for_windows(wanted.len());

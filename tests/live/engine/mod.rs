@@ -1,4 +1,4 @@
-//! The engine of a worker against a real broker: orders, take-overs, lost brokers and coordinators.
+//! A worker's engine against a real broker: orders, takeovers, and broker and coordinator outages.
 
 mod moves;
 mod replicas;
@@ -32,7 +32,7 @@ fn the_seeds_program_runs_and_stops() {
     wait_for_distinct(&observer, program::hot(100), PATIENCE);
     let text = String::from_utf8_lossy(&observer.seen()[0].payload).into_owned();
     assert!(text.starts_with(r#"{"event_type":"HighTemp","timestamp":"20"#), "{text}");
-    // An output is counted when it is on its way, which its reader may be ahead of.
+    // The subscriber may receive an output before the engine has counted it.
     let (metrics, _) = wait_until("all outputs are counted", PATIENCE, || {
         let metrics = worker.engine.metrics();
         (metrics.pipelines[0].events_out == program::hot(100) as u64).then_some(metrics)
@@ -45,7 +45,7 @@ fn the_seeds_program_runs_and_stops() {
     worker.engine.stop(&order.pipeline, 1, StopMode::Graceful).expect("it is there");
     worker.wait_for_stop(&order);
     assert!(worker.engine.metrics().pipelines.is_empty() && worker.engine.metrics().events_processed == 100);
-    // The session is kept for whoever comes next.
+    // The session is kept for the next owner.
     publisher.publish("e2e/input/1", 1, program::reading(100));
     publisher.finish();
     let order = seed(&broker, 1, 2);
@@ -111,7 +111,7 @@ fn a_broker_that_restarts_costs_nothing() {
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
     load.join().expect("the load is published");
     wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
-    // What the publisher has sent again has other packet ids, and so other outputs: only loss is judged here.
+    // Republished readings get new packet ids and therefore new output ids, so only loss is checked.
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn who_waits_for_a_broker_can_be_cut() {
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
     broker.stop();
     worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
-    // Outputs that nobody confirms.
+    // These outputs are never confirmed.
     replicas::wait(worker.engine.inject(&order.pipeline, replicas::events(0..50))).expect("it takes them");
     worker.engine.stop(&order.pipeline, 1, StopMode::Graceful).expect("it is there");
     let began = Instant::now();
@@ -194,7 +194,7 @@ fn an_upgrade_loses_the_topics_that_it_does_not_read() {
     assert_eq!(observer.seen().iter().map(rarog_mqtt_tests::judge::seq).collect::<Vec<_>>(), [hot[1]]);
 }
 
-/// Removes the session that a source of the seed's program has at a broker, which its connector calls so.
+/// Removes the source's session as if its connector had moved away from `host`.
 fn bury_moved(worker: &Worker, order: &InstallOrder, host: &str) {
     let clients = worker.engine.clients(order).expect("it can be opened");
     let (id, source) = clients.iter().find(|(_, client)| !client.filters.is_empty()).expect("it has a source");
@@ -220,12 +220,12 @@ fn a_session_at_a_former_broker_is_removed_unless_it_is_the_same_broker() {
     worker.wait_for_phase(&old, "running", |phase| *phase == Phase::Running);
     worker.install(&new, &authority);
     worker.wait_for_phase(&new, "running", |phase| *phase == Phase::Running);
-    // Its own broker under another name: what is under way stays.
+    // The same broker under another name: in-flight messages are kept.
     let load = worker::publish(&brokers[1], 1, COUNT, 1000.0);
     bury_moved(&worker, &new, "localhost");
     load.join().expect("the load is published");
     wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
-    // The other one has something for it until its session is removed.
+    // The old broker queues a message until the session is removed.
     let mut publisher = Publisher::connect(&brokers[0].uri(), "load");
     publisher.publish("e2e/input/1", 1, program::reading(COUNT));
     publisher.finish();
@@ -266,7 +266,7 @@ fn sessions_of_what_is_gone_are_removed() {
     }
     buried.sort();
     assert!(buried.iter().eq(clients.keys()));
-    // Nothing waits for a successor any more.
+    // Messages are no longer queued for a successor.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("e2e/input/1", 1, program::reading(0));
     publisher.finish();

@@ -1,4 +1,4 @@
-//! A pipeline with state that moves from engine to engine, on purpose.
+//! Planned migrations of a stateful pipeline between engines.
 
 use crate::live::engine::replicas;
 use crate::live::engine::worker::{self, Authority, PATIENCE, SlowKeeper, Worker, key};
@@ -14,7 +14,7 @@ fn sums(port: u16, epoch: u64) -> InstallOrder {
     worker::order(&program("mqtt_1", "in", "sums"), port, key(1), epoch)
 }
 
-/// Releases a pipeline, and waits until it is gone; its state, or why there is none.
+/// Releases a pipeline, waits for it to stop and returns its state.
 fn release(worker: &Worker, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
     worker.engine.release(&order.pipeline, order.epoch).expect("it is there");
     let released =
@@ -25,7 +25,7 @@ fn release(worker: &Worker, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
     }
     state.map(|state| match state {
         ReleasedState::Carried(state) => state,
-        ReleasedState::Committed(id) => panic!("nobody keeps checkpoints, and it says {id:?}"),
+        ReleasedState::Committed(id) => panic!("unexpected committed checkpoint {id:?}"),
     })
 }
 
@@ -46,7 +46,7 @@ fn windows_are_right_however_often_their_pipeline_moves() {
     let uri = broker.uri();
     let load = std::thread::spawn(move || {
         let mut publisher = Publisher::connect(&uri, "load");
-        // One more that closes the last window of the others.
+        // One extra reading closes the last window.
         publisher.publish_paced("in", 1, 8000.0, (0..=COUNT).map(reading));
         publisher.finish()
     });
@@ -54,7 +54,7 @@ fn windows_are_right_however_often_their_pipeline_moves() {
         let wanted = (epoch as usize - 1) * 35;
         assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted), "{} windows", observer.count());
         let [old, new] = if epoch % 2 == 0 { [&workers[0], &workers[1]] } else { [&workers[1], &workers[0]] };
-        let state = release(old, &order).expect("its connections stand");
+        let state = release(old, &order).expect("the pipeline is connected");
         order = sums(broker.port(), epoch);
         authority.raise(epoch);
         new.install_with(&order, &authority, Some(state)).expect("the order is good");
@@ -71,7 +71,7 @@ fn windows_are_right_however_often_their_pipeline_moves() {
 
 #[test]
 fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
-    // The broker sends no more while so many messages are not acknowledged.
+    // The broker pauses delivery at 20 unacknowledged messages.
     let broker = Broker::with(&Settings { max_inflight: 20, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
     let worker = Worker::start();
@@ -88,7 +88,7 @@ fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
     let wanted = expected(2000);
     assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
     assert_eq!((windows(&observer.seen()), keeper.count()), ((wanted, 0), 0));
-    assert!(!release(&worker, &order).expect("its connections stand").is_empty());
+    assert!(!release(&worker, &order).expect("the pipeline is connected").is_empty());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_checkpoint_is_made_when_the_order_says_so() {
     let order = InstallOrder { checkpoint_interval: Some(Duration::from_secs(600)), ..sums(broker.port(), 1) };
     worker.install_keeping(&order, &authority, &keeper);
     worker.wait_for_phase(&order, "running", is_running);
-    // By default there is one every second, and this takes two.
+    // Publishing takes two seconds, twice the default checkpoint interval.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish_paced("in", 1, 1000.0, (0..=2000).map(reading));
     publisher.finish();
@@ -125,8 +125,8 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
         publisher.publish("in", 1, reading(seq));
     }
     publisher.finish();
-    let state = release(&worker, &old).expect("its connections stand");
-    // Another name for what stays, and one more operator with state.
+    let state = release(&worker, &old).expect("the pipeline is connected");
+    // Rename the existing stream and add a stateful operator.
     let text = program("mqtt_1", "in", "sums").replace("Sums", "Totals");
     let text = format!("{text}stream First = Reading\n    .limit(3)\n    .to(mqtt_1, topic: \"first\")\n");
     let new = worker::order(&text, broker.port(), key(1), 2);
@@ -170,9 +170,9 @@ fn a_pipeline_that_cannot_finish_is_not_released() {
     broker.stop();
     worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
     replicas::wait(worker.engine.inject(&order.pipeline, replicas::events(0..50))).expect("it takes them");
-    let reason = release(&worker, &order).expect_err("nobody confirms its outputs");
+    let reason = release(&worker, &order).expect_err("the outputs are unconfirmed");
     assert!(reason.contains("mqtt_1"), "{reason}");
-    // It goes on.
+    // The pipeline keeps running.
     assert_eq!(worker.engine.metrics().pipelines.len(), 1);
 }
 
@@ -182,7 +182,7 @@ fn a_state_that_is_damaged_is_refused() {
     let worker = Worker::start();
     let authority = Authority::new();
     let order = sums(broker.port(), 1);
-    worker.install_with(&order, &authority, Some(b"rubbish".as_slice().into())).expect("it is looked at later");
+    worker.install_with(&order, &authority, Some(b"rubbish".as_slice().into())).expect("the state is validated later");
     let phase = worker.wait_for_phase(&order, "failed", |phase| matches!(phase, Phase::Failed { .. }));
     assert_eq!(phase, Phase::Failed { reason: "its state: it is truncated".into() });
 }

@@ -1,4 +1,4 @@
-//! Several replicas of one pipeline, and events that come by no connector.
+//! Replicas of a pipeline, and injected events.
 
 use crate::live::engine::worker::{self, Authority, PATIENCE, Worker, key};
 use rarog_control::agent::engine::{Engine, InjectedRecord, Refused, StopMode};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const REPLICAS: u16 = 3;
 
-/// Orders for the replicas of the seed's program.
+/// Returns install orders for the replicas of the standard filter program.
 fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
     let order = |replica| {
         let pipeline = PipelineKey { replica, ..key(1) };
@@ -57,7 +57,7 @@ fn replicas_divide_what_comes() {
     }
 }
 
-/// Waits for an answer that somebody else's thread gives.
+/// Blocks on a future that another thread completes.
 pub fn wait<T>(answer: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("it needs no thread");
     runtime.block_on(async { tokio::time::timeout(PATIENCE, answer).await }).expect("an answer")
@@ -73,7 +73,7 @@ pub fn events(seqs: std::ops::Range<u64>) -> Vec<InjectedRecord> {
     seqs.map(event).collect()
 }
 
-/// Each number once: as it is put out.
+/// Returns the sequence numbers that produce an output.
 fn hot(seqs: std::ops::Range<u64>) -> Vec<u64> {
     seqs.filter(|seq| program::is_hot(*seq)).collect()
 }
@@ -97,7 +97,7 @@ fn injected_events_give_back_what_they_cause() {
     assert_eq!(inject(Vec::new()), Ok(Vec::new()));
     let unknown = InjectedRecord { event_type: "Other".into(), fields: serde_json::Map::new() };
     assert_eq!(inject(vec![unknown]), Ok(Vec::new()));
-    // They are outputs like others.
+    // The outputs also reach the sink and the output log.
     wait_for_distinct(&observer, hot(0..50).len(), PATIENCE);
     let entry = log.try_recv().expect("it was put out");
     let entry: serde_json::Value = serde_json::from_str(&entry).expect("a line of JSON Lines");

@@ -1,4 +1,4 @@
-//! A pipeline that another engine takes over: nothing is lost, and the old one ends.
+//! Takeover of a pipeline by another engine: nothing is lost, and the old owner stops.
 
 use crate::live::engine::worker::{Authority, PATIENCE, Worker, publish, seed};
 use rarog_control::model::state::Phase;
@@ -83,7 +83,7 @@ fn who_cannot_ask_waits_with_its_input_kept() {
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
     authority.reached(false);
-    // An unbroken connection is the right to run.
+    // While its connection stays up, the pipeline needs no ownership check.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     for seq in 0..100 {
         publisher.publish("e2e/input/1", 1, program::reading(seq));

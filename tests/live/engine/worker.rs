@@ -1,4 +1,4 @@
-//! An engine with its events, orders for it, and somebody who says who the owner is.
+//! Fixtures: an engine with its events, install orders, and a fake ownership check.
 
 use rarog::cluster::engine::{EngineSettings, LiveEngine};
 use rarog_control::agent::engine::{
@@ -20,27 +20,26 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Knows the newest epoch, as far as it is reached.
+/// A fake ownership check that knows the newest epoch and can be made unreachable.
 pub struct Authority {
     newest: AtomicU64,
     reached: AtomicBool,
 }
 
 impl Authority {
-    /// Epoch 1 is the newest.
+    /// Starts at epoch 1.
     pub fn new() -> Arc<Authority> {
         Arc::new(Authority { newest: AtomicU64::new(1), reached: AtomicBool::new(true) })
     }
 
-    /// Another epoch is.
+    /// Sets the newest epoch.
     pub fn raise(&self, epoch: EpochNumber) {
         self.newest.store(epoch, Ordering::SeqCst);
     }
 
-    /// Can anybody ask it?
     pub fn reached(&self, reached: bool) {
         self.reached.store(reached, Ordering::SeqCst);
     }
@@ -57,7 +56,7 @@ impl OwnershipCheck for Authority {
     }
 }
 
-/// Counts the checkpoints that come, and is never done with one.
+/// Counts checkpoint requests and never completes them.
 #[derive(Default)]
 pub struct SlowKeeper(AtomicU64);
 
@@ -75,7 +74,7 @@ impl CheckpointKeeper for SlowKeeper {
     }
 }
 
-/// An engine with what it tells.
+/// An engine and a receiver for its events.
 pub struct Worker {
     pub engine: LiveEngine,
     events: Mutex<Receiver<EngineEvent>>,
@@ -125,7 +124,7 @@ impl Worker {
         self.try_install(order, authority).expect("the order is good");
     }
 
-    /// The next event that is wanted; others are passed over.
+    /// Returns the next event that matches `wanted`, skipping others.
     pub fn wait_for(&self, wanted: impl Fn(&EngineEvent) -> bool) -> EngineEvent {
         let events = self.events.lock().expect("no test panics within");
         let deadline = Instant::now() + PATIENCE;
@@ -151,7 +150,7 @@ impl Worker {
         phase
     }
 
-    /// Waits until all of them run, in whatever order they begin to.
+    /// Waits until all pipelines are running, in any order.
     pub fn wait_until_running(&self, orders: &[InstallOrder]) {
         let mut waiting: Vec<&PipelineKey> = orders.iter().map(|order| &order.pipeline).collect();
         while !waiting.is_empty() {
@@ -175,13 +174,13 @@ pub fn key(number: u32) -> PipelineKey {
     PipelineKey::new(Uuid::from_u128(7), &format!("p{number}"), 0)
 }
 
-/// Hot readings from one topic to another over the cluster's connector.
+/// A program that forwards hot readings between two topics over the cluster's connector.
 pub fn program(topic_in: &str, topic_out: &str) -> String {
     let text = program::seed("mqtt_1", 1, topic_in, topic_out);
     text.split_once('\n').expect("the connector has a line of its own").1.to_owned()
 }
 
-/// The seed's program, as it is deployed.
+/// The standard filter program, as deployed.
 pub fn seed_text(number: u32) -> String {
     program(&format!("e2e/input/{number}"), "e2e/output")
 }
@@ -190,7 +189,7 @@ pub fn seed(broker: &Broker, number: u32, epoch: EpochNumber) -> InstallOrder {
     order(&seed_text(number), broker.port(), key(number), epoch)
 }
 
-/// An order for a program, as a coordinator makes it.
+/// Builds an install order for a program, as a coordinator would.
 pub fn order(text: &str, port: u16, pipeline: PipelineKey, epoch: EpochNumber) -> InstallOrder {
     let params: BTreeMap<String, String> =
         [("host", "127.0.0.1"), ("port", &port.to_string())].map(|(name, text)| (name.into(), text.into())).into();
@@ -227,7 +226,7 @@ pub fn order(text: &str, port: u16, pipeline: PipelineKey, epoch: EpochNumber) -
     }
 }
 
-/// Publishes readings on a thread of its own.
+/// Publishes readings on a background thread.
 pub fn publish(broker: &Broker, number: u32, count: u64, rate: f64) -> JoinHandle<u64> {
     let uri = broker.uri();
     std::thread::spawn(move || {

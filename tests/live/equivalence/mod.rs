@@ -27,7 +27,7 @@ fn draw(seed: u64) -> Option<Case> {
     for connector in case.connectors.iter_mut().filter(|connector| **connector == Connector::Files) {
         *connector = Connector::Kafka;
     }
-    // A busy machine can delay a record for longer than a short `idle`.
+    // A busy host can delay a record for longer than a short `idle`.
     case.idle = case.idle.filter(|idle| *idle > 10_000);
     // Timers and the clocks of idle keys follow the wall clock without any tolerance.
     case.stages.retain(|stage| !["timer(", "per: k"].iter().any(|text| stage.feature.text.contains(text)));

@@ -23,7 +23,7 @@ impl Outcome {
                 *counts.entry(serde_json::to_string(&fields).unwrap()).or_default() += 1;
             }
         }
-        // A crash may repeat them.
+        // A crash may repeat dead letters, so count each once.
         for letter in dead_letters {
             let record: Value = letter["raw"].as_str().unwrap().parse().unwrap_or_default();
             counts.insert(format!("dead letter of {}: {}, id {}", letter["stream"], letter["reason"], record["id"]), 1);

@@ -1,6 +1,6 @@
-//! Runs the steps of a case on a cluster of its own.
+//! Runs the steps of a case on a dedicated cluster.
 //!
-//! Two rules keep the exceptions of docs/guarantees.md away. While the pipeline can read, a record is published only after
+//! Two rules avoid the exceptions in docs/guarantees.md. While the pipeline can read, a record is published only after
 //! those of other units have been read. And event time never falls behind the wall clock: if a step takes longer than
 //! planned, all later records get later times.
 
@@ -41,14 +41,14 @@ struct Run<'c> {
     /// The time of the case, and the instant at which it was due.
     time: i64,
     due: Instant,
-    /// What is added to the times of the case, in ms.
+    /// Offset added to the case's times, in ms.
     origin: i64,
     /// The published records that the pipeline may not have read yet.
     unread: Vec<Record>,
     input: String,
 }
 
-/// Panics if the case fails, and keeps the cluster's folder then.
+/// Runs a case. On failure, panics and keeps the cluster's directory.
 pub fn check(case: &Case, servers: &SharedServers) {
     let workers = case.layouts().map(|layout| layout.workers).max().unwrap();
     let layout = cluster::Layout::independent(1, &vec![0; workers]).patient();

@@ -33,9 +33,9 @@ pub struct Topics<'c> {
     case: &'c Case,
     servers: &'c SharedServers,
     publisher: Publisher,
-    /// By connector.
+    /// Indexed by connector.
     ports: Vec<u16>,
-    /// In front of the only connector of a case that has outages.
+    /// A proxy for the single connector of a case with network outages.
     pub relay: Option<Relay>,
 }
 
@@ -104,7 +104,7 @@ impl<'c> Topics<'c> {
         self.publisher.finish();
     }
 
-    /// Returns what the program subscribes to. MQTT has a topic per key, so that it retains a row for each.
+    /// Returns the topic filter for the program. MQTT uses one topic per key, so the broker retains a row for each.
     pub fn filter(&self, topic: usize) -> String {
         self.name(topic) + if self.case.connector_of(topic) == Connector::Mqtt { "/+" } else { "" }
     }

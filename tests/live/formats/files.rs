@@ -1,4 +1,4 @@
-//! Files that are written by record, and files that are followed.
+//! File sinks with per-record paths, and sources that follow files.
 
 use super::{Directory, PATIENCE, stop, wait_for_data};
 use crate::live::cluster::commands::rarog;

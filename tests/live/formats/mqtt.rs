@@ -1,4 +1,4 @@
-//! Payloads at a broker.
+//! Payload formats over an MQTT broker.
 
 use super::{Directory, HERE, PATIENCE, documented, from_hex, python, stop, with_broker};
 use crate::live::cluster::commands::rarog;

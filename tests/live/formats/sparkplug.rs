@@ -84,7 +84,7 @@ fn deaths_gaps_and_unknown_aliases_are_reported() {
 
 #[test]
 fn aliases_follow_rebirths_across_workers_and_checkpoints() {
-    // Each birth gives the alias another name, so a message that is decoded out of turn gets the wrong one.
+    // Each birth renames the alias, so a message decoded out of order gets the wrong name.
     let births = "[(sparkplug(0, 1, dict(name=f'm{n}', alias=1, datatype=3)).hex()) for n in range(3)]";
     let sent = python(&[births, "sparkplug(None, 2, dict(alias=1, int_value=1))"]);
     let births: Vec<String> = serde_json::from_str(&sent[0]).expect("an array");

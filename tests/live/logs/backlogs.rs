@@ -1,4 +1,4 @@
-//! Input that waits in several units gives the results of reading it live.
+//! A backlog spread over several input units must produce the same results as reading it live.
 
 use super::{T0, column};
 use crate::live::cluster::commands::rarog;
@@ -18,7 +18,7 @@ fn kafka_with(topics: &[&str], partitions: u64) -> LogServer {
     kafka
 }
 
-/// Deals the values out to the partitions.
+/// Produces the values round-robin to the partitions.
 fn produce(kafka: &LogServer, topic: &str, partitions: u64, values: Vec<Value>) {
     let records = (0..).zip(values).map(|(n, value)| json!({"partition": n % partitions, "value": value}));
     kafka.call("produce", json!([topic, records.collect::<Value>(), null]));

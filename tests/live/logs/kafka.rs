@@ -186,7 +186,7 @@ fn new_partitions_and_topics_are_read_from_their_beginning() {
 fn start_is_resolved_once() {
     let kafka = Kafka::new(&[("in", 2)]);
     let timed = |partition: u64, v: u64| json!({"partition": partition, "time": T0 + v * 1000, "value": {"v": v}});
-    // noida-db finds a time only by batch.
+    // noida-db resolves timestamps only at batch granularity.
     for record in [timed(0, 0), timed(1, 1), timed(0, 2)] {
         kafka.produce("in", [record]);
     }

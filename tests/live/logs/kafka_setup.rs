@@ -1,4 +1,4 @@
-//! TLS, logins, access policies, and what a user sees of a connector that is set up wrongly.
+//! TLS, logins, access policies, and the errors for a misconfigured connector.
 
 use super::super::cluster::commands::{ended, rarog};
 use super::super::directory::{Directory, PATIENCE, data, wait_for_data};

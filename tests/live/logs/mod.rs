@@ -1,4 +1,4 @@
-//! Kafka and NATS, judged by clients that share no code with the product's.
+//! Kafka and NATS, verified with independent clients.
 
 #[cfg(feature = "kafka")]
 mod backlogs;
@@ -37,13 +37,13 @@ fn column(records: &[Value], name: &str) -> Value {
     records.iter().map(|record| record[name].clone()).collect()
 }
 
-/// Runs a command to its end. Returns its exit code and all that it has written.
+/// Runs a command to completion and returns its exit code and combined output.
 fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
     let mut process = Process::rarog(&directory.0, "command", words);
     (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
 }
 
-/// Asserts that testing a connector fails at `step`, and that a run names the same cause.
+/// Asserts that testing a connector fails at `step`, and that a run reports the same cause.
 #[track_caller]
 fn assert_fails_at(connector: &str, step: &str, cause: &str) {
     let directory = Directory::new();

@@ -1,4 +1,4 @@
-//! Avro, and the framing of a schema registry, judged by fastavro.
+//! Avro and schema registry framing, verified with fastavro.
 
 use super::super::directory::{PATIENCE, stop, wait_for_data};
 use super::column;

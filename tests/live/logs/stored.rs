@@ -12,7 +12,8 @@ use std::path::Path;
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/0.3.0");
 const READINGS: u64 = 40;
 
-/// Lets `restore` bring back a pipeline that has read `read` readings and delivered the totals of `delivered`.
+/// Calls `restore` and asserts that the pipeline resumes after `read` consumed readings and `delivered` delivered
+/// totals.
 fn assert_resumes(read: u64, delivered: u64, restore: impl FnOnce(&mut Cluster)) {
     let kafka = LogServer::own_kafka();
     let produce = |numbers: std::ops::Range<u64>| {

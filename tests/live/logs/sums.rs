@@ -22,7 +22,8 @@ stream Sums = R.watermark(out_of_order: 0s, idle: 1h).partition_by(k).window(1s)
 pub struct Sums {
     pub server: LogServer,
     pub connector: String,
-    /// noida-db does so when it restarts. A transaction of a producer from before then stays open for ever.
+    /// Whether a restart drops producer state, as in noida-db. An earlier producer's transaction then stays open
+    /// forever.
     pub forgets_producers: bool,
     pub publish: fn(&LogServer, Vec<Value>),
     pub consume: fn(&LogServer, &str) -> Vec<Value>,
@@ -79,13 +80,13 @@ impl Sums {
                 // This process has to reconnect.
                 continue;
             }
-            // Every other kill follows a commit, of which the newest checkpoint may not know.
+            // Every other kill follows a commit that the latest checkpoint may not include.
             if round % 2 == 1 {
                 self.wait_for_row(round * 500, || process.stderr());
             }
             process.kill();
             if round % 4 == 0 {
-                // It dies between a checkpoint and the delivery of its outputs.
+                // Crash between a checkpoint and the delivery of its outputs.
                 assert_eq!(
                     directory.start(&program, &format!("{options} --checkpoint-cut")).wait(PATIENCE).code(),
                     Some(86)

@@ -10,7 +10,7 @@ use rarog_mqtt_tests::{Broker, Observer, Process, program};
 use serde_json::json;
 use std::thread;
 
-/// Waits until a page has all of this; gives it.
+/// Waits until a page contains all of `parts` and returns it.
 #[track_caller]
 pub fn page_with(rest: &Rest, path: &str, parts: &[&str]) -> String {
     let page = || rest.get(path).map(|answer| answer.body).unwrap_or_default();
@@ -20,20 +20,20 @@ pub fn page_with(rest: &Rest, path: &str, parts: &[&str]) -> String {
     page
 }
 
-/// What stands between the first `begins` and the next quote.
+/// Returns the text between the first `begins` and the next quote or slash.
 #[track_caller]
 pub fn after<'p>(page: &'p str, begins: &str) -> &'p str {
     let (_, rest) = page.split_once(begins).unwrap_or_else(|| panic!("no {begins} in {page}"));
     rest.split(['"', '/']).next().unwrap_or_default()
 }
 
-/// Where a process says that its pages are.
+/// Returns a client for the UI address that the process logs.
 fn announced(process: &mut Process) -> Rest {
     process.wait_for_stderr("watch it in a browser: http://127.0.0.1:", PATIENCE);
     Rest::at(after(&process.stderr(), "browser: http://127.0.0.1:").parse().expect("it is a port"))
 }
 
-/// All pages of the one pipeline that is there.
+/// Checks all pages of the only pipeline.
 fn look_around(rest: &Rest, broker: &Broker) {
     let overview = page_with(rest, "/", &["All is well", "Finds hot ovens &lt;img", ">running<"]);
     let pipeline = format!("/ui/pipelines/{}", after(&overview, "href=\"/ui/pipelines/"));
@@ -61,7 +61,7 @@ fn look_around(rest: &Rest, broker: &Broker) {
         thread::scope(|scope| [scope.spawn(click), scope.spawn(click)].map(|it| it.join().expect("it ends")));
     outcomes.sort();
     let once = [0, 1].map(|sent| Some(format!("{letters}?sent={sent}&dead_again={sent}&has_more=false")));
-    assert_eq!(outcomes, once, "two clicks at a time send it once");
+    assert_eq!(outcomes, once, "concurrent clicks replay only once");
     page_with(rest, "/", &["could not process 2 events"]);
 }
 
@@ -146,7 +146,10 @@ fn the_page_of_the_demonstration_is_there_when_its_address_is_said() {
 
     // Clients of its broker rely on these topics and types.
     let said = demo.stderr();
-    let address = said.split_once("broker on ").and_then(|(_, rest)| rest.split(',').next()).expect("it is said");
+    let address = said
+        .split_once("broker on ")
+        .and_then(|(_, rest)| rest.split(',').next())
+        .expect("the broker address is logged");
     for (topic, event_type) in
         [("e2e/input/1", "SensorReading"), ("e2e/output", "HighTemp"), ("demo/alerts", "Overheating")]
     {

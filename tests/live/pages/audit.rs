@@ -1,15 +1,15 @@
-//! What has to hold of every page: axe-core finds nothing, it fits a phone, it has no secret, and its texts stay text.
+//! Checks for every page: no axe-core violations, fits a phone screen, leaks no secrets and escapes markup.
 
 use crate::live::pages::plant::SECRET;
 use rarog_mqtt_tests::browser::Browser;
 use serde_json::json;
 
-/// All rules of axe-core that are not experimental, also those that it leaves out by default.
+/// Runs all non-experimental axe-core rules, including those disabled by default.
 const RUN_AXE: &str = "const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'];
     return axe.run({runOnly: tags, preload: false, resultTypes: ['violations']}).then((found) => [found.passes.length > 10,
         found.violations.map((rule) => [rule.id, rule.nodes.slice(0, 3).map((node) => node.html + node.failureSummary)])])";
 
-/// Judges the page that is open, light and dark, wide and narrow.
+/// Audits the open page in a wide light and a narrow dark viewport.
 #[track_caller]
 pub fn audit(browser: &Browser) {
     let url = browser.evaluate("return location.href");

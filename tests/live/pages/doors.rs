@@ -1,4 +1,4 @@
-//! Who gets in at the pages, and what they may do there.
+//! Authentication and authorization of the UI.
 
 use crate::live::pages::PATIENCE;
 use crate::live::pages::alone::{after, page_with};
@@ -10,7 +10,7 @@ fn call(rest: &Rest, method: &str, path: &str, headers: &[(&str, &str)], form: &
     rest.raw(method, path, headers, form.as_bytes(), PATIENCE).expect("it answers")
 }
 
-/// The cookie that a login with a key gives, as a browser sends it.
+/// Logs in with `key` and returns the session cookie as a browser would send it.
 fn log_in(rest: &Rest, key: &str) -> String {
     let answer = call(rest, "POST", "/ui/login", &[], &format!("key={key}"));
     let cookie = answer.header("set-cookie").unwrap_or_else(|| panic!("{answer}"));
@@ -101,7 +101,7 @@ fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
         assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{path}: {policy}");
     }
     assert_eq!(rest.get("/nothing").expect("it answers").json()["error"], "there is no endpoint at /nothing");
-    // Without keys, a name that somebody else has bound to this address gets nothing.
+    // Without API keys, an unknown host name is rejected to prevent DNS rebinding.
     let mut socket = std::net::TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
     let rebound =
         rarog_mqtt_tests::rest::exchange(&mut socket, "other.example", "GET", "/", &[("sec-fetch-site", "none")], b"");

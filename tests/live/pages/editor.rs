@@ -92,7 +92,7 @@ fn trials_read_the_file_open_no_connector_and_are_limited() {
     let output = directory.join("out.jsonl");
     std::fs::write(&input, "x\n1\n2\n").expect("the directory is writable");
     let path = program::write(&directory, "p", "stream S = E .where(x > 1) .emit(x)\n").display().to_string();
-    // Trials inherit this limit. On a busy machine, the page faults of their own 1 GiB take longer than their timeout.
+    // Trials inherit this limit. On a busy host, faulting in their default 1 GiB would exceed their timeout.
     let limit = format!("--data={}", 256 << 20);
     let input = input.display().to_string();
     let command = [&limit, RAROG, "run", &path, "--input", &input, "--threads", "1", "--ui-address", "0"];

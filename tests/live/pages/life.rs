@@ -1,4 +1,4 @@
-//! A day in the life of a cluster, as somebody sees it who only looks at the pages of its coordinator.
+//! A cluster's lifecycle, observed only through the coordinator's UI.
 
 use crate::live::pages::PATIENCE;
 use crate::live::pages::audit::audit;
@@ -47,7 +47,7 @@ fn log_in(browser: &Browser, url: &str) {
     );
 }
 
-/// The page is not loaded again for that.
+/// Deploys the pipeline and checks that the page updates without a reload.
 fn deploy(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     browser.evaluate("window.isTheSame = true");
     plant::deploy(cluster, &plant::program(broker, "int"));
@@ -75,7 +75,7 @@ fn see_records_flow(browser: &Browser) {
     assert!(graph.contains("busy ") && graph.contains("queued ") && graph.contains(".window(1s)"), "{graph}");
     browser.wait_for("#results", MARKUP);
     browser.wait_for("#flow", " old");
-    // By keys alone; the focus stays while the graph changes.
+    // Keyboard-only navigation. The focus must survive graph updates.
     let has_focus = || browser.evaluate("return document.activeElement.id") == "operator-0";
     assert!(
         (0..40).any(|_| {
@@ -159,7 +159,7 @@ fn lose_the_broker(browser: &Browser, broker: &mut Broker) {
     let row = browser.wait_for("#list", "connected");
     assert!(row.contains(&format!("mqtt 127.0.0.1:{}", broker.port())) && row.contains("kitchen/ovens"), "{row}");
     broker.stop();
-    browser.wait_until("#list", "the way out", |row| {
+    browser.wait_until("#list", "the suggested fix", |row| {
         row.contains("not connected") && row.contains("What to do: nothing listens")
     });
     audit(browser);
@@ -167,7 +167,7 @@ fn lose_the_broker(browser: &Browser, broker: &mut Broker) {
     browser.wait_for("#list", "Last seen");
 }
 
-/// A page never passes for up to date when it is not; a coordinator that has started again asks for the key again.
+/// A stale page is marked as such, and a restarted coordinator requires a new login.
 fn lose_the_coordinator(browser: &Browser, cluster: &mut Cluster) {
     browser.click(".freeze");
     browser.wait_for("#connection", "Frozen");

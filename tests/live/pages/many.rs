@@ -1,4 +1,4 @@
-//! A cluster with so many pipelines that its servers tell each other what these do only now and then.
+//! A cluster with so many pipelines that its servers exchange their metrics only periodically.
 
 use crate::live::pages::PATIENCE;
 use crate::live::pages::alone::page_with;
@@ -28,14 +28,14 @@ fn every_coordinator_knows_what_all_pipelines_do_and_a_failover_is_one_entry() {
         (listed("/api/v1/overview/pipelines?limit=100").iter().filter(flows).count() == PIPELINES).then_some(())
     };
     wait_until("all pipelines have rates", PATIENCE, all_flow);
-    // Between two times at which they are told, too.
+    // The metrics stay complete between reports.
     let first = || {
         let counted = listed("/api/v1/cluster/metrics");
         assert_eq!(counted.len(), PIPELINES);
         counted[0]["events_in"].as_u64().expect("it counts")
     };
     let before = first();
-    wait_until("it counts on", PATIENCE, || (first() > before + 4).then_some(()));
+    wait_until("the counter advances", PATIENCE, || (first() > before + 4).then_some(()));
     page_with(&follower, "/ui/pipelines?offset=50", &["51 to 80 of 80", "Previous"]);
 
     cluster.workers[0].kill();
@@ -50,6 +50,6 @@ fn every_coordinator_knows_what_all_pipelines_do_and_a_failover_is_one_entry() {
     cluster.coordinators[others[1]].kill();
     page_with(&follower, "/", &["2 problems", &format!("Coordinator {} at ", others[1] + 1)]);
     cluster.coordinators[others[0]].kill();
-    // Nobody tells it any more what flows, and it does not claim that nothing does.
+    // Without a leader the follower receives no metrics, so it shows the rate as unknown rather than zero.
     page_with(&follower, "/", &["The coordinators have no leader", "<dt>Events in</dt><dd><span class=\"value\">–"]);
 }

@@ -1,4 +1,4 @@
-//! The pages of coordinators, workers and runs: in a real browser, and at their doors.
+//! The UI of coordinators, workers and runs, tested in a real browser and over plain HTTP.
 
 mod alone;
 mod audit;
@@ -10,5 +10,5 @@ mod plant;
 
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! A cluster with keys, and a program whose texts and events try to be markup and that has secrets.
+//! Fixtures: a cluster with API keys, and a program with secrets and with HTML in its text and events.
 
 use crate::live::pages::PATIENCE;
 use rarog_mqtt_tests::broker::fresh_directory;
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// Is in every secret, and so on no page.
+/// A substring of every secret. It must not appear on any page.
 pub const SECRET: &str = "hush";
 
-/// What would run if it were not shown as text.
+/// Runs a script unless it is escaped.
 pub const MARKUP: &str = "<img src=x onerror=document.title=1>";
 
 /// The keys of the roles.
@@ -21,7 +21,7 @@ pub const VIEWER: &str = "viewer-hush";
 pub const OPERATOR: &str = "operator-hush";
 const ADMIN: &str = "admin-hush";
 
-/// A coordinator and workers that ask for keys.
+/// Starts a coordinator and workers that require API keys.
 pub fn cluster(workers: usize, secure: bool) -> Cluster {
     let file = fresh_directory().join("keys.json");
     let keys = [(VIEWER, "viewer"), (OPERATOR, "operator"), (ADMIN, "admin")]
@@ -68,7 +68,7 @@ table Latest = Input
     )
 }
 
-/// Deploys it as `kitchen/ovens`, in place of what is there.
+/// Deploys or replaces the pipeline `kitchen/ovens`.
 pub fn deploy(cluster: &Cluster, source: &str) {
     let group = json!({"name": "kitchen", "pipelines": [{"name": "ovens", "source": source}]});
     let rest = Rest { key: Some(ADMIN.into()), ..cluster.coordinator(0) };
@@ -76,14 +76,15 @@ pub fn deploy(cluster: &Cluster, source: &str) {
     assert!(matches!(answer.status, 200 | 201), "{answer}");
 }
 
-/// Publishes a reading that a program whose `seq` is an int cannot use.
+/// Publishes a reading that is invalid if `seq` is declared as an int.
 pub fn publish_unusable(broker: &Broker) {
     let mut publisher = Publisher::connect(&broker.uri(), "odd");
     publisher.publish("ovens/in", 1, json!({"sensor": MARKUP, "celsius": 77.0, "seq": 0.5}).to_string());
     publisher.finish();
 }
 
-/// Does something while about 40 readings come in a second: of `cold` and `hot`, and one with markup for a name.
+/// Runs `meanwhile` while publishing about 40 readings per second, from the sensors `cold`, `hot` and one whose name is
+/// markup.
 pub fn with_readings(broker: &Broker, meanwhile: impl FnOnce()) {
     struct Ends<'f>(&'f AtomicBool);
     impl Drop for Ends<'_> {

@@ -204,7 +204,7 @@ stream Rows = Devices.changes() .print("row", key)
         ]);
         let mut process = home.run("5", &program, has_checkpoints);
         process.wait_for_stderr(BACKLOG_READ, PATIENCE);
-        // This row did not wait, so the late event after it gets the version of its own time.
+        // This row is not part of the backlog, so the late event after it sees the version at its own event time.
         home.publish(&[row(4), reading(PAST + 3), reading(now_ms() + 40_000), reading(now_ms() + 50_000)]);
         let expected = json!([[1, 2], [2, 4], [null, null], [null, null], [4, 8]]);
         let found = home.out.members(0..5, &["most", "twice"], PATIENCE);

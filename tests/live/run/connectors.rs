@@ -1,4 +1,4 @@
-//! Connectors that the command line says where to find.
+//! Connector URLs given on the command line.
 
 use crate::live::run::{run, stop};
 use rarog_mqtt_tests::{Broker, Settings};

@@ -9,7 +9,8 @@ use rarog_mqtt_tests::{Broker, Observer, Publisher};
 use serde_json::{Value, json};
 use std::sync::Barrier;
 
-/// Key, name and status of so many outputs for these keys, and what the run has said. The keys come in one message.
+/// Publishes `keys` in one message. Returns the key, name and status of the first `outputs` outputs, and the run's
+/// stderr.
 fn enriched(connector: &str, options: &str, keys: &[impl Into<Value> + Copy], outputs: usize) -> (Value, String) {
     let broker = Broker::start();
     let program = format!(
@@ -30,7 +31,7 @@ stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: 
     (observer.members(0..outputs, &["id", "name", "enrich_status"], PATIENCE), stop(process, 0))
 }
 
-/// A server that answers when so many requests are there.
+/// Starts a server that responds only once `requests` requests are pending.
 fn gathering(requests: usize) -> (Web, String) {
     let port = free_port();
     let all = Barrier::new(requests);

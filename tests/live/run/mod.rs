@@ -1,4 +1,4 @@
-//! What `rarog run` does with its connectors, against a real broker.
+//! Connector behavior of `rarog run`, against a real broker.
 
 mod backlogs;
 mod connectors;
@@ -12,10 +12,10 @@ mod unusable;
 use rarog_mqtt_tests::{Broker, Process};
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Stops a run by SIGTERM: it ends with this code. What it said.
+/// Stops a run with SIGTERM, checks its exit code and returns its stderr.
 fn stop(mut process: Process, code: i32) -> String {
     process.signal("TERM");
     let status = process.wait(PATIENCE);
@@ -24,7 +24,7 @@ fn stop(mut process: Process, code: i32) -> String {
     said
 }
 
-/// Runs a program under its file's name, and waits until it is subscribed.
+/// Starts a program as `name` and waits until it has subscribed.
 fn run(broker: &Broker, name: &str, program: &str, options: &[&str]) -> Process {
     let path = rarog_mqtt_tests::program::write(broker.directory(), name, program);
     let path = path.to_str().expect("temporary paths are text");

@@ -1,4 +1,4 @@
-//! Runs of one name: the same program takes over, another one is kept out.
+//! Runs with the same name: the same program takes over, and a different one is rejected.
 
 use crate::live::run::{PATIENCE, stop};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, program};
@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-/// A program that is called `hot`, in a folder of its own.
+/// Writes a program named `hot` into `folder`.
 fn hot(broker: &Broker, folder: &str) -> PathBuf {
     let folder = broker.directory().join(folder);
     fs::create_dir_all(&folder).expect("the temporary directory is writable");
@@ -47,7 +47,7 @@ fn another_program_of_the_same_name_ends_and_takes_nothing() {
     assert!(names.iter().all(|name| said.contains(*name)) && !said.contains("connected"), "{said}");
     publish(&broker, 0..100);
     observer.wait_for(program::hot(100), PATIENCE);
-    // A name of its own, and the name when it is free.
+    // The program can run under another name, or under the same one once it is free.
     stop(running(&broker, "named", &other, &["--name", "mine"]), 0);
     let said = stop(first, 0);
     assert!(said.contains("in 100, "), "{said}");
@@ -60,7 +60,7 @@ fn the_same_program_takes_over_by_whatever_path() {
     let path = hot(&broker, "a");
     symlink(broker.directory().join("a"), broker.directory().join("link")).expect("a link can be made");
     let mut first = running(&broker, "first", &path, &[]);
-    // An editor writes another file of that name.
+    // Replace the file, as an editor does when saving.
     fs::rename(hot(&broker, "new"), &path).expect("it can be renamed");
     let second = running(&broker, "second", &broker.directory().join("link/hot.vpl"), &[]);
     assert_eq!(first.wait(PATIENCE).code(), Some(4), "{}", first.stderr());

@@ -1,4 +1,4 @@
-//! Passwords that programs only name: read where they are needed, and shown nowhere.
+//! Secret references in programs are resolved where they are used and never displayed.
 
 use crate::live::run::{PATIENCE, stop};
 use rarog_mqtt_tests::broker::fresh_directory;
@@ -10,7 +10,7 @@ use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A password that no file has by chance.
+/// Distinctive enough not to occur in a file by chance.
 const PASSWORD: &str = "Geheim-7fa3c1";
 
 fn guarded() -> Broker {
@@ -98,7 +98,7 @@ fn a_secret_in_a_url_is_in_no_message() {
     fs::remove_dir_all(directory).expect("it is there");
 }
 
-/// Files below a folder that have this text in them.
+/// Returns the files under `folder` that contain `text`.
 fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).expect("it can be read").flatten() {
@@ -160,7 +160,7 @@ fn a_cluster_never_learns_the_passwords_of_its_workers() {
         .map(|path| Rest::at(coordinator).get(path).expect("it answers").body);
     assert!(answers.iter().all(|answer| !answer.contains(PASSWORD)), "{answers:?}");
 
-    // What a deployed program may not read.
+    // Secrets that a deployed program may not read.
     for (name, password, why) in [
         ("other", "password: \"${RAROG_TEST_WORD}\"", "RAROG_SECRET_"),
         ("outside", "password_file: \"../worker.out\"", "--secrets-dir"),

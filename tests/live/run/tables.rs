@@ -9,7 +9,7 @@ use serde_json::json;
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-/// A broker, and who sees lookups and changes there.
+/// A broker with observers for lookups and table changes.
 struct Plant {
     publisher: Publisher,
     found: Observer,
@@ -26,7 +26,7 @@ impl Plant {
         Plant { publisher: Publisher::connect(&broker.uri(), "load"), found, changes, sums, broker }
     }
 
-    /// `rest`: the end of the table, and what it needs.
+    /// `rest` completes the table declaration and declares any connector it needs.
     fn program(&self, rest: &str) -> String {
         format!(
             r#"connector broker = mqtt(host: "127.0.0.1", port: {})
@@ -72,7 +72,7 @@ fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them
         let stderr = stop(process, 0);
         assert!(stderr.contains("dead 0") && !stderr.contains("without rows"), "{stderr}");
 
-        // What waits in the session comes before retained messages.
+        // Messages queued in the session arrive before retained messages.
         plant.publisher.publish("readings/d400", 1, "{}");
         plant.publisher.finish();
         let _process = run(&plant.broker, "retained", &program, options);
@@ -82,7 +82,8 @@ fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them
     }
 }
 
-/// A source has a = 1, b = 2 and c = 3, until `edit` gives it a = 1 and b = 4. Each content is one step for a view.
+/// Asserts that a table follows its source from a = 1, b = 2, c = 3 to a = 1, b = 4 after `edit`. A view sees each
+/// refresh as one step.
 fn is_followed(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
     let program =
         plant.program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = {connector}"));
@@ -127,7 +128,7 @@ fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
     let port = free_port();
     let given = answer.clone();
     let web =
-        Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("nobody panics") });
+        Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("not poisoned") });
     is_followed(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
         for next in [
             "500 Broken",
@@ -138,7 +139,7 @@ fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
             "200 OK\n\n<html>\n<p>Sorry, log in</p>\n</html>",
             "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":\"b\",\"most\":4}]",
         ] {
-            *answer.lock().expect("nobody panics") = next;
+            *answer.lock().expect("not poisoned") = next;
             let before = web.requests().len();
             web.wait_until(PATIENCE, |requests| requests.len() > before + 1);
         }

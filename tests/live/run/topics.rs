@@ -1,4 +1,4 @@
-//! Topics of outputs that are filled in from the record.
+//! Output topic templates, filled in from the record.
 
 use crate::live::run::{PATIENCE, run, stop};
 use rarog_mqtt_tests::{Broker, Observer, Publisher};
@@ -42,7 +42,7 @@ fn each_record_goes_to_its_own_topic_and_is_kept_there() {
     assert_eq!(topics, ["alerts/1/a", "alerts/-1/küche 2", "alerts/1/a"]);
     assert!(seen.iter().all(|seen| seen.id.as_ref().is_some_and(|id| id.len() == 32)), "{seen:?}");
     assert_eq!(seen[2].json()["again"], true);
-    // Whoever comes later gets the last one of each topic.
+    // A later subscriber receives the last retained message of each topic.
     let late = Observer::subscribe(&broker.uri(), "late", "alerts/#", 1);
     late.wait_for(2, PATIENCE);
     let mut kept: Vec<(String, Value)> =
@@ -89,7 +89,7 @@ fn a_value_that_makes_no_topic_is_a_dead_letter_and_holds_nobody_up() {
         assert!(detail.starts_with("to {sensor}/state: ") && detail.contains(why), "{detail}");
     }
     assert_eq!(letters[1]["raw"].as_str().map(|raw| raw.contains(r#""sensor":"a/b""#)), Some(true));
-    // All was acknowledged: nothing comes again.
+    // Everything was acknowledged, so nothing is redelivered.
     let process = run(&broker, "refused", &program(&broker, "{sensor...}/state"), &options);
     publish(&broker, &[r#""sensor":"a/b""#]);
     let deep = Observer::subscribe(&broker.uri(), "deep", "a/#", 1);

@@ -1,4 +1,4 @@
-//! Live runs whose messages they cannot use.
+//! Live runs that receive only invalid messages.
 
 use crate::live::run::{PATIENCE, run, stop};
 use rarog_mqtt_tests::{Broker, Publisher, program};
@@ -17,6 +17,6 @@ fn a_run_that_could_use_nothing_ends_with_code_1() {
     process.wait_for_stderr("dead letter bad_field", PATIENCE);
     let said = stop(process, 1);
     assert!(said.contains("cannot use the event received: temperature") && said.contains("sensor_id: str"), "{said}");
-    // A run that nothing came into has not failed.
+    // A run that received nothing has not failed.
     stop(run(&broker, "unusable", &text, &[]), 0);
 }

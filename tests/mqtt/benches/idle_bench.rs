@@ -1,10 +1,10 @@
-//! What a worker costs whose pipelines have nothing to do: memory, threads, open files, processor time, and time to install.
+//! Measures a worker with idle pipelines: memory, threads, open files, CPU time and install time.
 //!
 //! ```text
 //! cargo build --release && cargo bench -p rarog-mqtt-tests --bench idle_bench -- [PIPELINES] [--rest SECONDS]
 //! ```
-//! One `rarog server` gets the pipelines over its REST interface, each from one topic of a broker over a filter to another one,
-//! and is then left alone. `RAROG_BIN` names another binary than the one of this build. Only Linux tells what is asked here.
+//! Deploys topic-to-topic filters to one `rarog server` over REST and then leaves it idle. `RAROG_BIN` overrides the
+//! binary. Linux only, because it reads `/proc`.
 
 use rarog_mqtt_tests::bench::rate::processor_seconds;
 use rarog_mqtt_tests::cluster::wait_until;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// How long the worker may take to start, and all pipelines to connect.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between the last connection and the first measurement: what was needed to install is given back by then.
+/// Delay between the last connection and the first measurement, so that resources used for installation are released.
 const SETTLE: Duration = Duration::from_secs(12);
 
 fn main() {
@@ -68,12 +68,12 @@ fn main() {
     println!("| answer to a deployment | | | p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms |", at(0.5), at(0.99), at(1.0));
 }
 
-/// What a process has of the machine.
+/// Resource usage of a process.
 struct Usage {
     resident_mib: f64,
     threads: u64,
     files: u64,
-    /// Seconds.
+    /// CPU time in seconds.
     processor: f64,
 }
 
@@ -96,7 +96,7 @@ impl Worker {
         worker
     }
 
-    /// Deploys them one after the other: how long each answer took, sorted, and all of them until they were connected.
+    /// Deploys the pipelines sequentially. Returns the sorted response times and the time until all were connected.
     fn install(&self, broker: &Broker, pipelines: usize) -> (Vec<Duration>, Duration) {
         let began = Instant::now();
         let deploy = |number: usize| {

@@ -1,10 +1,10 @@
-//! Faults against a cluster of real processes, many of each, and what they cost: p50 and p99 beside the goal.
+//! Injects repeated faults into a cluster of real processes and prints p50 and p99 recovery times next to the goals.
 //!
 //! ```text
 //! cluster_bench [kill|hang|leader|move|cold|quiet …] [--rounds N] [--minutes N] [--tls]
 //! ```
-//! Three coordinators, three workers, 250 readings per second through one pipeline all the while; what came out is counted
-//! exactly. Build the binary first (`cargo build --release`), and say which with `RAROG_BIN`.
+//! Uses three coordinators and three workers, with a constant 250 readings per second through one pipeline and exact
+//! accounting of outputs. Build the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load, wait_until};
 use serde_json::json;
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const RATE: f64 = 250.0;
-/// From one fault to the next, beyond what the cluster needs to be whole again.
+/// Pause between faults, after the cluster has recovered.
 const REST: Duration = Duration::from_millis(700);
 const PIPELINE: &str = "sensor_filter_1";
-/// Whether coordinators, workers and callers speak TLS.
+/// Whether coordinators, workers and clients use TLS.
 static SECURE: AtomicBool = AtomicBool::new(false);
 
 fn main() {
@@ -52,7 +52,7 @@ fn main() {
     }
 }
 
-/// What one round of a fault measured, by name and goal.
+/// The measurements of one round: name, goal and duration.
 type Round = Vec<(&'static str, &'static str, Duration)>;
 
 fn started() -> Cluster {
@@ -67,7 +67,7 @@ fn started() -> Cluster {
     cluster
 }
 
-/// Waits until nothing is missing.
+/// Waits for a leader and all workers.
 fn whole(cluster: &Cluster) {
     cluster.wait_for_leader(PATIENCE);
     for coordinator in 0..3 {
@@ -119,18 +119,18 @@ fn row(name: &str, what: &str, goal: &str, mut times: Vec<Duration>) {
     println!("| {name} | {what} | {} | {:.0} | {:.0} | {:.0} | {goal} |", times.len(), at(0.5), at(0.99), at(1.0));
 }
 
-/// The worker that runs the pipeline, and a coordinator that stays.
+/// Returns the indexes of the pipeline's worker and of the leader.
 fn owner(cluster: &Cluster) -> (usize, usize) {
     let leader = cluster.wait_for_leader(PATIENCE);
     let (worker, _) = cluster.wait_placed(leader, PIPELINE, "", PATIENCE);
     (cluster.worker(&worker), leader)
 }
 
-/// Asks as fast as it can until the worker is no longer called healthy.
+/// Busy-polls until the worker is no longer reported as ready.
 fn detected(cluster: &Cluster, coordinator: usize, worker: usize, began: Instant) -> Duration {
     let name = cluster.workers[worker].name.clone();
     while cluster.worker_status(coordinator, &name).as_deref() == Some("ready") {
-        assert!(began.elapsed() < PATIENCE, "{name} is called ready still");
+        assert!(began.elapsed() < PATIENCE, "{name} is still reported as ready");
     }
     began.elapsed()
 }
@@ -194,7 +194,7 @@ fn planned_move(cluster: &mut Cluster) -> Round {
     vec![("moved", "", began.elapsed())]
 }
 
-/// Everything is killed and started again; until every pipeline has put something out.
+/// Restarts all processes and measures the time until every pipeline has produced output.
 fn cold(rounds: usize) {
     let mut cluster = started();
     for n in 2..=3 {
@@ -208,7 +208,7 @@ fn cold(rounds: usize) {
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
             member.kill();
         }
-        // What is published while everything is down comes out when everything is up.
+        // These readings are queued during the outage and processed after the restart.
         load.publish(60, &[1, 2, 3]);
         let began = Instant::now();
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
@@ -226,7 +226,7 @@ fn cold(rounds: usize) {
     );
 }
 
-/// Nothing happens: false alarms are counted.
+/// Counts false alarms in a fault-free cluster.
 fn quiet(time: Duration) {
     let cluster = started();
     let leader = cluster.wait_for_leader(PATIENCE);

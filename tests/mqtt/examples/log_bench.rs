@@ -1,4 +1,4 @@
-//! CPU per record and latency of a filter between two topics of Kafka, core NATS and JetStream, beside two relays that use
+//! CPU per record and latency of a filter between two topics of Kafka, core NATS and JetStream, compared with two relays that use
 //! only the client library. The arguments select among `kafka`, `nats` and `jetstream`. See docs/performance.md.
 
 use async_nats::jetstream::{self, consumer::AckPolicy, consumer::pull, message::PublishMessage};
@@ -50,7 +50,7 @@ fn record(seq: u64, passes: bool) -> String {
     format!(r#"{{"sensor":"s{sensor:04}","celsius":{celsius},"seq":{seq},"level":{level}}}"#)
 }
 
-/// The least that a relay can do: it looks at two bytes, and forwards the payload.
+/// The minimal relay: checks two bytes and forwards the payload.
 const BARE: Filter = |payload| payload.ends_with(b"1}").then_some((payload.into(), None));
 
 /// The job of the pipeline: it parses each record, and serializes those that pass with a type, a time and an id.
@@ -145,7 +145,7 @@ fn relay(system: System, address: &str, filter: Filter) -> Result<()> {
     }
 }
 
-/// Publishes to `in`, and receives the `seq` and arrival time of what comes to `out`.
+/// Publishes to `in`, and receives the `seq` and arrival time of each message on `out`.
 struct Load {
     publish: Publish,
     arrivals: Receiver<(u64, Instant)>,
@@ -228,7 +228,7 @@ fn measure(system: System, address: &str, pid: u32) -> Result<[f64; 4]> {
     let [p50, p99] = load.latency()?.map(|latency| latency.as_secs_f64() * 1e3);
     let mut cpu = |step| -> Result<f64> {
         let before = cpu_seconds(pid)?;
-        // noida-db answers empty fetches at once, so a consumer that waits for records spins.
+        // noida-db answers empty fetches immediately, so a waiting consumer spins.
         load.flood(step, (system == System::Kafka).then_some(pid))?;
         Ok((cpu_seconds(pid)? - before) * 1e6 / RECORDS as f64)
     };

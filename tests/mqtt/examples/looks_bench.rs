@@ -1,13 +1,13 @@
-//! What it costs a pipeline at full speed that somebody looks into it.
+//! Measures the overhead of inspecting a pipeline that runs at full speed.
 //!
 //! ```text
 //! looks_bench [ROUNDS] [retention]
 //! ```
-//! A worker filters what a generator makes, as fast as it can. In turn nobody looks, `rarog graph --live` does, nobody does,
-//! `rarog tap` does, and so on; each look is held to the mean of its two neighbours. The rates of a shared machine leap now and
-//! then, so the median counts, with the interval that holds it 95 times of 100. All on one processor (`taskset -c 0`) is the
-//! steadiest, and the severest: whatever a look takes, the pipeline lacks. Build the binary first (`cargo build --release`), and
-//! say which with `RAROG_BIN`.
+//! A worker filters generated events as fast as it can. Baseline measurements alternate with `rarog graph --live` and
+//! `rarog tap`, and each inspection is compared with the mean of its two neighboring baselines. Rates on a shared host
+//! are noisy, so the result is the median with its 95 % confidence interval. Pinning everything to one CPU
+//! (`taskset -c 0`) is the most stable setup and the worst case, because all overhead is taken from the pipeline. Build
+//! the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 //!
 //! With `retention`, two workers take turns: one retains input for `rarog why`, and the other has `--why-memory 0`.
 
@@ -18,7 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Over which a rate is taken, after the time in which a command starts.
+/// Duration of a rate sample, which begins after a command has had `START` to start up.
 const TIME: Duration = Duration::from_millis(500);
 const START: Duration = Duration::from_millis(300);
 const PROGRAM: &str = "connector load = generator()\nstream Hot = SensorReading\n    .from(load)\n    \
@@ -94,7 +94,7 @@ fn rate_beside(cluster: &Cluster, command: &[&str]) -> f64 {
     rate
 }
 
-/// Events per second, by the clock of the worker.
+/// Returns events per second, measured with the worker's clock.
 fn rate(cluster: &Cluster) -> f64 {
     let look = || {
         let flows = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
@@ -113,7 +113,7 @@ fn median(of: &mut [f64]) -> f64 {
     of[of.len() / 2]
 }
 
-/// Where the median lies, whatever the distribution of these values, which are sorted: each is on either side of it like a coin.
+/// Returns a distribution-free (binomial) 95 % confidence interval for the median of sorted values.
 fn interval(sorted: &[f64]) -> [f64; 2] {
     let count = sorted.len() as f64;
     let low = (count / 2.0 - 0.98 * count.sqrt()).max(0.0) as usize;

@@ -1,4 +1,4 @@
-//! Measures from broker to broker: rates beside a bare client, in turns, and latencies.
+//! Measures broker-to-broker throughput and latency, alternating with a bare client as the baseline.
 //!
 //! ```text
 //! cargo build --release && cargo run --release -p rarog-mqtt-tests --features bundled --example mqtt_bench -- rate [--events N] [--rounds N]
@@ -6,10 +6,11 @@
 //! cargo build --release && cargo run --release -p rarog-mqtt-tests --features bundled --example mqtt_bench -- once [the same options]
 //! ```
 //!
-//! `rate`: a backlog of readings waits in a persistent session; each contestant takes it over, forwards the half that is over
-//! 50 degrees at QoS 1, and acknowledges each reading itself. The rate is events by the time from the first to the last output.
-//! `latency`: readings at an even pace, stamped by the process that receives the outputs.
-//! `once`: both, for `rarog run` without checkpoints, with them, and with `delivery: "exactly_once"`.
+//! - `rate`: each contestant takes over a persistent session with a backlog, forwards the half of the readings above 50
+//!   degrees at QoS 1, and acknowledges each reading manually. The rate is the event count divided by the time from
+//!   first to last output.
+//! - `latency`: readings at a steady rate, timestamped by the process that receives the outputs.
+//! - `once`: both, for `rarog run` without checkpoints, with them, and with `delivery: "exactly_once"`.
 
 use rarog_mqtt_tests::bench::{Contestant, latency, rate};
 

@@ -1,4 +1,5 @@
-//! Rows per second into PostgreSQL, beside `COPY` of the same rows from a file, and latency. See docs/performance.md.
+//! Measures the PostgreSQL sink's latency, and its throughput compared with `COPY` of the same rows from a file. See
+//! docs/performance.md.
 
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::fresh_directory;

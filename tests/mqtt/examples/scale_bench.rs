@@ -5,8 +5,8 @@
 //! ```
 //! `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate. `files`: events per second of 2 workers
 //! pinned to a core each, and of 2 threads, against 1. `state`: the largest share of the state among 4 workers. `wide`: CPU
-//! and network bytes per event from files on up to 16 workers. Build the binary first (`cargo build --release`), and say
-//! which with `RAROG_BIN`.
+//! and network bytes per event from files on up to 16 workers. Build the binary first (`cargo build --release`), and select
+//! it with `RAROG_BIN`.
 
 use rarog_mqtt_tests::Publisher;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
@@ -78,12 +78,12 @@ impl Workload {
                 .map(move |(index, from)| format!("stream {event}{index} = {event}.from({from})\n"))
         });
         let program = self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1);
-        // Without it, one worker reads all input of a sequence or join.
+        // Without a tolerance, one worker reads all input of a sequence or join.
         let tolerance = if self.name == "w3" { "" } else { ".watermark(out_of_order: 1ms)" };
         program.replace(".emit(", &format!("{tolerance}.emit("))
     }
 
-    /// Deals the lines out to `count` files, and returns the program that reads them.
+    /// Distributes the lines round-robin over `count` files and returns the program that reads them.
     fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, is_glob: bool) -> String {
         let prefix = cluster.directory().join(format!("in-{count}-")).display().to_string();
         for file in 0..count {
@@ -119,7 +119,7 @@ fn flow(cluster: &Cluster) -> Value {
 
 fn wait_for_events(cluster: &Cluster, count: usize) -> Value {
     let has_read = || {
-        // Each look costs CPU on the cores that are being measured.
+        // Each poll costs CPU on the cores that are being measured.
         sleep(Duration::from_millis(50));
         Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64))
     };

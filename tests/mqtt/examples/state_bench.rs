@@ -1,16 +1,20 @@
-//! What the state of a pipeline costs on a cluster: to go on with it elsewhere, and to have it stored while events come in.
+//! Measures the cost of pipeline state on a cluster: resuming on another worker, and checkpointing under load.
 //!
 //! ```text
 //! state_bench [kill|move|rescale|kill-one-of-3|2-to-3|http|coordinator|throughput|pause …] [--mb N] [--rounds N] [--pipelines N] [--events N] [--worker-first]
 //! ```
-//! One coordinator and three workers. A pipeline reads so many different keys that its state has about as many MB, and passes a beat on
-//! every 5 ms; the longest gap between two beats is what a fault costs, or another number of replicas. `kill-one-of-3`
-//! and `2-to-3`: the same for a pipeline on several workers, of which the first and another one are killed in turn. `http`: one client sends events
-//! into a window, each when the one before is answered. `coordinator`: what the coordinator does while so many pipelines with state get
-//! an event a second each. `throughput`: how long a file of events takes, with checkpoints and with the state in memory alone.
-//! `pause`: for how long pipelines with a million keys stand still for checkpoints while 10,000 events a second come in; `running`,
-//! `sequences` and others measure one kind of state. `--worker-first`: all others leave it the processors. Build the binary first
-//! (`cargo build --release`), and say which with `RAROG_BIN`.
+//! Uses one coordinator and three workers. A pipeline reads enough distinct keys for about `--mb` MB of state, and
+//! forwards a heartbeat every 5 ms. The cost of a fault or rescale is the longest gap between two heartbeats.
+//!
+//! - `kill-one-of-3`, `2-to-3`: the same for a pipeline on several workers. Kills alternate between the primary and a
+//!   secondary.
+//! - `http`: one client sends events into a window, each after the previous response.
+//! - `coordinator`: coordinator CPU while `--pipelines` stateful pipelines each receive one event per second.
+//! - `throughput`: time to process a file, with checkpoints and with in-memory state.
+//! - `pause`: checkpoint pauses with a million keys at 10,000 events per second. `running`, `sequences` etc. measure
+//!   one kind of state. `--worker-first` raises the worker's CPU priority.
+//!
+//! Build the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use rarog_mqtt_tests::ports::free_port;
@@ -26,11 +30,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Time between two beats.
+/// Heartbeat interval.
 const BEAT: Duration = Duration::from_millis(5);
-/// About so many bytes of state a key takes beside its text.
+/// Approximate state per key in bytes, excluding its text.
 const KEY_BYTES: usize = 96;
-/// Running aggregates take no more than a million.
+/// Running aggregates are limited to a million keys.
 const KEYS_LIMIT: usize = 900_000;
 
 fn main() {
@@ -96,7 +100,7 @@ fn deploy(cluster: &Cluster, program: &str) {
     cluster.wait_placed(0, "bench", "", PATIENCE);
 }
 
-/// Keys among the events of the file.
+/// Number of distinct keys in the file.
 const EVENT_KEYS: usize = 10_000;
 
 fn throughput(events: usize, rounds: usize) {
@@ -168,11 +172,11 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
     };
     deploy(&cluster, &format!("{}{}stream Out = {reads}\n    .to(mqtt_1, topic: \"out\")\n", source("A"), source("B")));
     if is_first {
-        // As on a machine of its own: all others wait for it.
+        // Raise the worker's priority to approximate a dedicated host.
         let (worker, _) = cluster.wait_placed(0, "bench", "", PATIENCE);
         let pid = cluster.workers[cluster.worker(&worker)].pid().to_string();
         let renice = Command::new("renice").args(["-n", "-10", "-p", &pid]).output().expect("it is installed");
-        assert!(renice.status.success(), "only root gives a worker the processors first");
+        assert!(renice.status.success(), "raising the priority requires root");
     }
     let metric = |line: &str| -> f64 {
         let pages = cluster.workers.iter().filter_map(|worker| Some(Rest::at(worker.port).get("/metrics").ok()?.body));
@@ -190,7 +194,7 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
     let counts = || (metric(&format!("{name}_sum")), metric(&format!("{name}_count")));
     let stop = AtomicBool::new(false);
     let pauses = thread::scope(|scope| {
-        // One by one: there are some each second.
+        // Poll often enough to see individual pauses. There are several per second.
         let watch = scope.spawn(|| {
             let mut pauses = Vec::new();
             let mut before = counts();
@@ -221,7 +225,7 @@ fn checkpoint(cluster: &Cluster) -> Option<(u64, String)> {
     Some((checkpoint["bytes"].as_u64()?, checkpoint["at"].as_str()?.to_owned()))
 }
 
-/// How many keys take so much state, and how long the text of each is.
+/// Returns the key count and text length that produce `megabytes` of state.
 fn keys(megabytes: usize) -> (usize, usize) {
     let keys = (megabytes * 1_000_000 / (KEY_BYTES + 64)).clamp(1, KEYS_LIMIT);
     (keys, megabytes * 1_000_000 / keys - KEY_BYTES)
@@ -251,7 +255,7 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
     let mut gaps = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| beat(&uri, &stop));
-        // The whole file is read when checkpoints are small again.
+        // The whole file has been read once checkpoints are small again.
         let much = megabytes as u64 * 500_000;
         wait_until("the state is there", PATIENCE, || (checkpoint(&cluster)?.0 > much.min(1_000_000)).then_some(()));
         thread::sleep(Duration::from_secs(3 + megabytes as u64 / 25));
@@ -291,7 +295,7 @@ fn wait_for_beats(observer: &Observer) {
     wait_until("beats are heard again", PATIENCE, is_heard);
 }
 
-/// Waits until the pipeline runs on so many workers, and returns them.
+/// Waits until the pipeline runs on `count` workers and returns them.
 fn wait_for_spread(cluster: &Cluster, count: usize) -> serde_json::Value {
     let spread = || {
         let placement =
@@ -327,7 +331,7 @@ fn gap_with_several_workers(cluster: &mut Cluster, observer: &Observer, what: &s
     gap
 }
 
-/// Sends beats until it is told to stop.
+/// Sends heartbeats until `stop` is set.
 fn beat(uri: &str, stop: &AtomicBool) {
     let mut publisher = Publisher::connect(uri, "heart");
     for n in 0.. {
@@ -340,7 +344,7 @@ fn beat(uri: &str, stop: &AtomicBool) {
     publisher.finish();
 }
 
-/// The longest time between two beats since then.
+/// Returns the longest gap between two heartbeats since `began`.
 fn longest_gap(observer: &Observer, began: Instant) -> Duration {
     let times: Vec<Instant> = observer.seen().iter().map(|beat| beat.at).collect();
     let around = times.partition_point(|at| *at < began).saturating_sub(1);

@@ -1,12 +1,12 @@
-//! What many pipelines and browsers cost a coordinator.
+//! Measures a coordinator's load with many pipelines and browsers.
 //!
 //! ```text
 //! ui_bench [COORDINATORS [PIPELINES [SECONDS [WITH_STATE]]]]
 //! ```
-//! Four workers run the pipelines, which filter from MQTT to MQTT; so many as WITH_STATE says also keep a count, and store checkpoints.
-//! 200 readings a second go to them in turn, and as many to the ten that are looked at. Ten connections do what
-//! the scripts of ten open pages do, all at the leader. It prints the processor time of that process, whatever it is spent on, and how much more that is than without pipelines. Build
-//! the binary first (`cargo build --release`), and say which with `RAROG_BIN`.
+//! Four workers run MQTT-to-MQTT filters, of which WITH_STATE also keep a count and store checkpoints. 200 readings per
+//! second go round-robin to all pipelines, and another 200 to the ten being viewed. Ten connections to the leader
+//! simulate open pages. Prints the leader's total CPU time and the increase over a cluster without pipelines. Build the
+//! binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 
 use rarog_mqtt_tests::bench::rate::processor_seconds;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
@@ -101,7 +101,8 @@ fn deploy(cluster: &Cluster, leader: usize, pipelines: usize, with_state: usize)
     });
 }
 
-/// The share of a core that the leader takes while these pages are open, and the bytes that they get in a second.
+/// Returns the leader's CPU usage (as a fraction of a core) while `paths` are open, and the bytes per second sent to
+/// them.
 fn measure(cluster: &Cluster, leader: usize, paths: &[String], time: Duration) -> (f64, f64) {
     let member = &cluster.coordinators[leader];
     let open = |path: &String| {
@@ -111,7 +112,7 @@ fn measure(cluster: &Cluster, leader: usize, paths: &[String], time: Duration) -
         let mut reading = socket.try_clone().expect("a socket can be shared");
         let reader = thread::spawn(move || {
             let mut events = Vec::new();
-            // It ends with an error when it is closed.
+            // The read fails when the socket is shut down.
             _ = reading.read_to_end(&mut events);
             String::from_utf8_lossy(&events).into_owned()
         });

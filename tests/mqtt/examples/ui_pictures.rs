@@ -1,10 +1,10 @@
-//! Makes the pictures of the pages, light and dark.
+//! Takes screenshots of the UI in the light and dark themes.
 //!
 //! ```text
 //! ui_pictures FOLDER
 //! ```
-//! A cluster runs the programs of a small plant for two minutes, and loses a worker in the middle of them. Build the binary first
-//! (`cargo build --release`), and say which with `RAROG_BIN`.
+//! A cluster runs a small plant's programs for two minutes and loses a worker halfway. Build the binary first
+//! (`cargo build --release`) and point `RAROG_BIN` at it.
 
 use rarog_mqtt_tests::Publisher;
 use rarog_mqtt_tests::browser::{Browser, ENTER};
@@ -16,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Before the worker is killed, and after it.
+/// Run time before and after the worker is killed.
 const HALF: Duration = Duration::from_secs(50);
 const KEY: &str = "pictures";
 
@@ -123,7 +123,7 @@ fn main() {
     take(&browser, &folder, "connectors", 700);
 }
 
-/// Nothing listens where the archive is to be.
+/// The archive connector deliberately points to a closed port.
 fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
     let rest = rarog_mqtt_tests::rest::Rest { key: Some(KEY.into()), ..cluster.coordinator(0) };
     let needed = [("broker", cluster.broker.port()), ("archive", free_port())];
@@ -139,7 +139,7 @@ fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
     assert!(answer.status < 300, "{answer}");
 }
 
-/// Twelve ovens and four belts, at a pace that swings; now and then an oven has no value.
+/// Simulates twelve ovens and four belts at a varying rate, with an occasional invalid oven reading.
 fn publish(uri: &str) {
     let mut publisher = Publisher::connect(uri, "plant");
     let began = Instant::now();

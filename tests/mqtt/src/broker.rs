@@ -1,4 +1,4 @@
-//! A mosquitto of our own on a free loopback port, with a configuration and a directory that go when it goes.
+//! A private mosquitto on a free loopback port. Its configuration and directory are removed on drop.
 //!
 //! Invariant: only the process that was started here is ever signalled.
 
@@ -11,30 +11,29 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a broker may take to listen, or to end.
+/// Timeout for the broker to start listening or to exit.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it is looked whether it does.
 const POLL: Duration = Duration::from_millis(5);
 
-/// What differs between brokers.
+/// Broker configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `max_inflight_messages`: its Receive Maximum, and how many it sends on 3.1.1; 0 is without limit.
+    /// `max_inflight_messages`: the broker's Receive Maximum, and its send window for MQTT 3.1.1. 0 means unlimited.
     pub max_inflight: u32,
-    /// Further lines of the configuration.
+    /// Extra configuration lines.
     pub lines: Vec<String>,
-    /// Ports beside the plain one where TLS is spoken.
+    /// TLS listeners in addition to the plain one.
     pub secure: Vec<Secure>,
-    /// User and password that it asks for; none: everybody may connect.
+    /// Required user name and password. `None` allows anonymous clients.
     pub user: Option<(String, String)>,
 }
 
-/// A port where TLS is spoken.
+/// A TLS listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Secure {
-    /// The certificate that it shows, by its name in the directory `tls`.
+    /// Name of the server certificate in the `tls` directory.
     pub certificate: &'static str,
-    /// Whether clients need one, too.
+    /// Whether clients must present a certificate.
     pub demanding: bool,
 }
 
@@ -67,7 +66,7 @@ impl Broker {
             "persistence true".into(),
             format!("persistence_location {}/", directory.display()),
             "max_queued_messages 0".into(),
-            // What the protocol allows; mosquitto 2.1 takes no more than 2 MB by itself.
+            // The protocol maximum. mosquitto 2.1 defaults to 2 MB.
             "max_packet_size 268435455".into(),
             format!("max_inflight_messages {}", settings.max_inflight),
             "user root".into(),
@@ -100,37 +99,36 @@ impl Broker {
         broker
     }
 
-    /// Its port on 127.0.0.1.
+    /// Returns the plain port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its ports on 127.0.0.1 where TLS is spoken, in the order of the settings.
+    /// Returns the TLS ports on 127.0.0.1, in the order of the settings.
     pub fn secure_ports(&self) -> &[u16] {
         &self.secure_ports
     }
 
-    /// Its address as a URL for the C client.
+    /// Returns the broker's URL for the C client.
     pub fn uri(&self) -> String {
         format!("tcp://127.0.0.1:{}", self.port)
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
 
-    /// A directory that goes with the broker.
+    /// Returns a temporary directory that is removed with the broker.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// What it has logged.
+    /// Returns the broker's log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.directory.join("log")).unwrap_or_default()
     }
 
-    /// Ends it with SIGTERM, so that it saves its sessions, and waits for that.
+    /// Stops the broker with SIGTERM, so that it saves its sessions, and waits for it to exit.
     pub fn stop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         signal(child.id(), "TERM");
@@ -145,7 +143,7 @@ impl Broker {
         }
     }
 
-    /// Starts it again after [`Broker::stop`], on the same port with what it saved.
+    /// Restarts the broker after [`Broker::stop`], with the same port and its saved sessions.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "it is running");
         let child = tool("mosquitto")
@@ -183,23 +181,23 @@ pub fn signal(pid: u32, name: &str) {
     assert!(sent.is_ok_and(|status| status.success()), "cannot send {name} to {pid}");
 }
 
-/// A certificate or key of the directory `tls`.
+/// Returns the path of a certificate or key in the `tls` directory.
 pub fn tls_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tls").join(name)
 }
 
-/// A new directory below the temporary one.
+/// Creates a new temporary directory.
 pub fn fresh_directory() -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let directory = std::env::temp_dir().join(format!("rarog-mqtt-{}-{number}", std::process::id()));
-    // Left by a process that had this id before.
+    // Remove leftovers of an earlier process with the same pid.
     drop(fs::remove_dir_all(&directory));
     fs::create_dir_all(&directory).expect("the temporary directory is writable");
     directory
 }
 
-/// A program of the broker's package, which some systems keep where only root looks.
+/// Builds a command for a mosquitto binary. Some systems install them in `sbin`, which is only on root's `PATH`.
 fn tool(name: &str) -> Command {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(name);

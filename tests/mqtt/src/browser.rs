@@ -1,6 +1,6 @@
-//! Chromium without a screen, steered over WebDriver.
+//! Headless Chromium, driven over WebDriver.
 //!
-//! Invariants: it reaches no host but this one, and it does not outlive its value.
+//! Invariants: the browser can only reach localhost, and it exits on drop.
 
 use crate::broker::fresh_directory;
 use crate::cluster::{wait_until, wait_until_or_tell};
@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Nothing takes so long, except on a machine that is busy with other things.
+/// Generous enough for a heavily loaded host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Under this name WebDriver hands out elements.
+/// WebDriver's JSON key for element references.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// The key Enter, as WebDriver has it.
+/// WebDriver's code for the Enter key.
 pub const ENTER: &str = "\u{e007}";
-/// The key Tab.
+/// WebDriver's code for the Tab key.
 pub const TAB: &str = "\u{e004}";
 
 pub struct Browser {
@@ -30,7 +30,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts one with a window of a desktop.
+    /// Starts a browser with a desktop-sized window.
     pub fn start() -> Browser {
         let port = free_port();
         let profile = fresh_directory();
@@ -46,7 +46,7 @@ impl Browser {
         wait_until("chromedriver answers", PATIENCE, || browser.rest.get("/status").ok());
         let arguments = [
             "--headless=new",
-            // Its sandbox does not start as root, nor in most containers.
+            // Chromium's sandbox does not start as root or in most containers.
             "--no-sandbox",
             "--disable-gpu",
             "--disable-dev-shm-usage",
@@ -82,7 +82,7 @@ impl Browser {
         self.order("/goog/cdp/execute", json!({"cmd": command, "params": params}))
     }
 
-    /// From now on the screen is so wide, and `light` or `dark`.
+    /// Sets the viewport width and the color scheme (`light` or `dark`).
     pub fn screen(&self, width: u32, scheme: &str) {
         let metrics = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", metrics);
@@ -92,26 +92,26 @@ impl Browser {
         );
     }
 
-    /// Goes to an address.
+    /// Navigates to `url`.
     pub fn open(&self, url: &str) {
         self.order("/url", json!({"url": url}));
     }
 
-    /// What the body of a function returns in the page, or what that promises.
+    /// Runs a JavaScript function body in the page and returns its result, awaiting a promise.
     #[track_caller]
     pub fn evaluate(&self, body: &str) -> Value {
         self.order("/execute/sync", json!({"script": body, "args": []}))
     }
 
-    /// What is seen of all elements that a selector names, a line each.
+    /// Returns the visible text of all elements that match `selector`, one per line.
     pub fn text(&self, selector: &str) -> String {
         let script = "return [...document.querySelectorAll(arguments[0])].map((it) => it.innerText ?? it.textContent).join('\\n')";
-        // A page that is being left has none.
+        // The script can fail during navigation.
         let text = self.attempt("/execute/sync", json!({"script": script, "args": [selector]}));
         text.ok().and_then(|text| text.as_str().map(String::from)).unwrap_or_default()
     }
 
-    /// Waits until that is as wanted; gives it.
+    /// Waits until the text of `selector` satisfies the predicate, and returns it.
     #[track_caller]
     pub fn wait_until(&self, selector: &str, what: &str, is_so: impl Fn(&str) -> bool) -> String {
         let look = || {
@@ -121,7 +121,7 @@ impl Browser {
         wait_until_or_tell(PATIENCE, look, || format!("{selector}: {what}; the page has\n{}", self.text("body"))).0
     }
 
-    /// Waits until that has this in it.
+    /// Waits until the text of `selector` contains `part`.
     #[track_caller]
     pub fn wait_for(&self, selector: &str, part: &str) -> String {
         self.wait_until(selector, part, |text| text.contains(part))
@@ -134,13 +134,13 @@ impl Browser {
         format!("/element/{}", found[ELEMENT].as_str().expect("it has an id"))
     }
 
-    /// Clicks on an element, once it is there.
+    /// Waits for an element and clicks it.
     #[track_caller]
     pub fn click(&self, selector: &str) {
         self.order(&format!("{}/click", self.element(selector)), json!({}));
     }
 
-    /// Types into an element, once it is there, in place of what it has.
+    /// Waits for an element and replaces its content by typing.
     #[track_caller]
     pub fn fill(&self, selector: &str, text: &str) {
         self.order(&format!("{}/clear", self.element(selector)), json!({}));
@@ -153,25 +153,25 @@ impl Browser {
         self.order(&format!("{}/value", self.element(selector)), json!({"text": text}));
     }
 
-    /// Presses a key, wherever the focus is.
+    /// Sends a key press to the focused element.
     pub fn press(&self, key: &str) {
         let strokes = ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
         self.order("/actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}));
     }
 
-    /// The cookies of the page, also those that its scripts cannot see.
+    /// Returns the page's cookies, including `HttpOnly` ones.
     pub fn cookies(&self) -> Value {
-        self.call("GET", &format!("/session/{}/cookie", self.session), &Value::Null).expect("the browser tells")
+        self.call("GET", &format!("/session/{}/cookie", self.session), &Value::Null).expect("the browser responds")
     }
 
-    /// Warnings and errors on the console since this was last asked, but for those about requests that have failed.
+    /// Returns console warnings and errors since the last call, excluding network errors.
     pub fn complaints(&self) -> Vec<String> {
         let log = self.order("/se/log", json!({"type": "browser"}));
         let entries = log.as_array().into_iter().flatten().filter(|entry| entry["source"] != "network");
         entries.map(|entry| entry["message"].to_string()).collect()
     }
 
-    /// Writes the page as PNG, from its top to its end or to so many pixels.
+    /// Saves a PNG screenshot of the page, at most `height` pixels high.
     pub fn picture(&self, file: &Path, height: u32) {
         let size =
             self.evaluate("return [innerWidth, Math.ceil(document.body.getBoundingClientRect().bottom + scrollY)]");
@@ -186,7 +186,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // What cannot be ended is gone already.
+        // Errors only mean that the browser has already exited.
         _ = self.call("DELETE", &format!("/session/{}", self.session), &Value::Null);
         _ = self.driver.kill().and_then(|()| self.driver.wait());
         _ = std::fs::remove_dir_all(&self.profile);

@@ -1,32 +1,32 @@
-//! The verdict on what an observer has seen: nothing missing, nothing invented, repeats with the same id.
+//! Verifies observed outputs: none is missing or spurious, and duplicates keep their id.
 
 use crate::program::is_hot;
 use crate::{Observer, Seen};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What came out.
+/// Output counts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Verdict {
-    /// Different readings.
+    /// Number of distinct readings.
     pub distinct: usize,
-    /// Messages beyond the first of a reading.
+    /// Number of duplicates.
     pub repeated: usize,
 }
 
-/// Holds outputs of readings `0..count` against what they have to be; panics on anything wrong.
+/// Verifies the outputs for readings `0..count`. Panics on any violation.
 pub fn judge(seen: &[Seen], count: u64) -> Verdict {
     let mut ids: BTreeMap<u64, &str> = BTreeMap::new();
     let mut readings: BTreeMap<&str, u64> = BTreeMap::new();
     let mut repeated = 0;
     for output in seen {
         let seq = seq(output);
-        assert!(seq < count && is_hot(seq), "reading {seq} was not to come out");
+        assert!(seq < count && is_hot(seq), "reading {seq} is unexpected");
         let id = output.id.as_deref().unwrap_or_else(|| panic!("reading {seq} has no rarog-id"));
         assert_eq!(id.len(), 32, "{id}");
         match ids.get(&seq) {
             Some(before) => {
-                assert_eq!(*before, id, "reading {seq} came again with another id");
+                assert_eq!(*before, id, "reading {seq} was repeated with a different id");
                 repeated += 1;
             }
             None => _ = ids.insert(seq, id),
@@ -39,7 +39,7 @@ pub fn judge(seen: &[Seen], count: u64) -> Verdict {
     Verdict { distinct: ids.len(), repeated }
 }
 
-/// The different readings that have come out, gathered while more come: no output is looked at twice.
+/// Counts distinct readings incrementally, processing each output once.
 #[derive(Debug, Default)]
 pub struct Distinct {
     numbers: BTreeSet<u64>,
@@ -47,7 +47,7 @@ pub struct Distinct {
 }
 
 impl Distinct {
-    /// How many there are among `seen`, which has grown at its end since the last call.
+    /// Returns the number of distinct readings in `seen`, which may only have been appended to since the last call.
     pub fn count(&mut self, seen: &[Seen]) -> usize {
         self.numbers.extend(seen[self.looked_at..].iter().map(seq));
         self.looked_at = seen.len();
@@ -55,7 +55,7 @@ impl Distinct {
     }
 }
 
-/// Waits until `count` different readings have come out; if they do not in time, panics and says what there was.
+/// Waits for the outputs of `count` distinct readings. Panics with a summary on timeout.
 pub fn wait_for_distinct(observer: &Observer, count: usize, timeout: Duration) {
     let mut distinct = Distinct::default();
     if observer.wait_until(timeout, |seen| distinct.count(seen) >= count) {
@@ -71,7 +71,7 @@ pub fn wait_for_distinct(observer: &Observer, count: usize, timeout: Duration) {
     );
 }
 
-/// Number of the reading in an output, found without parsing it.
+/// Extracts an output's sequence number without parsing the JSON.
 pub fn seq(output: &Seen) -> u64 {
     let field = b"\"seq\":";
     let at = output.payload.windows(field.len()).position(|window| window == field);

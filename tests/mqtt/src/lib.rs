@@ -1,4 +1,4 @@
-//! What the MQTT tests and the benchmark judge rarog by: a real broker, a load generator, an observer.
+//! The harness for the MQTT tests and benchmarks: a real broker, a load generator and an observer.
 //!
 //! Generator and observer are the C client (paho), so that the product's client is never tested against itself. Nothing
 //! here is part of the product.
@@ -7,8 +7,8 @@
 //!   Publisher ──> Relay ──> Broker (mosquitto) ──> rarog ──> Broker ──> Observer ──> verdict
 //! ```
 //!
-//! Invariant: what a [`Publisher`] says is confirmed, the broker has taken; what an [`Observer`] has not got, the broker has
-//! not delivered to its persistent session.
+//! Invariant: the broker has accepted every message that a [`Publisher`] reports as confirmed, and an [`Observer`]
+//! records every message that the broker delivers to its persistent session.
 
 pub mod bench;
 pub mod broker;

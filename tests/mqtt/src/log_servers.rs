@@ -1,6 +1,6 @@
 //! A Kafka broker and a NATS server for one test, each with an independent client. `tests/needs.sh` installs them.
 //!
-//! The Kafka broker is noida-db, an imitation, unless `KAFKA_BROKERS` names a cluster.
+//! The Kafka broker is the noida-db emulator, unless `KAFKA_BROKERS` points to a real cluster.
 
 use crate::broker::{fresh_directory, signal};
 use crate::cluster::wait_until;
@@ -52,7 +52,7 @@ impl Drop for Peer {
 pub struct LogServer {
     pub port: u16,
     pub address: String,
-    /// Starts the names of topics, so that tests can share a cluster.
+    /// Topic name prefix, so that tests can share a cluster.
     pub prefix: String,
     folder: PathBuf,
     /// `None` for a cluster that the test does not own.
@@ -69,7 +69,7 @@ impl LogServer {
         }
     }
 
-    /// For tests that cannot use a cluster.
+    /// Starts a private broker, for tests that cannot use a shared cluster.
     pub fn own_kafka() -> LogServer {
         let port = free_port();
         let folder = fresh_directory();

@@ -1,15 +1,15 @@
-//! The observer: a persistent session that keeps everything it is sent, in order, with its time of arrival.
+//! A subscriber with a persistent session that records every message in order, with its arrival time.
 //!
-//! Invariant: nothing that its client received is missing in [`Observer::seen`].
+//! Invariant: [`Observer::seen`] contains every message that the client received.
 
 use paho_mqtt as mqtt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a connection may take.
+/// Connection timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A message as it arrived.
+/// A received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
     pub at: Instant,
@@ -39,7 +39,7 @@ impl Log {
     }
 }
 
-/// A client that subscribes.
+/// A recording subscriber.
 pub struct Observer {
     client: mqtt::AsyncClient,
     log: Arc<Log>,
@@ -59,15 +59,15 @@ impl Observer {
         self.log.lock().len()
     }
 
-    /// What has arrived, in order.
+    /// Returns the received messages in order.
     pub fn seen(&self) -> Vec<Seen> {
         self.log.lock().clone()
     }
 
-    /// Waits until `done` accepts what has arrived; false if it does not in time.
+    /// Waits until `done` holds for the received messages. Returns `false` on timeout.
     ///
-    /// `done` is asked again for every message, and none can arrive meanwhile: one that looks at all of them each time
-    /// makes the wait quadratic.
+    /// `done` is called under the lock for every message, so a predicate that scans all messages makes the wait
+    /// quadratic.
     pub fn wait_until(&self, timeout: Duration, mut done: impl FnMut(&[Seen]) -> bool) -> bool {
         let deadline = Instant::now() + timeout;
         let mut seen = self.log.lock();
@@ -83,13 +83,13 @@ impl Observer {
         }
     }
 
-    /// Waits until that many messages have arrived; panics if they do not in time.
+    /// Waits for `count` messages. Panics on timeout.
     pub fn wait_for(&self, count: usize, timeout: Duration) {
         let arrived = self.wait_until(timeout, |seen| seen.len() >= count);
         assert!(arrived, "{} of {count} messages arrived within {timeout:?}", self.count());
     }
 
-    /// Waits for the messages with these numbers; of each an array with the values of these members.
+    /// Waits for the messages at the indexes `numbers`, and returns the values of the fields `names` for each.
     pub fn members(&self, numbers: std::ops::Range<usize>, names: &[&str], timeout: Duration) -> serde_json::Value {
         self.wait_for(numbers.end, timeout);
         self.seen()[numbers]
@@ -114,7 +114,7 @@ impl Drop for Observer {
     }
 }
 
-/// A client that only counts what it is sent, at QoS 0.
+/// A QoS 0 subscriber that only counts messages.
 pub struct Counter {
     client: mqtt::AsyncClient,
     counts: Arc<(Mutex<Counts>, Condvar)>,
@@ -146,7 +146,7 @@ impl Counter {
         Counter { client, counts }
     }
 
-    /// Waits for that many messages: when the first and the last arrived. Panics if they do not in time.
+    /// Waits for `count` messages and returns the first and last arrival times. Panics on timeout.
     pub fn wait_for(&self, count: usize, timeout: Duration) -> (Instant, Instant) {
         let lock = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut counts = lock;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// RabbitMQ starts slowly on a busy machine.
+/// RabbitMQ starts slowly on a busy host.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 pub struct OtherBroker {

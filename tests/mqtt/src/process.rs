@@ -1,6 +1,6 @@
-//! A run of the `rarog` binary, with what it wrote and how it ended.
+//! A `rarog` child process with captured output.
 //!
-//! Invariant: the process does not outlive its value.
+//! Invariant: the process is killed on drop.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use crate::broker::signal;
 
-/// How often it is looked whether something has happened.
 const POLL: Duration = Duration::from_millis(5);
 
 /// A running `rarog`.
@@ -26,12 +25,12 @@ impl Process {
         Self::rarog_with(directory, name, arguments, &[])
     }
 
-    /// The same with these variables of its environment.
+    /// Like `rarog`, with environment variables.
     pub fn rarog_with(directory: &Path, name: &str, arguments: &[&str], environment: &[(&str, &Path)]) -> Process {
         Self::of(binary().as_ref(), directory, name, arguments, environment)
     }
 
-    /// The same for another build of `rarog`.
+    /// Like `rarog_with`, for another binary.
     pub fn of(
         program: &Path,
         directory: &Path,
@@ -54,22 +53,20 @@ impl Process {
         Process { child, stdout, stderr }
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has written to standard output.
+    /// Returns the standard output so far.
     pub fn stdout(&self) -> String {
         fs::read_to_string(&self.stdout).unwrap_or_default()
     }
 
-    /// What it has written to standard error.
+    /// Returns the standard error so far.
     pub fn stderr(&self) -> String {
         fs::read_to_string(&self.stderr).unwrap_or_default()
     }
 
-    /// Has it not ended so far?
     pub fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("our own child can be waited for").is_none()
     }
@@ -79,13 +76,13 @@ impl Process {
         signal(self.child.id(), name);
     }
 
-    /// Kills it and waits until it is gone.
+    /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 
-    /// Waits for its end; panics if it does not come in time.
+    /// Waits for the process to exit. Panics on timeout.
     pub fn wait(&mut self, timeout: Duration) -> ExitStatus {
         let deadline = Instant::now() + timeout;
         loop {
@@ -97,7 +94,7 @@ impl Process {
         }
     }
 
-    /// Waits until standard error contains `text`; panics if it does not in time, or if the process ends before.
+    /// Waits until standard error contains `text`. Panics on timeout or if the process exits first.
     pub fn wait_for_stderr(&mut self, text: &str, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         while !self.stderr().contains(text) {
@@ -115,19 +112,19 @@ impl Drop for Process {
     }
 }
 
-/// The binary beside this program: `RAROG_BIN`, else the one in the same build directory.
+/// Locates the binary: `RAROG_BIN`, or else the one in this program's build directory.
 fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("RAROG_BIN") {
         return path.into();
     }
     let own = std::env::current_exe().expect("a program knows its own path");
-    // Tests lie in <profile>/deps, programs in <profile>.
+    // Tests are in <profile>/deps, binaries in <profile>.
     let beside = own.ancestors().skip(1).take(2).map(|directory| directory.join("rarog"));
     let found = beside.into_iter().find(|path| path.exists());
     found.unwrap_or_else(|| panic!("there is no rarog beside {}: build it with `cargo build`", own.display()))
 }
 
-/// Brokers and workers may open as many files as this user can allow them: they have the limits of this process.
+/// Raises this process's open file limit to the hard limit. Brokers and workers inherit it.
 pub fn lift_file_limit() {
     let own = std::process::id().to_string();
     let limit = |arguments: &[&str]| Command::new("prlimit").args(["--pid", &own]).args(arguments).output();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// The program of the project that rarog replaces: hot readings from one topic to another, over one connector.
+/// The standard filter program, taken from Varpulis: forwards hot readings between two topics over one connector.
 pub fn seed(connector: &str, port: u16, topic_in: &str, topic_out: &str) -> String {
     format!(
         r#"connector {connector} = mqtt(host: "127.0.0.1", port: {port})
@@ -20,7 +20,7 @@ stream Output = HighTemp
     )
 }
 
-/// Writes a program into a directory; its path.
+/// Writes a program into a directory and returns its path.
 pub fn write(directory: &Path, name: &str, text: &str) -> PathBuf {
     let path = directory.join(format!("{name}.vpl"));
     std::fs::write(&path, text).expect("the temporary directory is writable");
@@ -33,9 +33,9 @@ pub fn reading(seq: u64) -> String {
     format!(r#"{{"event_type":"SensorReading","sensor_id":"s{}","temperature":{temperature},"seq":{seq}}}"#, seq % 100)
 }
 
-/// Does [`reading`] give a hot one? One of each two that follow an even number.
+/// Returns whether [`reading`] `seq` is hot. Exactly one of each pair 2n, 2n + 1 is.
 pub fn is_hot(seq: u64) -> bool {
-    // Not simply every other one: readings that are dealt out in turn are to be of both kinds for everybody.
+    // Not plain alternation: with round-robin distribution, every recipient must get both kinds.
     seq.count_ones().is_multiple_of(2)
 }
 

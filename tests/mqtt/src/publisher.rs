@@ -1,4 +1,4 @@
-//! The load generator: publishes with a window of unconfirmed messages, and publishes again what a broken connection lost.
+//! The load generator: publishes with a window of unconfirmed messages, and republishes them after a lost connection.
 //!
 //! Invariant: [`Publisher::finish`] returns once the broker has confirmed every message, or panics.
 
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Unconfirmed messages at a time.
+/// Maximum number of unconfirmed messages.
 const WINDOW: usize = 2000;
 /// How long one confirmation may take, broker restarts included.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -20,18 +20,18 @@ pub struct Publisher {
     unconfirmed: VecDeque<mqtt::DeliveryToken>,
     /// Payloads that were published again.
     again: Vec<Vec<u8>>,
-    /// After the client, which goes first.
+    /// Declared after the client, so it is dropped last.
     _relay: Option<Relay>,
 }
 
 impl Publisher {
-    /// Connects to a broker, which may go away and come back.
+    /// Connects through a relay, so the broker may restart.
     pub fn connect(uri: &str, client_id: &str) -> Publisher {
         let relay = Relay::to(uri);
         Publisher::over(&relay.uri(), client_id, Some(relay))
     }
 
-    /// Connects to a broker that stays: nothing stands between, which a benchmark would measure too.
+    /// Connects without a relay, which would distort benchmarks. The broker must stay up.
     pub fn direct(uri: &str, client_id: &str) -> Publisher {
         Publisher::over(uri, client_id, None)
     }
@@ -62,7 +62,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes a message with the broker to keep it for later subscribers.
+    /// Publishes a retained message.
     pub fn publish_retained(&mut self, topic: &str, payload: impl Into<Vec<u8>>) {
         self.send(mqtt::Message::new_retained(topic, payload, 1));
     }
@@ -79,7 +79,7 @@ impl Publisher {
         }
     }
 
-    /// Waits until everything is confirmed; how many messages had to be published again.
+    /// Waits for all confirmations and returns the number of republished messages.
     pub fn finish(&mut self) -> u64 {
         while !self.unconfirmed.is_empty() {
             self.confirm_oldest();
@@ -87,7 +87,7 @@ impl Publisher {
         self.again.len() as u64
     }
 
-    /// Payloads that had to be published again: the broker may have taken them before, and has them twice then.
+    /// Returns the republished payloads. The broker may have received them twice.
     pub fn published_again(&self) -> &[Vec<u8>] {
         &self.again
     }
@@ -117,7 +117,7 @@ impl Drop for Publisher {
     }
 }
 
-/// Ends a load that goes on until it is told to stop, also when the test beside it panics: that would wait for the load for ever.
+/// Stops a background load on drop. Without it, a panicking test would wait for the load forever.
 pub struct LoadEnd<'s>(pub &'s AtomicBool);
 
 impl Drop for LoadEnd<'_> {

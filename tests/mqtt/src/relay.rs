@@ -1,9 +1,9 @@
-//! A relay before a broker that may go away: it takes leave of its client in order, which a broker that is killed does not.
+//! A TCP proxy that closes the client's connection gracefully, even if the broker is killed.
 //!
-//! The C client frees a message twice when the write of it fails (eclipse-paho/paho.mqtt.c#1622). So the client is told by the end of the
-//! stream that the broker is gone, and what it writes until it has seen that is taken and thrown away.
+//! The C client double-frees a message when writing it fails (eclipse-paho/paho.mqtt.c#1622). The relay therefore
+//! signals a lost broker with EOF, and discards the client's writes until the client disconnects.
 //!
-//! Invariant: a write of the client never fails before the client has seen the end of the stream.
+//! Invariant: the client's writes never fail before it has seen EOF.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// A listener of its own for one client of a broker.
+/// A dedicated proxy for one client of a broker.
 pub struct Relay {
     address: SocketAddr,
     closing: Arc<AtomicBool>,
     link: Arc<Link>,
 }
 
-/// What lies between the clients and the broker.
+/// Connection state shared with the accept loop.
 #[derive(Default)]
 struct Link {
     is_cut: AtomicBool,
@@ -26,7 +26,7 @@ struct Link {
 }
 
 impl Relay {
-    /// Listens for the client of this broker, `tcp://host:port`.
+    /// Starts a relay to the broker at `tcp://host:port`.
     pub fn to(uri: &str) -> Relay {
         Relay::on_port(0, uri)
     }
@@ -48,7 +48,7 @@ impl Relay {
                 if of_clients.is_cut.load(Ordering::SeqCst) {
                     continue;
                 }
-                let mut known = of_clients.clients.lock().expect("nobody panics with it");
+                let mut known = of_clients.clients.lock().expect("not poisoned");
                 known.push(client.try_clone().expect("the socket is open"));
                 drop(known);
                 let broker = broker.clone();
@@ -58,11 +58,11 @@ impl Relay {
         Relay { address, closing, link }
     }
 
-    /// Ends all connections, and every new one until it is mended.
+    /// Closes all connections, and rejects new ones until `heal` is called.
     pub fn cut(&self) {
         self.link.is_cut.store(true, Ordering::SeqCst);
-        for client in self.link.clients.lock().expect("nobody panics with it").drain(..) {
-            // It may be gone by itself.
+        for client in self.link.clients.lock().expect("not poisoned").drain(..) {
+            // The client may already have disconnected.
             drop(client.shutdown(Shutdown::Both));
         }
     }
@@ -72,12 +72,12 @@ impl Relay {
         self.link.is_cut.store(false, Ordering::SeqCst);
     }
 
-    /// The port where the clients are to connect.
+    /// Returns the relay's port.
     pub fn port(&self) -> u16 {
         self.address.port()
     }
 
-    /// Where the client is to connect.
+    /// Returns the relay's URL.
     pub fn uri(&self) -> String {
         format!("tcp://{}", self.address)
     }
@@ -100,7 +100,7 @@ fn relay(client: TcpStream, broker: &str) {
     }
     let up = thread::spawn(move || {
         copy(from_client, &to_broker);
-        // Nothing more comes from the client.
+        // Forward the client's EOF.
         drop(to_broker.shutdown(Shutdown::Write));
     });
     copy(from_broker, &client);
@@ -108,14 +108,14 @@ fn relay(client: TcpStream, broker: &str) {
     up.join().expect("copying does not panic");
 }
 
-/// Tells the client that this is the end, and takes what it writes until it is gone.
+/// Sends EOF to the client and discards its writes until it disconnects.
 fn part(mut client: TcpStream) {
     drop(client.shutdown(Shutdown::Write));
     let mut buffer = [0; 4096];
     while client.read(&mut buffer).is_ok_and(|read| read > 0) {}
 }
 
-/// Copies until the source ends; what cannot be written is thrown away.
+/// Copies until EOF, discarding the data after a write error.
 fn copy(mut from: TcpStream, mut to: &TcpStream) {
     let mut buffer = vec![0; 64 << 10];
     let mut is_open = true;

@@ -1,6 +1,7 @@
-//! An HTTP client for the tests: one call, one connection, JSON both ways, with TLS or without.
+//! A minimal JSON-over-HTTP client with optional TLS and one connection per request.
 //!
-//! Not the product's client, so that the product's server is never tested against itself. Blocks; every call has a deadline.
+//! It is independent of rarog's own client, so the server is never tested against that. Calls block and always have a
+//! timeout.
 
 use crate::broker::tls_file;
 use rustls::pki_types::pem::PemObject;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 /// How long one call may take.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a connection may take: addresses of machines that are gone do not refuse one.
+/// Connection timeout. A host that is down does not refuse connections.
 const CONNECT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The body as JSON; null if it is none.
+    /// Parses the body as JSON. Returns null if it is invalid.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or(Value::Null)
     }
@@ -45,25 +46,25 @@ impl fmt::Display for Answer {
     }
 }
 
-/// A server, and the key to show it.
+/// A server's address and API key.
 #[derive(Debug, Clone)]
 pub struct Rest {
-    /// Its host: a name or an address.
+    /// Host name or IP address.
     pub host: String,
     pub port: u16,
     /// Sent as `x-api-key`.
     pub key: Option<String>,
-    /// Whether TLS is spoken; `ca.pem` is trusted.
+    /// Whether to use TLS, trusting `ca.pem`.
     pub secure: bool,
 }
 
 impl Rest {
-    /// A server on loopback that asks for no key.
+    /// Returns a client for a loopback server, without an API key.
     pub fn at(port: u16) -> Rest {
         Rest::on("127.0.0.1", port)
     }
 
-    /// A server that asks for no key.
+    /// Returns a client without an API key.
     pub fn on(host: &str, port: u16) -> Rest {
         Rest { host: host.into(), port, key: None, secure: false }
     }
@@ -86,7 +87,7 @@ impl Rest {
         self.call("DELETE", path, None)
     }
 
-    /// Any call.
+    /// Sends a request with an optional JSON body.
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<Answer> {
         let body = body.map(|body| body.to_string().into_bytes());
         let mut headers = Vec::new();
@@ -96,7 +97,7 @@ impl Rest {
         self.raw(method, path, &headers, &body.unwrap_or_default(), PATIENCE)
     }
 
-    /// Any call with any bytes.
+    /// Sends a request with arbitrary headers and body.
     pub fn raw(
         &self,
         method: &str,
@@ -121,7 +122,7 @@ impl Rest {
     }
 }
 
-/// The beginning of TLS with a server.
+/// Creates a TLS client connection for `host`.
 fn secured(host: &str) -> ClientConnection {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(tls_file("ca.pem")).expect("it is there")).expect("it is an authority");
@@ -132,7 +133,7 @@ fn secured(host: &str) -> ClientConnection {
     ClientConnection::new(Arc::new(config), name).expect("the configuration is whole")
 }
 
-/// One call over a connection of its own, whatever it runs over. Deadlines are the stream's.
+/// Sends one request over `stream` and reads the response. Relies on the stream's timeouts.
 pub fn exchange(
     stream: &mut (impl Read + Write),
     host: &str,
@@ -147,7 +148,8 @@ pub fn exchange(
     }
     head += &format!("content-length: {}\r\n\r\n", body.len());
     stream.write_all(head.as_bytes())?;
-    // A server may refuse a body by its length and close before it has read it: the answer counts.
+    // A server may reject an oversized body and close without reading it, so a response takes precedence over a write
+    // error.
     let sent = stream.write_all(body);
     let mut bytes = Vec::new();
     match read_answer(stream, &mut bytes) {
@@ -158,7 +160,7 @@ pub fn exchange(
     parse(&bytes).ok_or_else(|| io::Error::other("the answer is no HTTP"))
 }
 
-/// Reads until the connection ends, or an answer has the length that it has said: not every server closes when it is asked to.
+/// Reads up to EOF or the declared `content-length`, because not every server honors `connection: close`.
 fn read_answer(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut length = u64::MAX;

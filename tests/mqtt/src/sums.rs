@@ -1,11 +1,11 @@
-//! Sums of readings per key and second of event time: the program, what goes in, and what has to come out.
+//! Sums of readings per key and second of event time: the program, its input and its expected output.
 
 use crate::Seen;
 use std::collections::BTreeMap;
 
-/// Keys of readings.
+/// Number of distinct keys.
 const KEYS: u64 = 5;
-/// Readings of a window.
+/// Readings per window.
 const PER_WINDOW: u64 = 1000;
 
 /// The program; no source ever counts as idle.
@@ -32,10 +32,10 @@ pub fn reading(seq: u64) -> Vec<u8> {
     format!(r#"{{"event_type":"Reading","k":"k{}","v":{seq},"ts":{ms}}}"#, seq % KEYS).into_bytes()
 }
 
-/// Number and sum, by window and key.
+/// Count and sum, by window and key.
 pub type Windows = BTreeMap<(u64, String), (u64, u64)>;
 
-/// What the windows of readings `0..count` give: by end and key, number and sum.
+/// Returns the expected windows for readings `0..count`.
 pub fn expected(count: u64) -> Windows {
     let mut windows = Windows::new();
     for seq in 0..count {
@@ -45,7 +45,7 @@ pub fn expected(count: u64) -> Windows {
     windows
 }
 
-/// The windows that an observer has seen, and how many of them again; panics unless a repeat has the content and the id of the first.
+/// Returns the observed windows and the number of duplicates. Panics if a duplicate differs in content or id.
 pub fn windows(seen: &[Seen]) -> (Windows, usize) {
     let mut windows = BTreeMap::new();
     let mut ids = BTreeMap::new();
@@ -65,7 +65,7 @@ pub fn windows(seen: &[Seen]) -> (Windows, usize) {
             }
         }
     }
-    // Ends are texts of one form: their order is that of the seconds.
+    // All end timestamps have the same format, so string order is time order.
     let ends: Vec<String> = windows.keys().map(|(end, _)| end.clone()).collect();
     let mut seconds: Vec<&String> = ends.iter().collect();
     seconds.dedup();

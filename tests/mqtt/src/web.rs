@@ -1,4 +1,4 @@
-//! The other side of HTTP, on plain sockets: a server that answers as it is told, and a client that posts.
+//! HTTP peers on plain sockets: a mock server with scripted responses, and a client that posts.
 //!
 //! Invariant: a request is recorded before it is answered.
 
@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A request, or an answer.
+/// A request or response.
 #[derive(Debug, Clone)]
 pub struct Parcel {
     /// `POST /path HTTP/1.1` or `HTTP/1.1 200 OK`.
@@ -29,7 +29,7 @@ impl Parcel {
     }
 }
 
-/// Reads one from a connection; `None` at its end.
+/// Reads a message from a connection. Returns `None` at EOF.
 pub fn read(stream: &mut impl BufRead) -> Option<Parcel> {
     let mut first = String::new();
     let mut headers = String::new();
@@ -48,7 +48,7 @@ pub fn read(stream: &mut impl BufRead) -> Option<Parcel> {
     Some(Parcel { first: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
-/// The status line of the answer to request number `n`, counted from 0.
+/// Maps a zero-based request number to its response.
 type Answer = Box<dyn Fn(usize) -> &'static str + Send + Sync>;
 
 struct Shared {
@@ -63,7 +63,7 @@ impl Shared {
     }
 }
 
-/// A server that goes on until the test ends.
+/// A mock server that runs until the test ends.
 pub struct Web {
     shared: Arc<Shared>,
     /// Its port on 127.0.0.1.
@@ -71,12 +71,13 @@ pub struct Web {
 }
 
 impl Web {
-    /// Listens on a port, 0 for a free one. An answer is a status, and behind an empty line perhaps a body.
+    /// Listens on `port`, or on a free one if it is 0. A response is a status, optionally followed by an empty line and
+    /// a body.
     pub fn start(port: u16, answer: impl Fn(usize) -> &'static str + Send + Sync + 'static) -> Web {
         Self::over(port, answer, |stream| Some(Box::new(stream)))
     }
 
-    /// The same over TLS, with the certificate `server.pem`, which `ca.pem` vouches for.
+    /// Like `start`, over TLS with the certificate `server.pem`, signed by `ca.pem`.
     pub fn start_secure(port: u16, answer: impl Fn(usize) -> &'static str + Send + Sync + 'static) -> Web {
         let config = tls();
         Self::over(port, answer, move |stream| {
@@ -111,7 +112,7 @@ impl Web {
         self.shared.lock().clone()
     }
 
-    /// Waits until `done` accepts the requests so far; panics if it does not in time.
+    /// Waits until `done` holds for the received requests. Panics on timeout.
     pub fn wait_until(&self, timeout: Duration, done: impl Fn(&[Parcel]) -> bool) {
         let deadline = Instant::now() + timeout;
         let mut requests = self.shared.lock();
@@ -155,7 +156,7 @@ fn answer_all(shared: &Shared, stream: Box<dyn Stream>) {
     }
 }
 
-/// Posts a body to 127.0.0.1; the answer comes over the connection that is given back.
+/// Posts a body to 127.0.0.1 and returns the connection, from which the response can be read.
 pub fn post(port: u16, path: &str, body: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
     let head = format!("POST {path} HTTP/1.1\r\nhost: h\r\ncontent-length: {}\r\n\r\n", body.len());

@@ -1,6 +1,6 @@
-//! What else happens to clusters: zombies, cut cables, brokers that go, everything that restarts.
+//! Additional faults: paused workers, network partitions, broker outages and full restarts.
 //!
-//! Each phase leaves the cluster whole, so that it can run alone behind the setup.
+//! Each phase leaves the cluster healthy, so it can run on its own after the setup.
 
 use super::{Entry, Run, state};
 use crate::docker::Docker;
@@ -11,12 +11,12 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a worker is held, or away from the network.
+/// How long a worker stays paused or partitioned.
 const AWAY: Duration = Duration::from_secs(10);
 /// How long coordinators and brokers are down while readings are published.
 const DOWN: Duration = Duration::from_secs(3);
 
-/// Those that every cluster has to pass, and behind them those that need state that is shared.
+/// The phases for all suites, followed by those that need shared state.
 const PHASES: &[Entry] = &[
     ("Worker Paused and Continued", zombie),
     ("Worker Cut Off and Healed", cut_off),
@@ -32,7 +32,7 @@ const PHASES: &[Entry] = &[
     ("Everything with State Killed", state::everything_killed),
     ("One Pipeline on Several Workers", state::several_workers),
 ];
-/// How many need no shared state.
+/// Number of phases that need no shared state.
 const FOR_ALL: usize = 8;
 
 /// The phases for a suite.
@@ -79,7 +79,7 @@ fn broker_kill(run: &mut Run) -> String {
     broker_away(run, Docker::kill)
 }
 
-/// Takes the broker away for a while; how long outputs took when it was back.
+/// Stops the broker for a while and reports the time to the first output after its restart.
 fn broker_away(run: &mut Run, end: fn(&Docker, &str)) -> String {
     let back = run.under_traffic(|stage, _| {
         end(&stage.docker, "mosquitto");
@@ -140,12 +140,12 @@ fn cold_start(run: &mut Run) -> String {
     "nothing was redeployed".into()
 }
 
-/// Takes some 290 MiB at once: more than a worker with [`SMALL_MIB`] has, less than others have. One that grew slowly would
-/// make the worker slow before it ends it, and its pipelines would be elsewhere by then.
+/// Allocates about 290 MiB in one step, which exceeds [`SMALL_MIB`] but not the usual limit. Gradual growth would slow
+/// the worker down first, and its pipelines would migrate before the OOM kill.
 const HOARD: &str = "stream Hoard = timer(1h, initial_delay: 100ms)\n    \
                      .select(values: map(range(100), x => range(100000)))\n    .window(1h)\n    \
                      .aggregate(all: collect(values))\n    .print()\n";
-/// Memory of a worker that is to run out of it, and what workers have else (see the compose files).
+/// Memory limits for the OOM victim and for normal workers (see the compose files).
 const SMALL_MIB: u64 = 96;
 const USUAL_MIB: u64 = 512;
 

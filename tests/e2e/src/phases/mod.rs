@@ -1,6 +1,6 @@
-//! The phases of the suites: what is done to the cluster, and what has to hold beside the account of readings.
+//! The phases of the suites: the faults they inject, and their checks beyond the accounting of readings.
 //!
-//! A phase panics with what does not hold; the run goes on with the next one.
+//! A phase panics when a check fails, and the run continues with the next phase.
 
 mod extra;
 mod raft;
@@ -10,13 +10,12 @@ mod state;
 use crate::stage::{PATIENCE, Stage, Suite, pipeline};
 use crate::traffic::Traffic;
 
-/// What a phase works with.
+/// State shared by all phases.
 pub struct Run {
-    /// The cluster.
     pub stage: Stage,
     /// Readings and outputs.
     pub traffic: Traffic,
-    /// The phase that runs.
+    /// The current phase.
     pub phase: usize,
     /// The coordinator that phase 5 has killed.
     pub killed: usize,
@@ -28,11 +27,11 @@ pub struct Phase {
     /// Its number in the suite.
     pub number: usize,
     pub name: &'static str,
-    /// What happens; gives a note for the table.
+    /// Runs the phase and returns a note for the report.
     pub act: fn(&mut Run) -> String,
 }
 
-/// The phases of a suite that people know, and those of our own.
+/// Returns a suite's standard phases followed by the additional ones.
 pub fn of(suite: Suite) -> Vec<Phase> {
     let base = match suite {
         Suite::Scaling => scaling::PHASES,
@@ -42,7 +41,7 @@ pub fn of(suite: Suite) -> Vec<Phase> {
     phases.map(|(number, (name, act))| Phase { number, name, act: *act }).collect()
 }
 
-/// Phases that prepare the cluster for all others.
+/// Returns the number of setup phases, which all others depend on.
 pub fn setup(suite: Suite) -> usize {
     match suite {
         Suite::Scaling => 1,
@@ -50,14 +49,14 @@ pub fn setup(suite: Suite) -> usize {
     }
 }
 
-/// Phases that build on each other: the suite that people know.
+/// Number of standard phases. Each builds on the previous one.
 pub const BASE: usize = 8;
 
-/// A name and what happens.
+/// A phase's name and function.
 type Entry = (&'static str, fn(&mut Run) -> String);
 
 impl Run {
-    /// Registers the connector of a pipeline and deploys it, as every script does, also when both are there already.
+    /// Registers a pipeline's connector and deploys it, even if both already exist, as a deployment script would.
     fn deploy(&self, input: usize) {
         let coordinator = self.stage.suite.homes()[input - 1];
         let answer = self.stage.calls.register_connector(coordinator, input);
@@ -72,7 +71,7 @@ impl Run {
         self.traffic.burst(count, &inputs);
     }
 
-    /// Does something to the cluster while readings flow through all pipelines.
+    /// Runs `act` while readings flow through all pipelines.
     fn under_traffic<T>(&mut self, act: impl FnOnce(&mut Stage, usize) -> T) -> T {
         let inputs = self.stage.suite.inputs();
         let phase = self.phase;
@@ -80,7 +79,7 @@ impl Run {
         self.traffic.during(&inputs, || act(stage, phase))
     }
 
-    /// How the last fault went, for the table.
+    /// Summarizes the last fault for the report.
     fn last_fault(&self) -> String {
         let Some(fault) = self.stage.faults.last() else { return String::new() };
         let ms = |of: Option<u64>| of.map_or("?".into(), |ms| format!("{ms} ms"));

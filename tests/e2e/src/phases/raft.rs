@@ -1,4 +1,4 @@
-//! Three coordinators that agree through Raft, four workers: the eight phases that people know.
+//! The eight standard phases for three Raft coordinators and four workers.
 
 use super::{Entry, Run};
 use crate::stage::{PATIENCE, coordinator, pipeline};
@@ -87,7 +87,7 @@ fn recovery(run: &mut Run) -> String {
         run.stage.docker.start(service);
     }
     run.stage.wait_whole();
-    // Nothing has to be registered or deployed again; scripts that do so all the same change nothing.
+    // Redeploying is unnecessary, but must be a no-op for scripts that do it anyway.
     for input in run.stage.suite.inputs() {
         run.deploy(input);
     }

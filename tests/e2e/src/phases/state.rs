@@ -1,5 +1,5 @@
-//! Pipelines with state through faults: windows, and sequences whose halves come half a second apart. Each phase has its own and
-//! removes them; what comes out is what a cluster without faults gives.
+//! Stateful pipelines under faults: windows, and sequences whose two events are half a second apart. Each phase deploys
+//! and removes its own pipelines. The output must equal that of a fault-free run.
 
 use super::Run;
 use super::extra::services;
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 /// Readings per second.
 const RATE: f64 = 1000.0;
-/// Readings of a phase: whole windows.
+/// Readings per phase; a whole number of windows.
 const READINGS: u64 = 8000;
-/// One reading in so many begins a sequence, which ends so many readings later.
+/// Every `PAIR_INTERVAL`th reading starts a sequence, which ends `PAIR_DELAY` readings later.
 const BEGINS: u64 = 10;
 const LATER: u64 = 500;
-/// What a broker that is killed may have confirmed and not saved is from less than this before.
+/// The broker persists confirmed messages within this time.
 const SAVED: Duration = Duration::from_secs(3);
 
 const BROKER: &str = "tcp://mosquitto:1883";
@@ -37,7 +37,7 @@ stream Pairs = Firsts as a -> Seconds where n == a.n as b
     .to(mqtt_1, topic: "state/pairs")
 "#;
 
-/// The two pipelines, what goes into them and what comes out.
+/// The two pipelines, with their input position and output observers.
 struct Stateful {
     group: String,
     windows: Observer,
@@ -63,13 +63,13 @@ impl Stateful {
         stateful
     }
 
-    /// The workers that run them.
+    /// Returns the workers that run the pipelines.
     fn places(&self, stage: &Stage) -> BTreeSet<String> {
         let place = |name| stage.calls.wait_placed(stage.decider(1), name, "", PATIENCE).0;
         ["windows", "pairs"].into_iter().map(place).collect()
     }
 
-    /// Publishes the readings before this one.
+    /// Publishes readings up to but excluding `until`.
     fn publish(&mut self, until: u64) {
         let mut publisher = Publisher::connect(BROKER, "e2e-state");
         let began = Instant::now();
@@ -89,7 +89,7 @@ impl Stateful {
         publisher.finish();
     }
 
-    /// All windows and pairs are there and right.
+    /// Asserts that all windows and pairs arrived and are correct, then deletes the group.
     fn judge(self, stage: &Stage) -> String {
         let wanted = sums::expected(READINGS);
         self.windows.wait_until(PATIENCE, |seen| sums::windows(seen).0.len() >= wanted.len());
@@ -150,7 +150,7 @@ pub(super) fn everything_killed(run: &mut Run) -> String {
     stateful.judge(&run.stage)
 }
 
-/// Waits until the windows run on these many workers, for which `is_right` holds. Returns them, the primary first.
+/// Waits until the window pipeline runs on `count` workers that satisfy `is_right`. Returns them, primary first.
 fn spread_over(stage: &Stage, count: usize, is_right: impl Fn(&[String]) -> bool) -> Vec<String> {
     let workers = || {
         let group =

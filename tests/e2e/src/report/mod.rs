@@ -1,4 +1,4 @@
-//! What a run says: a table for people, lines of JSON for programs, a page with a picture.
+//! Reports of a run: a text table, JSON lines, and an HTML page with a chart.
 
 mod document;
 mod page;
@@ -18,16 +18,16 @@ use std::time::Duration;
 /// How a phase ended.
 #[derive(Debug, Clone, Serialize)]
 pub struct Ended {
-    /// Its number.
+    /// The phase number.
     pub phase: usize,
     pub name: &'static str,
-    /// Did everything beside the account of readings hold? What did not, otherwise.
+    /// The message of a failed check, not counting the accounting of readings.
     pub failure: Option<String>,
-    /// What it says of itself.
+    /// The note that the phase returned.
     pub note: String,
     /// Seconds since the run began.
     pub began_s: f64,
-    /// How long it took, s, the time for its last outputs included.
+    /// Duration in seconds, including the wait for the last outputs.
     pub took_s: f64,
 }
 
@@ -36,20 +36,20 @@ pub struct Report<'r> {
     /// The suite's name.
     pub suite: &'r str,
     pub phases: &'r [Ended],
-    /// What was done to the cluster.
+    /// The injected faults.
     pub faults: &'r [Fault],
     /// Readings and outputs.
     pub ledger: &'r Ledger,
 }
 
 impl Report<'_> {
-    /// The account of a phase over all pipelines.
+    /// Sums a phase's rows over all pipelines.
     pub fn row(&self, phase: usize, rows: &BTreeMap<(usize, usize), Row>) -> Row {
         let of_phase = rows.iter().filter(|((of, _), _)| *of == phase);
         of_phase.fold(Row::default(), |sum, (_, row)| sum.and(row))
     }
 
-    /// Phases that passed: all held, and every reading is accounted for.
+    /// Counts the phases in which all checks passed and every reading is accounted for.
     pub fn passed(&self) -> usize {
         let rows = self.ledger.rows();
         let passed = |ended: &&Ended| ended.failure.is_none() && self.row(ended.phase, &rows).is_exact();
@@ -70,13 +70,13 @@ impl Report<'_> {
     }
 }
 
-/// Seconds with one digit.
+/// Converts to seconds, rounded to one decimal.
 fn seconds(of: Duration) -> f64 {
     (of.as_secs_f64() * 10.0).round() / 10.0
 }
 
 impl Ended {
-    /// With its times rounded as they are shown.
+    /// Sets the start time and duration, rounded for display.
     pub fn timed(mut self, began: Duration, took: Duration) -> Ended {
         (self.began_s, self.took_s) = (seconds(began), seconds(took));
         self

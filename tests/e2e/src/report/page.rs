@@ -1,16 +1,16 @@
-//! A page that needs nothing else: events per second of each pipeline over time, with phases and faults marked.
+//! A self-contained HTML page that charts each pipeline's events per second, with phases and faults marked.
 
 use super::Report;
 use crate::ledger::Ledger;
 use std::fmt::Write;
 use std::time::Instant;
 
-/// The picture, in its own units.
+/// Chart dimensions, in SVG units.
 const WIDTH: f64 = 1200.0;
 const LANE: f64 = 90.0;
-/// Time on the left for names.
+/// Left margin for the labels.
 const LEFT: f64 = 130.0;
-/// Outputs are counted in spans of this length, s.
+/// Bucket width for output counts, in seconds.
 const SPAN: f64 = 0.25;
 const COLOURS: [&str; 4] = ["#2a78d6", "#1a9a6c", "#b8641a", "#8a56c2"];
 
@@ -30,7 +30,7 @@ pub fn page(report: &Report, began: Instant, title: &str) -> String {
     page
 }
 
-/// Outputs per span of time of a pipeline.
+/// Counts a pipeline's outputs per time bucket.
 fn counts(ledger: &Ledger, input: usize, began: Instant, spans: usize) -> Vec<usize> {
     let mut counts = vec![0; spans];
     for output in &ledger.outputs {
@@ -70,7 +70,7 @@ fn picture(page: &mut String, report: &Report, began: Instant) {
     let spans = (end / SPAN) as usize + 1;
     for input in 1..=inputs {
         let counts = counts(report.ledger, input, began, spans);
-        // A burst is as high as a lane; the usual rate is to be seen beside it.
+        // A square root scale keeps the normal rate visible next to bursts, which fill the lane.
         let scale = |count: usize| (count as f64 / SPAN).sqrt() / 16.0;
         let foot = top + input as f64 * LANE;
         let colour = COLOURS[(input - 1) % COLOURS.len()];
@@ -78,7 +78,8 @@ fn picture(page: &mut String, report: &Report, began: Instant) {
         for (span, count) in counts.iter().enumerate() {
             let at = x(span as f64 * SPAN);
             let up = foot - scale(*count).min(1.0) * (LANE - 12.0);
-            write!(path, "L{at:.1} {up:.1}H{:.1}", x((span + 1) as f64 * SPAN).min(WIDTH)).expect("strings take all");
+            write!(path, "L{at:.1} {up:.1}H{:.1}", x((span + 1) as f64 * SPAN).min(WIDTH))
+                .expect("writing to a String cannot fail");
         }
         put(format!("<path d=\"{path}V{foot:.1}Z\" fill=\"{colour}\" fill-opacity=\".75\"/>"));
         put(format!("<text x=\"4\" y=\"{:.1}\">sensor_filter_{input}</text>", foot - 8.0));
@@ -111,7 +112,7 @@ fn table(page: &mut String, report: &Report) {
             ended.phase, ended.name, ended.took_s, row.expected, row.received, row.lost, row.late, row.repeated, row.known,
             row.disordered, row.broker, row.gap_ms
         )
-        .expect("strings take all");
+        .expect("writing to a String cannot fail");
     }
     page.push_str("</table><table><tr><th>at, s<th>fault<th>detected, ms<th>recovered, ms</tr>");
     let ms = |of: Option<u64>| of.map_or("–".into(), |ms| ms.to_string());
@@ -119,7 +120,7 @@ fn table(page: &mut String, report: &Report) {
         let noticed = ms(fault.detected_ms);
         let healed = ms(fault.recovered_ms);
         write!(page, "<tr><td>{:.1}<td>{}<td>{noticed}<td>{healed}</tr>", fault.at_s, fault.what)
-            .expect("strings take all");
+            .expect("writing to a String cannot fail");
     }
     page.push_str("</table>\n");
 }

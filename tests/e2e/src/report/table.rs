@@ -1,11 +1,11 @@
-//! The table for people, in the form that they know from this suite, with the exact account beside it.
+//! The text report: the suite's customary table, plus the exact accounting.
 
 use super::{Ended, Report};
 use crate::ledger::Row;
 
 const WIDTH: usize = 40;
 
-/// One phase as soon as it is over.
+/// Prints the result of a finished phase.
 pub fn print_phase(ended: &Ended, row: &Row) {
     let passed = ended.failure.is_none() && row.is_exact();
     let name = format!("Phase {}: {} ", ended.phase, ended.name);
@@ -17,7 +17,7 @@ pub fn print_phase(ended: &Ended, row: &Row) {
     }
 }
 
-/// The account of all phases, and of each pipeline where something is wrong.
+/// Prints the totals of each phase, and the rows of pipelines with errors.
 pub fn print_table(report: &Report) {
     let rows = report.ledger.rows();
     println!("\n  Outputs     expected  received  lost  late  repeated  known id  disordered  broker  longest gap");

@@ -1,4 +1,4 @@
-//! Checkpoints: the file, and states that have the right checksums and wrong contents, as whoever restores one may send them.
+//! Checkpoints: the file format, and corrupt states with valid checksums, which a client could send to restore.
 
 use crate::{MemoryLimit, Target, file};
 use rarog_dataflow::batch::Chunk;
@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 
-/// A checkpoint with every operator that has a state.
+/// A checkpoint that covers every stateful operator.
 const STORED: &str = "tests/stored/on-file/operators/00000000000000000000.checkpoint";
 
-/// Bytes before the manifest: what it is, a length, a checksum.
+/// Header size: magic bytes, manifest length and checksum.
 const HEAD_BYTES: usize = 16;
 
-/// A checkpoint as it is.
+/// Parses a checkpoint file.
 pub static CHECKPOINTS: Target = Target {
     name: "checkpoints",
     seeds: || {
@@ -50,7 +50,7 @@ pub static CHECKPOINTS: Target = Target {
     },
 };
 
-/// A checkpoint whose checksums are put right, restored by a pipeline.
+/// Restores a pipeline from a checkpoint after fixing its checksums.
 pub static STATES: Target = Target {
     name: "states",
     seeds: || vec![file(STORED)],
@@ -58,7 +58,7 @@ pub static STATES: Target = Target {
     memory: MemoryLimit { base: 16 << 20, per_byte: 64 },
     run: |input| {
         let Some(bytes) = sealed(input) else { return };
-        // Whatever it is, it is used or refused; another end is a panic.
+        // Success and an error are both fine; only a panic is a failure.
         _ = restored(&bytes);
     },
 };
@@ -68,7 +68,7 @@ static PROGRAM: LazyLock<Arc<Plan>> = LazyLock::new(|| {
     Arc::new(compile(&text, &CompileOptions::default()).plan.expect("it is right"))
 });
 
-/// The checkpoint with checksums and lengths that fit what it has; `None`: its manifest cannot be read.
+/// Rewrites checksums and lengths to match the content. Returns `None` if the manifest cannot be parsed.
 fn sealed(input: &[u8]) -> Option<Vec<u8>> {
     let length = u32::from_le_bytes(input.get(8..12)?.try_into().ok()?) as usize;
     let rest = input.get(HEAD_BYTES..)?;
@@ -83,13 +83,13 @@ fn sealed(input: &[u8]) -> Option<Vec<u8>> {
         (part.length, part.crc, rest) = (content.len() as u64, crc32fast::hash(content), after);
         contents.extend_from_slice(content);
     }
-    // Without states these are the head and the manifest.
+    // With no states, this serializes only the header and the manifest.
     let mut bytes = checkpoint.bytes();
     bytes.append(&mut contents);
     Some(bytes)
 }
 
-/// Runs the pipeline on from there, on records that reach every operator.
+/// Resumes the pipeline from the checkpoint, with records that reach every operator.
 fn restored(bytes: &[u8]) -> Result<(), String> {
     let plan = PROGRAM.clone();
     let reporter = Reporter::new(|_| {});
@@ -105,13 +105,13 @@ fn restored(bytes: &[u8]) -> Result<(), String> {
         start,
         plan,
     };
-    // Its panics are counted with those of this thread.
+    // Reuse this thread's name so that the worker's panics are counted with ours.
     let name = thread::current().name().unwrap_or_default().to_owned();
     let run = WorkerThread::start(&name).and_then(|thread| thread.install(job));
     run.and_then(|run| run.wait()).map_err(|error| error.to_string())
 }
 
-/// The records behind the checkpoint, in two chunks.
+/// The records after the checkpoint, in two chunks.
 struct StoredRecords {
     decoder: Arc<Decoder>,
     /// Number of the first chunk.
@@ -142,7 +142,7 @@ impl Intake for StoredRecords {
     fn on_data(&self, _wake: Box<dyn Fn() + Send + Sync>) {}
 }
 
-/// Wants no results.
+/// A host that discards all results.
 struct Nobody;
 
 impl Host for Nobody {

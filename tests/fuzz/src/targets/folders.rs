@@ -1,4 +1,4 @@
-//! The folders of servers. An input is one file: its name on the first line, then what is in it.
+//! Server state directories. An input is one file: its name on the first line, then its content.
 
 use crate::cluster::{COORDINATOR, Counting, MemoryNet, StillClock, coordinator, request, simulate, status};
 use crate::{MemoryLimit, Target, file};
@@ -28,7 +28,7 @@ const WORDS: &[&str] = &[
     "\"format\":",
 ];
 
-/// The folder of a coordinator; what the input does not name is as it was stored.
+/// A coordinator's directory. The other files come from the stored fixtures.
 pub static COORDINATOR_FOLDER: Target = Target {
     name: "coordinator-folder",
     seeds: || OF_COORDINATOR.iter().map(|name| named(name, &stored(name))).collect(),
@@ -42,7 +42,7 @@ pub static COORDINATOR_FOLDER: Target = Target {
         put_input(&disk, input);
         simulate(async {
             let net = MemoryNet::default();
-            // One that does not start has said why.
+            // Failing to start with an error is acceptable.
             if let Ok(_coordinator) = coordinator(&net, disk).await {
                 assert_eq!(status(&request(&net, COORDINATOR, b"GET /health/live", b"").await), Some(200));
             }
@@ -57,7 +57,7 @@ pub static WORKER_FOLDER: Target = Target {
         let disk = Arc::new(MemoryDisk::new());
         let of_worker = file("tests/stored/cluster/worker/agent.json");
         put(&disk, "agent.json", &of_worker);
-        // Divides it into the files that there are today.
+        // Loading migrates the legacy file to the current layout.
         AssignmentStore::new(disk.clone()).load().expect("it can be read");
         let files = disk.list().expect("it is in memory").into_iter();
         let mut seeds: Vec<Vec<u8>> = files.map(|name| named(&name, &read(&disk, &name))).collect();

@@ -1,4 +1,4 @@
-//! The journal of dead letters: a segment that holds anything.
+//! The dead-letter journal, with an arbitrary segment file.
 
 use crate::{MemoryLimit, Target, file};
 use rarog::cluster::engine::DeadLetterFolders;
@@ -10,7 +10,7 @@ use std::thread;
 const STORED: &str =
     "tests/stored/cluster/worker/dead-letters/a3b87b99-40ad-89b8-8057-799d01d50b5c/00001797741861102704.jsonl";
 
-/// Bytes of a folder at the most: room for a few segments like the longest input.
+/// Directory size limit, large enough for several maximum-size segments.
 const LIMIT_BYTES: u64 = 64 << 20;
 
 /// A segment of dead letters.
@@ -41,9 +41,9 @@ fn run(input: &[u8]) {
     fs::write(of_pipeline.join("00000000000000000001.jsonl"), input).expect("there is room");
     let letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(pipeline);
     let all = Selection::default();
-    let found = letters.find(&all).expect("lines that are no letters are passed over");
+    let found = letters.find(&all).expect("invalid lines are skipped");
     letters.add(Letter { reason: "late".into(), raw: "new".into(), ..Letter::default() });
-    letters.flush().expect("a new one is written whatever there was");
+    letters.flush().expect("appending works after any content");
     let more = letters.find(&all).expect("it can still be read");
     assert_eq!(more.total, found.total + 1);
     assert_eq!(more.entries.last().map(|letter| &*letter.raw), Some("new"));

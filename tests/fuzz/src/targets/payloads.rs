@@ -1,4 +1,4 @@
-//! Payloads in the formats of codecs. An input is a series of messages with [`SEPARATOR`] between them.
+//! Codec payloads. An input is a series of messages delimited by [`SEPARATOR`].
 
 use crate::{MemoryLimit, Target, root};
 use rarog_dataflow::batch::Chunk;
@@ -108,7 +108,7 @@ fn plan(program: &str) -> Plan {
 
 static PLAN: LazyLock<Plan> = LazyLock::new(|| plan(PROGRAM));
 
-/// Separate, because each decoder parses the schema.
+/// A separate plan, because each decoder parses the schema.
 static WITH_PROTOBUF: LazyLock<Plan> = LazyLock::new(|| {
     let schema = codec::inline_schema(&root().join("tests/live/formats/plant.proto")).expect("it is a schema");
     let from =
@@ -122,7 +122,7 @@ static WITH_AVRO: LazyLock<Plan> = LazyLock::new(|| {
     plan(&format!(r#"{PROGRAM}stream Avro = R.{from}.to(broker, topic: "out")"#))
 });
 
-/// Decodes the messages, each on the next of the topics.
+/// Decodes the messages, cycling through `topics`.
 fn decode(plan: &Plan, mut input: &[u8], topics: &[impl AsRef<str>]) {
     let decoder = Decoder::new(plan);
     for topic in topics.iter().cycle() {

@@ -1,4 +1,4 @@
-//! VPL: parsed, checked, formatted, and what is wrong with it shown.
+//! VPL parsing, checking, formatting and diagnostic rendering.
 
 use crate::{MemoryLimit, Target, files_of_cases};
 use rarog::connector_kinds;
@@ -62,7 +62,7 @@ pub static PROGRAMS: Target = Target {
         "5s",
         "@2024-01-15",
     ],
-    // Short `for` templates stand for up to 8 MiB of text, and short constants for long ones.
+    // Short `for` templates can expand to 8 MiB of source, and short constants to long values.
     memory: MemoryLimit { base: 512 << 20, per_byte: 4096 },
     run,
 };
@@ -76,10 +76,10 @@ fn run(input: &[u8]) {
     };
     let compiled = compile(&text, &options);
     let has_errors = compiled.diagnostics.iter().any(|problem| problem.severity == Severity::Error);
-    assert_eq!(compiled.plan.is_some(), !has_errors, "there is a plan, or it is said why not");
+    assert_eq!(compiled.plan.is_some(), !has_errors, "expected either a plan or errors");
     _ = render_human(&compiled.diagnostics, &compiled.sources);
     assert_eq!(render_json(&compiled.diagnostics, &compiled.sources).lines().count(), compiled.diagnostics.len());
     if let Ok(formatted) = format(&text) {
-        assert_eq!(format(&formatted).as_ref(), Ok(&formatted), "what is formatted stays as it is");
+        assert_eq!(format(&formatted).as_ref(), Ok(&formatted), "formatting is idempotent");
     }
 }

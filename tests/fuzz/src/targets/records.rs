@@ -1,4 +1,4 @@
-//! Records: lines of `.evt` and JSON, CSV, texts that nobody has named, and messages of brokers.
+//! Record decoding: `.evt`, JSON, CSV, auto-detected formats and broker messages.
 
 use crate::{MemoryLimit, Target, file, files_of_cases};
 use rarog_dataflow::batch::Chunk;
@@ -88,7 +88,7 @@ pub static CSV: Target = Target {
     run: |input| read(input, Some(TextFormat::Csv)),
 };
 
-/// A text of which nobody has said what it is.
+/// Input whose format is auto-detected.
 pub static ANY_TEXT: Target = Target {
     name: "text",
     seeds: || {
@@ -107,12 +107,12 @@ pub static ANY_TEXT: Target = Target {
     run: |input| read(input, None),
 };
 
-/// A message: the topic on the first line, and what came by it.
+/// A message: the topic on the first line, then the payload.
 pub static MESSAGES: Target = Target {
     name: "messages",
     seeds: || MESSAGES_OF_DEVICES.map(Vec::from).into(),
     words: JSON_WORDS,
-    // An element of an array carries what stands around the array, up to 64 times the message.
+    // Each array element copies the envelope's fields, up to 64 times the message size in total.
     memory: MemoryLimit { base: 16 << 20, per_byte: 4096 },
     run: message,
 };
@@ -180,7 +180,7 @@ const MESSAGES_OF_DEVICES: [&str; 9] = [
     "raw/1\n\u{1}\u{2}\u{3}",
 ];
 
-/// Types that are declared and not, read whole and in parts, by every way that messages can be read.
+/// Covers declared and undeclared types, whole and partial reads, and every message format.
 const PROGRAM: &str = r#"
 connector broker = mqtt(host: "localhost")
 
@@ -235,7 +235,7 @@ static PLAN: LazyLock<Plan> = LazyLock::new(|| {
     compiled.plan.unwrap_or_else(|| panic!("{:?}", compiled.diagnostics))
 });
 
-/// What became of a text: records, and dead letters by reason and place.
+/// The result of decoding: the record count, and each dead letter's reason and position.
 #[derive(Debug, Default, PartialEq)]
 struct TextSummary {
     records: u64,
@@ -251,10 +251,10 @@ impl TextSummary {
 
 fn read(input: &[u8], format: Option<TextFormat>) {
     let whole = in_chunks(input, format, None);
-    assert_eq!(in_chunks(input, format, Some(3)), whole, "a text is the same in chunks of any size");
+    assert_eq!(in_chunks(input, format, Some(3)), whole, "decoding is independent of chunk size");
 }
 
-/// Reads a text in chunks of so many records, or by size; or why it cannot be read.
+/// Decodes the input in chunks of `rows` records, or by size if `None`.
 fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> Result<TextSummary, String> {
     let decoder = Decoder::new(&PLAN);
     let mut carries = TimeCarryChain::default();
@@ -267,7 +267,7 @@ fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> R
     while !cutter.is_empty() {
         let part = cutter.cut(false, || None).map_err(|error| error.to_string())?.expect("nothing more will come");
         chunks += 1;
-        assert!(chunks <= input.len() + 1, "chunks without end");
+        assert!(chunks <= input.len() + 1, "chunking does not terminate");
         summary.add(&decoder.text(Chunk::default(), &part, batch, &carries.carry()));
         batch = batch_offset_behind(&part.text, batch);
     }
@@ -280,12 +280,12 @@ fn message(input: &[u8]) {
     let payload = input.get(at + 1..).unwrap_or_default();
     let decoder = Decoder::new(&PLAN);
     let topic = Arc::from(&*topic);
-    // Brokers say which subscriptions a message is for. Here it is for those whose topics fit.
+    // Brokers report which subscriptions a message matches. Here they are matched by topic.
     let reading = decoder.readings().of_recorded(&topic, false);
     let messages = [IncomingMessage::new(payload, &reading); 2];
     let chunk = || Chunk { now: Some(1_767_254_400_000_000_000), ..Chunk::default() };
     let first = decoder.messages(chunk(), &messages);
-    assert_eq!(first.chunk.records as usize, first.messages.len(), "every record is of a message");
+    assert_eq!(first.chunk.records as usize, first.messages.len(), "every record maps to a message");
     let second = decoder.messages(chunk(), &messages);
-    assert_eq!(first.messages, second.messages, "what was learned of one message does not change the next one");
+    assert_eq!(first.messages, second.messages, "decoder state does not affect later messages");
 }

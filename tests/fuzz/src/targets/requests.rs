@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Between requests.
+/// Separates requests.
 const BORDER: &[u8] = b"\n---\n";
 
-/// Requests of one input at the most.
+/// Maximum number of requests per input.
 const REQUESTS: usize = 8;
 
 /// Where the worker listens.
@@ -69,7 +69,7 @@ pub static COORDINATOR_REQUESTS: Target = Target {
     name: "coordinator-requests",
     seeds: || COORDINATOR_SEEDS.map(Vec::from).into(),
     words: WORDS,
-    // Programs are among them.
+    // Requests can contain programs, which need this much.
     memory: MemoryLimit { base: 512 << 20, per_byte: 4096 },
     run: |input| {
         simulate(async {
@@ -89,7 +89,7 @@ pub static WORKER_REQUESTS: Target = Target {
     run: |input| {
         simulate(async {
             let net = MemoryNet::default();
-            let listener = net.listen(WORKER).await.expect("nobody else is there");
+            let listener = net.listen(WORKER).await.expect("the address is free");
             let (_running, stop) = watch::channel(false);
             tokio::spawn(serve(listener, worker().routes(RouteTable::default()), stop, Duration::ZERO));
             send(&net, WORKER, input).await;
@@ -97,7 +97,7 @@ pub static WORKER_REQUESTS: Target = Target {
     },
 };
 
-/// Sends requests. Each has to be answered, and by nothing that says that the server has failed.
+/// Sends requests and asserts that each gets a response other than 500.
 async fn send(net: &MemoryNet, address: &str, input: &[u8]) {
     let mut rest = input;
     for _ in 0..REQUESTS {
@@ -163,7 +163,7 @@ GET /api/v1/cluster/pipelines/g/p/dlq?reason=late&after=1&limit=5"#,
     "POST /api/v1/cluster/rebalance\n\n---\nGET /metrics\n---\nGET /api/v1/cluster/migrations/00000000-0000-0000-0000-000000000001",
 ];
 
-/// The first pipeline that is deployed has the id that these name.
+/// The id in these requests is that of the first deployed pipeline.
 const WORKER_SEEDS: [&str; 4] = [
     r#"POST /api/v1/pipelines
 {"name":"a","source":"stream A = E\n    .where(x > 1)"}

@@ -1,4 +1,4 @@
-//! Frames of the WebSockets between coordinators and workers, both ways: each line is one.
+//! WebSocket frames between coordinators and workers, in both directions. Each input line is one frame.
 
 use crate::cluster::{COORDINATOR, MemoryNet, new_cluster, request, seams, simulate, status};
 use crate::{MemoryLimit, Target, file};
@@ -21,10 +21,10 @@ use tokio_tungstenite::tungstenite::Message;
 /// Where other workers send heartbeats.
 const HEARTBEAT_PATH: &str = "/api/v1/cluster/ws";
 
-/// Silence after which nothing more is expected.
+/// Stop reading after this long without a frame.
 const SILENCE: Duration = Duration::from_millis(100);
 
-/// Frames that are read at the most: some come as long as a socket is open.
+/// Limits reading, because some frames keep coming while the socket is open.
 const ANSWERS: usize = 100;
 
 const WORDS: &[&str] = &[
@@ -59,7 +59,7 @@ const WORDS: &[&str] = &[
     "\"number\":",
 ];
 
-/// What workers send: the path, then the frames.
+/// Frames from a worker. The first line selects the endpoint.
 pub static FRAMES_TO_COORDINATOR: Target = Target {
     name: "frames-to-coordinator",
     seeds: to_coordinator,
@@ -74,14 +74,14 @@ pub static FRAMES_TO_COORDINATOR: Target = Target {
             let _coordinator = new_cluster(&net).await;
             let stream = net.call(COORDINATOR).expect("it listens");
             let opened = tokio_tungstenite::client_async(format!("ws://{COORDINATOR}{path}"), stream).await;
-            converse(opened.expect("everybody may call").0, frames).await;
+            converse(opened.expect("no key is required").0, frames).await;
             let answer = request(&net, COORDINATOR, b"GET /health/live", b"").await;
             assert_eq!(status(&answer), Some(200), "others are still served");
         });
     },
 };
 
-/// What a coordinator sends to a worker that it has welcomed.
+/// Frames from a coordinator, after the welcome frame.
 pub static FRAMES_TO_WORKER: Target = Target {
     name: "frames-to-worker",
     seeds: to_worker,
@@ -106,7 +106,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
             let agent = agent.expect("its disk is empty");
             let call = calls.recv().await.expect("it calls");
             let mut socket = tokio_tungstenite::accept_async(call).await.expect("it speaks WebSocket");
-            socket.next().await.expect("it says who it is").expect("it does not hang up");
+            socket.next().await.expect("the agent sends hello").expect("it does not hang up");
             let coordinators = Vec::new();
             let welcome = ToAgent::Welcome {
                 cluster: Uuid::from_u128(1),
@@ -124,7 +124,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
     },
 };
 
-/// Sends frames, and reads until there is silence or the end.
+/// Sends frames, then reads until the socket is idle or closed.
 async fn converse(mut socket: WebSocketStream<DuplexStream>, frames: &str) {
     for frame in frames.lines() {
         // The other end may have hung up.
@@ -172,7 +172,7 @@ fn to_coordinator() -> Vec<Vec<u8>> {
 }
 
 fn to_worker() -> Vec<Vec<u8>> {
-    // The assignments that a worker has stored came as orders.
+    // A worker's stored assignments have the format of install orders.
     let stored: Value = serde_json::from_slice(&file("tests/stored/cluster/worker/agent.json")).expect("it is JSON");
     let stored = stored["kept"].as_str().expect("its content is a text");
     let stored: Value = serde_json::from_str(stored).expect("that is JSON as well");

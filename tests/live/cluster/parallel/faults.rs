@@ -1,4 +1,5 @@
-//! `RAROG_KILLS` is the number of faults in a row, 6 by default, and `RAROG_PIPELINE_WORKERS` that of workers, 3 by default.
+//! Faults in a pipeline on several workers. `RAROG_KILLS` sets the number of faults (default: 6),
+//! `RAROG_PIPELINE_WORKERS` the number of workers (default: 3).
 
 use super::scene::Scene;
 use crate::live::cluster::commands::rarog;
@@ -26,7 +27,7 @@ fn results_are_exact_after_faults_in_a_row() {
         } else {
             scene.cluster.workers[index].kill()
         }
-        // Otherwise it comes back while the others restart.
+        // In the other cases, the victim rejoins while the remaining workers restart.
         if hangs || fault % 4 == 0 {
             scene.wait_for_workers(count - 1, victim);
         }

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 pub const UNITS: u64 = 4;
-/// Between two readings, in event time and about that in real time.
+/// Interval between readings in event time, and roughly in wall-clock time.
 const STEP_MS: u64 = 4;
 
 const STREAMS: &str = r#"
@@ -97,7 +97,8 @@ impl Scene {
             .map_or(Value::Null, |answer| answer.json())
     }
 
-    /// Waits until it runs on so many workers, none of them `without`, and has put out more. Returns them, the primary first.
+    /// Waits until the pipeline runs on `count` workers, excluding `without`, and has made progress. Returns the
+    /// workers, primary first.
     #[track_caller]
     pub fn wait_for_workers(&self, count: usize, without: &str) -> Vec<String> {
         let workers = || {
@@ -127,10 +128,11 @@ impl Scene {
         );
     }
 
-    /// Asserts that the results are those of one thread, and that a repeated one has the same id. Returns how many are.
+    /// Asserts that the results match a single-threaded run and that duplicates keep their id. Returns the number of
+    /// duplicates.
     pub fn judge(&mut self) -> usize {
         self.stop.store(true, Ordering::Release);
-        let count = self.load.take().expect("it is judged once").join().expect("the load is published");
+        let count = self.load.take().expect("called only once").join().expect("the load is published");
         let expected = self.of_one_thread(count);
         let results = |seen: &[Seen]| seen.iter().map(|of| result(&of.json())).collect::<BTreeSet<_>>();
         self.observer.wait_until(PATIENCE, |seen| seen.len() >= expected.len() && results(seen).is_superset(&expected));

@@ -1,6 +1,7 @@
-//! The yardstick: rumqttc as its examples use it. Two connections, one task each, acknowledgement right after the forward.
+//! The baseline: rumqttc as used in its examples, with two connections and one task each.
 //!
-//! It does less than it should: a reading is acknowledged before the broker has confirmed what it was forwarded as.
+//! Its guarantee is weaker than rarog's: it acknowledges a reading right after forwarding it, before the broker has
+//! confirmed the output.
 
 use super::{THREAD, TOPIC_IN, TOPIC_OUT, is_hot};
 use rumqttc::v5::mqttbytes::QoS;
@@ -21,7 +22,7 @@ fn options(id: &str, port: u16) -> MqttOptions {
     options
 }
 
-/// Forwards until told to stop.
+/// Forwards readings until `stop` is set.
 pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name(THREAD).enable_all().build();
@@ -31,7 +32,8 @@ pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
         let (source, mut incoming) = AsyncClient::new(from, 1000);
         let (sink, mut outgoing) = AsyncClient::new(options("bare-out", port), 1000);
         let sender = tokio::spawn(async move { while outgoing.poll().await.is_ok() {} });
-        // The broker's window bounds it. A bounded queue here would wait for the forwarder, which waits for this loop.
+        // The broker's in-flight limit bounds this queue. A bounded channel would deadlock, because the forwarder waits
+        // for the event loop.
         let (to_forwarder, mut readings) = tokio::sync::mpsc::unbounded_channel::<Publish>();
         let acknowledger = source.clone();
         let forwarder = tokio::spawn(async move {

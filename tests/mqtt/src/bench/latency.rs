@@ -1,4 +1,4 @@
-//! From publishing a reading to receiving what it was forwarded as, in one process, at an even pace.
+//! End-to-end latency from publishing a reading to receiving its output, measured in one process at a steady rate.
 
 use super::rate::{Running, create_session};
 use super::{Contestant, TOPIC_IN, TOPIC_OUT, reading};
@@ -12,23 +12,20 @@ use std::time::{Duration, Instant};
 
 /// How long the outputs may take to arrive when the load has ended.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The publisher reads a confirmation only after so many further readings, so that it never waits for one.
+/// The publisher reads confirmations with a lag of this many readings, so it never blocks on one.
 const UNCONFIRMED: usize = 2000;
 
 const CONNECT: u8 = 0x10;
 const PUBLISH_QOS_1: u8 = 0x32;
 const SUBSCRIBE: u8 = 0x82;
 
-/// Latencies, milliseconds.
+/// Latency statistics in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Latency {
-    /// Outputs.
+    /// Number of outputs.
     pub count: usize,
-    /// Half are faster.
     pub p50: f64,
-    /// 99 of 100 are faster.
     pub p99: f64,
-    /// The slowest.
     pub max: f64,
 }
 
@@ -39,8 +36,8 @@ impl fmt::Display for Latency {
     }
 }
 
-/// A minimal MQTT 3.1.1 client for packets below 128 bytes, and for reading any. Paho would saturate a core at 10,000
-/// messages per second.
+/// A minimal MQTT 3.1.1 client. It only writes packets below 128 bytes, but reads larger ones. Paho would saturate a
+/// core at 10,000 messages per second.
 struct RawClient(BufReader<TcpStream>);
 
 impl RawClient {
@@ -96,7 +93,7 @@ fn publish(broker: &Broker, count: usize, rate: usize) -> io::Result<Vec<Instant
     (0..count.min(UNCONFIRMED)).try_for_each(|_| client.read().map(drop)).map(|()| published)
 }
 
-/// Lets a contestant forward readings at a rate for some seconds.
+/// Measures a contestant's latency at `rate` readings per second.
 pub fn measure(contestant: Contestant, seconds: usize, rate: usize) -> io::Result<Latency> {
     let broker = Broker::start();
     let count = seconds * rate;

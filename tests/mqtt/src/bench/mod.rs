@@ -1,4 +1,4 @@
-//! What the benchmark compares, and how it measures.
+//! The contestants and workload of the MQTT benchmark.
 
 pub mod bare;
 pub mod latency;
@@ -27,7 +27,7 @@ pub const TOPIC_OUT: &str = "bench/out";
 /// The name of the bare client's threads, whose processor time is measured.
 const THREAD: &str = "contestant";
 
-/// Starts `rarog run` on a broker, as this contestant does.
+/// Starts `rarog run` with the contestant's options.
 pub fn start(contestant: Contestant, broker: &Broker) -> Process {
     let topic = format!("\"{TOPIC_OUT}\"");
     let directory = broker.directory();
@@ -52,7 +52,7 @@ pub fn reading(seq: usize) -> String {
     )
 }
 
-/// Whether a reading is hot, by as little work as it takes.
+/// Returns whether a reading is hot, with minimal parsing.
 pub fn is_hot(payload: &[u8]) -> bool {
     let field = b"\"temperature\":";
     let at = payload.windows(field.len()).position(|window| window == field);

@@ -1,4 +1,4 @@
-//! The rate from a backlog to the last output.
+//! Throughput when draining a backlog.
 
 use super::{Contestant, THREAD, TOPIC_IN, TOPIC_OUT, bare, reading};
 use crate::observer::Counter;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How long one contestant may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One contestant's turn.
+/// The measurements of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct Turn {
     /// Readings per second.
@@ -24,7 +24,7 @@ pub struct Turn {
     pub seconds: f64,
 }
 
-/// Lets the contestants take turns and prints their rates.
+/// Runs the contestants alternately and prints their rates.
 pub fn compare(contestants: &[Contestant], events: usize, rounds: usize) {
     for max_inflight in [20, 0] {
         println!("broker with max_inflight_messages {max_inflight}, {events} readings, half of them forwarded:");
@@ -81,7 +81,7 @@ fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
     Turn { rate: events as f64 / (last - first).as_secs_f64(), broker_seconds, seconds }
 }
 
-/// A contestant at work, until it is dropped.
+/// A running contestant, stopped on drop.
 pub(super) enum Running {
     Thread(Arc<AtomicBool>, Option<JoinHandle<()>>),
     Process(Process),

@@ -1,14 +1,13 @@
-//! What tests ask a cluster for, and wait for, over the REST interface of its coordinators, wherever these run.
+//! Queries and waits over the coordinators' REST API, for both local and containerized clusters.
 
 use crate::rest::{Answer, Rest};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often it is looked whether something has come about.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The program of the suites for topic `n`: hot readings from `e2e/input/<n>` to `e2e/output`.
+/// The suites' program for topic `n`: forwards hot readings from `e2e/input/<n>` to `e2e/output`.
 fn program(n: usize) -> String {
     format!(
         "event SensorReading:\n    sensor_id: str\n    temperature: float\n    seq: int\n\
@@ -23,12 +22,12 @@ pub fn group_of(n: usize) -> Value {
     json!({"name": format!("group_{n}"), "pipelines": [{"name": format!("sensor_filter_{n}"), "source": program(n)}]})
 }
 
-/// Waits until `done` gives something; panics with `what` if it does not in time. How long it took.
+/// Polls until `done` returns `Some`, and returns the value and the elapsed time. Panics with `what` on timeout.
 pub fn wait_until<T>(what: &str, timeout: Duration, done: impl FnMut() -> Option<T>) -> (T, Duration) {
     wait_until_or_tell(timeout, done, || what.to_owned())
 }
 
-/// The same with more to say if it does not come about.
+/// Like `wait_until`, with a lazily built panic message.
 pub fn wait_until_or_tell<T>(
     timeout: Duration,
     mut done: impl FnMut() -> Option<T>,
@@ -44,7 +43,7 @@ pub fn wait_until_or_tell<T>(
     }
 }
 
-/// The coordinators of a cluster, and the broker that its pipelines use.
+/// A client for a cluster's coordinators, with the address of the broker that its pipelines use.
 #[derive(Debug, Clone)]
 pub struct Calls {
     /// Coordinator `i` has node id `i + 1`.
@@ -70,19 +69,19 @@ impl Calls {
         wait_until(&what, timeout, || (self.health(coordinator)?["workers"]["healthy"] == healthy).then_some(())).1
     }
 
-    /// Waits until a coordinator has this many sockets of workers.
+    /// Waits until a coordinator has `count` worker WebSocket connections.
     pub fn wait_for_sockets(&self, coordinator: usize, count: u64, timeout: Duration) -> Duration {
         let what = format!("{count} sockets at coordinator {}", coordinator + 1);
         wait_until(&what, timeout, || (self.health(coordinator)?["ws_connections"] == count).then_some(())).1
     }
 
-    /// What a coordinator says of its health; `None` if it does not answer.
+    /// Returns a coordinator's health document, or `None` if it does not respond.
     pub fn health(&self, coordinator: usize) -> Option<Value> {
         let answer = self.coordinator(coordinator).get("/health").ok()?;
         (answer.status == 200).then(|| answer.json())
     }
 
-    /// The index of the leader that a majority of all coordinators name, itself among them.
+    /// Returns the index of the leader if a majority of coordinators, including the leader itself, agree on it.
     pub fn leader(&self) -> Option<usize> {
         let named = |rest: &Rest| rest.get("/raft/metrics").ok()?.json()["current_leader"].as_u64();
         let named: Vec<Option<u64>> = self.coordinators.iter().map(named).collect();
@@ -110,7 +109,7 @@ impl Calls {
         group["id"].as_str().map(String::from)
     }
 
-    /// Posts something, again if a change of the leader has cut that off: the same again changes nothing.
+    /// Posts an idempotent request, and retries if a leader change interrupts it.
     pub fn post_decided(&self, coordinator: usize, path: &str, body: &Value) -> Answer {
         let mut was_cut_off = false;
         let post = || {
@@ -118,9 +117,9 @@ impl Calls {
             was_cut_off |= answer.status == 503;
             (answer.status != 503).then_some(answer)
         };
-        let mut answer = wait_until("it is decided", Duration::from_secs(60), post).0;
+        let mut answer = wait_until("the request is committed", Duration::from_secs(60), post).0;
         if was_cut_off && answer.status == 200 {
-            // The first attempt has made it.
+            // The interrupted attempt created the resource.
             answer.status = 201;
         }
         answer
@@ -134,7 +133,7 @@ impl Calls {
         self.post_decided(coordinator, "/api/v1/cluster/connectors", &body)
     }
 
-    /// Deploys `sensor_filter_<n>` over a coordinator; the group's id.
+    /// Deploys `sensor_filter_<n>` through a coordinator and returns the group id.
     pub fn deploy(&self, coordinator: usize, n: usize) -> String {
         let answer = self.post_decided(coordinator, "/api/v1/cluster/pipeline-groups", &group_of(n));
         assert!(matches!(answer.status, 200 | 201), "deploy {n}: {answer}");
@@ -154,13 +153,13 @@ impl Calls {
         Some((entry["worker_id"].as_str()?.to_owned(), entry["status"].as_str().unwrap_or("running").to_owned()))
     }
 
-    /// When the last checkpoint of a pipeline was committed, and how many workers were to have it.
+    /// Returns the commit time of a pipeline's last checkpoint and its intended number of copies.
     pub fn checkpoint(&self, coordinator: usize, pipeline: &str) -> Option<(String, usize)> {
         let checkpoint = self.entry(coordinator, pipeline)?["checkpoint"].take();
         Some((checkpoint["at"].as_str()?.to_owned(), checkpoint["copies"].as_array()?.len()))
     }
 
-    /// Waits until a pipeline runs on a worker other than `not`; the worker and how long it took.
+    /// Waits until a pipeline runs on a worker other than `not`. Returns the worker and the elapsed time.
     pub fn wait_placed(&self, coordinator: usize, pipeline: &str, not: &str, timeout: Duration) -> (String, Duration) {
         let what = format!("{pipeline} running on a worker other than {not:?}");
         wait_until(&what, timeout, || {

@@ -1,7 +1,7 @@
-//! Numbered readings through a cluster, and the exact account of what came out.
+//! Sends numbered readings through a cluster and accounts for every output.
 //!
-//! The collector is never cleared: each reading has a number, and belongs to the phase that numbered it. Invariant: what the
-//! account calls lost has not come out, although the broker confirmed its reading, within the time it was given.
+//! The collector is never cleared: each reading belongs to the phase that numbered it. Invariant: an output counts as
+//! lost only if the broker confirmed its reading and the output did not arrive before the timeout.
 
 use crate::program::{is_hot, reading};
 use crate::{Observer, Publisher, judge};
@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// How long outputs may take that are to come.
+/// Timeout for expected outputs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What became of readings.
+/// Delivery counts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Tally {
-    /// Outputs that were to come.
+    /// Number of expected outputs.
     pub expected: usize,
-    /// Of these, those that did not.
+    /// Expected outputs that did not arrive.
     pub lost: usize,
-    /// Outputs beyond the first of a reading.
+    /// Duplicate outputs.
     pub repeated: usize,
-    /// Of these, those without the id of the first.
+    /// Duplicates that lack the original's id.
     pub repeated_without_id: usize,
     /// Outputs that no published reading explains.
     pub invented: usize,
@@ -42,7 +42,7 @@ impl Load {
         Load { publisher: Publisher::connect(uri, "load"), observer, next: 0, hot: BTreeSet::new() }
     }
 
-    /// Publishes readings over these inputs in turn, as fast as the broker takes them; waits for its confirmations.
+    /// Publishes readings round-robin to `inputs` as fast as the broker accepts them, and waits for its confirmations.
     pub fn publish(&mut self, count: u64, inputs: &[usize]) -> Range<u64> {
         let numbers = self.next..self.next + count;
         for seq in numbers.clone() {
@@ -52,7 +52,7 @@ impl Load {
         numbers
     }
 
-    /// Publishes readings that nobody is to read; waits for the broker's confirmations.
+    /// Publishes readings for which no output is expected, and waits for the broker's confirmations.
     pub fn publish_unread(&mut self, count: u64, inputs: &[usize]) {
         for seq in self.next..self.next + count {
             let input = inputs[(seq % inputs.len() as u64) as usize];
@@ -62,7 +62,7 @@ impl Load {
         self.publisher.finish();
     }
 
-    /// Publishes readings at a rate per second until `until` says so; it is asked before each.
+    /// Publishes `rate` readings per second until `until`, which is called before each one, returns `true`.
     pub fn publish_paced(
         &mut self,
         rate: f64,
@@ -91,7 +91,7 @@ impl Load {
         self.next = seq + 1;
     }
 
-    /// Waits until everything published has come out, or [`PATIENCE`] is over; the account of all so far.
+    /// Waits for all expected outputs, or for the timeout, and returns the tally.
     pub fn account(&self) -> Tally {
         let expected = self.hot.len();
         let mut distinct = judge::Distinct::default();
@@ -99,7 +99,7 @@ impl Load {
         self.tally()
     }
 
-    /// The account of what is there now.
+    /// Returns the current tally without waiting.
     pub fn tally(&self) -> Tally {
         let seen = self.observer.seen();
         let mut ids: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
@@ -123,12 +123,12 @@ impl Load {
         tally
     }
 
-    /// Waits until nothing has come out for this long.
+    /// Waits until no output has arrived for `quiet`.
     pub fn settle(&self, quiet: Duration) {
         self.observer.settle(quiet);
     }
 
-    /// The longest time between two outputs of readings for `input` that overlaps this span.
+    /// Returns the longest gap between two outputs for `input` that overlaps `from..=to`.
     pub fn longest_gap_within(&self, input: usize, inputs: &[usize], from: Instant, to: Instant) -> Duration {
         let of_input = |seq: u64| inputs[(seq % inputs.len() as u64) as usize] == input;
         let seen = self.observer.seen();

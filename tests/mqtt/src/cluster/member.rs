@@ -1,17 +1,17 @@
-//! One process of a cluster, over all its starts.
+//! A coordinator or worker process, across restarts.
 
 use crate::Process;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a process that is asked to stop may take.
+/// Timeout for a graceful stop.
 const STOP: Duration = Duration::from_secs(15);
 
 pub struct Member {
     pub name: String,
     /// The port of its REST interface.
     pub port: u16,
-    /// Where it keeps its state.
+    /// The state directory.
     pub data: PathBuf,
     directory: PathBuf,
     pub arguments: Vec<String>,
@@ -24,12 +24,11 @@ pub struct Member {
 }
 
 impl Member {
-    /// Starts it.
     pub fn start(directory: &Path, name: &str, port: u16, data: PathBuf, arguments: Vec<String>) -> Member {
         Member::start_with(directory, name, port, data, arguments, Vec::new())
     }
 
-    /// Starts it with these variables of its environment.
+    /// Like `start`, with environment variables.
     pub fn start_with(
         directory: &Path,
         name: &str,
@@ -54,7 +53,7 @@ impl Member {
         member
     }
 
-    /// Starts it again.
+    /// Starts the process, which must not be running.
     pub fn launch(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
         self.starts += 1;
@@ -68,12 +67,10 @@ impl Member {
         });
     }
 
-    /// What it is started with.
     pub fn arguments(&self) -> &[String] {
         &self.arguments
     }
 
-    /// The id of its process.
     pub fn pid(&self) -> u32 {
         self.process.as_ref().map(Process::pid).expect("it runs")
     }
@@ -87,7 +84,7 @@ impl Member {
         )
     }
 
-    /// Is it running, as far as was asked?
+    /// Returns whether the process was launched and not stopped since. Does not detect crashes.
     pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
@@ -98,7 +95,7 @@ impl Member {
         self.gone();
     }
 
-    /// SIGTERM; waits until it has ended. Its exit code.
+    /// Sends SIGTERM, waits for the process to exit and returns its exit code.
     pub fn stop(&mut self) -> Option<i32> {
         let status = self.with(|process| {
             process.signal("TERM");
@@ -118,20 +115,20 @@ impl Member {
         self.with(|process| process.signal("CONT"));
     }
 
-    /// Removes its state; it has to be down.
+    /// Deletes the state directory. The process must not be running.
     pub fn wipe(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
         drop(std::fs::remove_dir_all(&self.data));
     }
 
-    /// Waits until it has ended by itself; its exit code.
+    /// Waits for the process to exit on its own and returns its exit code.
     pub fn wait(&mut self, timeout: Duration) -> Option<i32> {
         let status = self.with(|process| process.wait(timeout));
         self.gone();
         status.code()
     }
 
-    /// What it has logged in all its lives.
+    /// Returns the combined log of all launches.
     pub fn log(&self) -> String {
         let now = self.process.as_ref().map(|process| process.stdout() + &process.stderr());
         format!("{}{}", self.earlier, now.unwrap_or_default())

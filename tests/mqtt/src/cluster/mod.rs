@@ -23,7 +23,7 @@ use crate::{Broker, Settings};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// It is asked as [`Calls`] say.
+/// A running cluster. Dereferences to [`Calls`] for queries.
 pub struct Cluster {
     directory: PathBuf,
     calls: Calls,
@@ -39,23 +39,23 @@ pub struct Cluster {
 #[derive(Debug, Clone)]
 pub struct Layout {
     pub coordinators: usize,
-    /// Do they form one cluster?
+    /// Whether the coordinators form one Raft cluster.
     pub raft: bool,
-    /// By worker, the index of its home.
+    /// The index of each worker's home coordinator.
     pub homes: Vec<usize>,
-    /// Do workers know the other coordinators from the start?
+    /// Whether workers are started with the addresses of all coordinators.
     pub know_all: bool,
-    /// Does everybody speak TLS?
+    /// Whether all servers and clients use TLS.
     pub secure: bool,
-    /// Messages that the broker sends before it waits for acknowledgements; 0: as many as a client takes.
+    /// The broker's in-flight limit. 0 leaves the limit to the client.
     pub broker_window: u32,
-    /// Further lines of the broker's configuration.
+    /// Extra lines for the broker's configuration.
     pub broker_lines: Vec<String>,
-    /// Further options of every coordinator.
+    /// Extra options for every coordinator.
     pub coordinator_options: Vec<String>,
-    /// Further options of every worker.
+    /// Extra options for every worker.
     pub worker_options: Vec<String>,
-    /// Variables of the environment of every worker.
+    /// Environment variables for every worker.
     pub worker_environment: Vec<(String, String)>,
 }
 
@@ -81,7 +81,8 @@ impl Layout {
         Layout { raft: true, ..Layout::independent(coordinators, homes) }
     }
 
-    /// The same where no worker is to be taken for dead: one that is late on a busy machine would have its outputs repeated.
+    /// Raises the ping deadline. On a busy host, a slow worker could otherwise be declared dead, which would repeat its
+    /// outputs.
     pub fn patient(self) -> Layout {
         let options = ["--ping-deadline", "10m"].map(String::from);
         Layout { coordinator_options: [&options[..], &self.coordinator_options].concat(), ..self }
@@ -97,7 +98,7 @@ impl Deref for Cluster {
 }
 
 impl Cluster {
-    /// Starts everything; waits for nothing.
+    /// Starts all processes without waiting for them to be ready.
     pub fn start(layout: &Layout) -> Cluster {
         let directory = fresh_directory();
         let settings =
@@ -138,12 +139,12 @@ impl Cluster {
         Cluster { directory, calls, broker, coordinators, workers }
     }
 
-    /// A directory that goes with the cluster.
+    /// Returns a temporary directory that is removed with the cluster.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// A second process under the name of a worker, with a port and a state of its own.
+    /// Starts a second process with a worker's name, but its own port and state directory.
     pub fn twin_of(&self, worker: usize) -> Member {
         let of = &self.workers[worker];
         let port = free_port();
@@ -156,20 +157,20 @@ impl Cluster {
         Member::start(&self.directory, &format!("{}-twin", of.name), port, data, arguments)
     }
 
-    /// The index of the worker of this name.
+    /// Returns the index of the worker called `name`.
     pub fn worker(&self, name: &str) -> usize {
         let found = self.workers.iter().position(|worker| worker.name == name);
         found.unwrap_or_else(|| panic!("there is no worker {name}"))
     }
 
-    /// What all processes have logged, for messages.
+    /// Returns the logs of all processes, for failure messages.
     pub fn logs(&self) -> String {
         let all = self.coordinators.iter().chain(&self.workers);
         all.map(|member| format!("--- {} ---\n{}", member.name, member.log())).collect()
     }
 }
 
-/// The options of servers that speak TLS.
+/// Returns the TLS options for servers.
 pub fn certificates() -> Vec<String> {
     let files = [("--tls-cert", "server.pem"), ("--tls-key", "server.key"), ("--tls-ca-cert", "ca.pem")];
     files.iter().flat_map(|(option, file)| [option.to_string(), tls_file(file).display().to_string()]).collect()
@@ -179,7 +180,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.workers.clear();
         self.coordinators.clear();
-        // Kept on a failure: what the processes have logged says why.
+        // Keep the logs if the test failed.
         if !std::thread::panicking() {
             drop(std::fs::remove_dir_all(&self.directory));
         }
