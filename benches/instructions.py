@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""instructions.py ENGINE RAROG: the instructions per event, counted by valgrind, beside those in instructions.json.
+"""instructions.py ENGINE RAROG: the instructions per event, counted by valgrind, compared with those in instructions.json.
 
 ENGINE is a release build of throughput/engine.rs. RAROG generates the events, and may be any build.
 Fails if a job needs over 5 % more. BLESS=1 stores the counts, which also depend on the compiler and the architecture.

@@ -1,4 +1,4 @@
-//! `engine PROGRAM EVENTS`: runs a program on JSON lines, and prints its outputs' number and the time per event.
+//! `engine PROGRAM EVENTS`: runs a program on JSON lines, and prints the output count and the time per event.
 //!
 //! It needs only the compiler and the dataflow, so it builds in a third of the time of `rarog`.
 

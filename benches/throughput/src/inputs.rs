@@ -1,22 +1,22 @@
-//! The files of events, made by `rarog generate` in a folder that goes away with this. Files of one set are there at a time.
+//! Input files created by `rarog generate`. Only one data set is on disk at a time.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A folder of files.
+/// A temporary directory of input files, removed on drop.
 pub struct Inputs {
     pub folder: PathBuf,
 }
 
 impl Inputs {
-    /// Makes the folder.
+    /// Creates the directory.
     pub fn new() -> Result<Inputs, String> {
         let folder = std::env::temp_dir().join(format!("rarog-bench-{}", std::process::id()));
         std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         Ok(Inputs { folder })
     }
 
-    /// Makes the files of a set, and removes those of the one before.
+    /// Generates a data set's files, and removes those of the previous set.
     pub fn of_set<const N: usize>(&self, rarog: &Path, set: &str, sizes: [u64; N]) -> Result<[PathBuf; N], String> {
         _ = std::fs::remove_dir_all(&self.folder);
         std::fs::create_dir_all(&self.folder).map_err(|error| format!("{}: {error}", self.folder.display()))?;

@@ -1,9 +1,9 @@
-//! Events per second and CPU-seconds per million events of `rarog run` beside a hand-written single-purpose program for the
-//! same job (the anchor), in one run. `cargo build --profile dist --no-default-features` builds what is measured, and
-//! `cargo run --profile dist -p rarog-bench --example rarog-bench` measures it.
+//! Compares the throughput and CPU-seconds per million events of `rarog run` with a hand-written baseline (the anchor)
+//! for the same job, in one run. Build rarog with `cargo build --profile dist --no-default-features`, then measure it
+//! with `cargo run --profile dist -p rarog-bench --example rarog-bench`.
 //!
-//! CPU per event is the slope between two input sizes, so that start-up does not count: (median CPU at the larger size -
-//! median CPU at the smaller) / difference of the sizes. A time counts only if both give the same rows.
+//! CPU per event is the slope between two input sizes, which excludes startup: (median CPU at the larger size - median
+//! CPU at the smaller) / difference of the sizes. A measurement is valid only if both programs produce the same rows.
 
 mod anchor;
 mod inputs;
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use workloads::Workload;
 
-/// Measure `rarog run` beside hand-written programs for the same jobs
+/// Benchmark `rarog run` against hand-written baselines
 #[derive(Parser)]
 #[command(name = "rarog-bench", args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -29,10 +29,10 @@ struct Cli {
     options: Options,
 }
 
-/// What the benchmark calls itself for.
+/// Benchmark subcommands.
 #[derive(Subcommand)]
 enum Part {
-    /// Run one hand-written program and print number and checksum of its rows
+    /// Run one baseline and print its row count and checksum
     Anchor {
         #[arg(value_parser = workloads::named)]
         workload: &'static Workload,
@@ -41,49 +41,49 @@ enum Part {
         #[arg(long)]
         count: bool,
     },
-    /// Measure pairs of programs: many rules, forecasts, trends, and growth with the input
+    /// Compare the cost of related programs: many rules, forecasts, trends, and scaling with input size
     Ratios {
-        /// Groups; by default all
+        /// Groups to run [default: all]
         groups: Vec<String>,
-        /// The program to run [default: the one that was built with this]
+        /// The rarog binary to run [default: the one built with this benchmark]
         #[arg(long, value_name = "FILE")]
         rarog: Option<PathBuf>,
     },
-    /// Flood each operator with a million keys, and see that its memory goes with them
+    /// Flood each operator with a million keys and check that memory is freed when they expire
     Soak {
-        /// Operators; by default all
+        /// Operators to test [default: all]
         operators: Vec<String>,
-        /// The program to run [default: the one that was built with this]
+        /// The rarog binary to run [default: the one built with this benchmark]
         #[arg(long, value_name = "FILE")]
         rarog: Option<PathBuf>,
     },
 }
 
-/// What is measured, and how.
+/// Benchmark options.
 #[derive(Args)]
 struct Options {
-    /// Workloads; by default all
+    /// Workloads to run [default: all]
     #[arg(value_parser = workloads::named)]
     workloads: Vec<&'static Workload>,
-    /// Events of the smaller size
+    /// Number of events in the small input
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     small: u64,
-    /// Events of the larger size
+    /// Number of events in the large input
     #[arg(long, value_name = "N", default_value_t = 4_000_000, value_parser = clap::value_parser!(u64).range(2..))]
     large: u64,
-    /// Events on which rows are compared
+    /// Number of events for the correctness check
     #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = clap::value_parser!(u64).range(1..))]
     checked: u64,
     /// Runs of each program at each size
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     repeats: u16,
-    /// Numbers of workers to measure, such as 1,2; rows are compared with 1 and 2 in any case
+    /// Worker counts to measure, such as 1,2; correctness is always checked with 1 and 2
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     workers: Vec<u16>,
     /// Also measure JSON lines to /dev/null, as nanoseconds per row
     #[arg(long)]
     encode: bool,
-    /// The program to measure [default: the one that was built with this]
+    /// The rarog binary to measure [default: the one built with this benchmark]
     #[arg(long, value_name = "FILE")]
     rarog: Option<PathBuf>,
 }

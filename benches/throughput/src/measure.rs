@@ -1,4 +1,4 @@
-//! Runs a program to its end and reads what it cost from the kernel.
+//! Runs a program to completion and reads its resource usage from the kernel.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 use wait4::Wait4;
 
-/// How often the memory of a process is looked at.
+/// How often memory usage is sampled.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What a run of a program cost.
+/// The resource usage of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
     /// User and system time, seconds.
@@ -21,7 +21,7 @@ pub struct Cost {
     pub peak: u64,
 }
 
-/// Runs a command without output.
+/// Runs a command and discards its output.
 pub fn run(command: &mut Command) -> Result<Cost, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let started = Instant::now();
@@ -43,8 +43,8 @@ pub fn run(command: &mut Command) -> Result<Cost, String> {
     Ok(Cost { cpu: seconds(used.rusage.utime) + seconds(used.rusage.stime), wall, peak })
 }
 
-/// Peak resident memory of a process as the kernel last said it while it ran, bytes. What a waiting parent is told counts the
-/// parent's own memory in.
+/// Polls a running process for its peak resident memory, in bytes. The value from `wait4` would include the parent's
+/// memory.
 fn peak_while(pid: u32, running: &AtomicBool) -> u64 {
     let mut peak = 0;
     while running.load(Ordering::Acquire) {

@@ -1,4 +1,4 @@
-//! The comparison: every workload by every program at two sizes, in turns, and the table.
+//! Runs every workload with every program at two input sizes, interleaving the runs, and prints a table.
 
 use crate::Options;
 use crate::inputs::Inputs;
@@ -10,11 +10,11 @@ use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Above this ratio to the smaller size's average a slope shows that cost grows faster than input.
+/// Cost is superlinear if the slope exceeds the small input's average cost per event by this factor.
 const SUPERLINEAR: f64 = 1.6;
 /// Memory may grow by this factor between the sizes.
 const FLAT: f64 = 1.1;
-/// A run in which the anchor's times are further apart says little.
+/// A run is flagged as noisy if the spread of the baseline's times exceeds this.
 const NOISY: f64 = 0.2;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -54,7 +54,7 @@ fn program(workload: &Workload) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("programs").join(workload.name).with_extension("vpl")
 }
 
-/// What the two sizes say about a program.
+/// A program's metrics, derived from the two input sizes.
 struct Slope {
     cpu_per_million: f64,
     superlinear: bool,
@@ -63,7 +63,7 @@ struct Slope {
     spread: f64,
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the table.
 pub fn compare(options: &Options) -> Result<(), String> {
     let rarog = options.rarog.clone().unwrap_or_else(beside);
     if !rarog.is_file() {
@@ -87,14 +87,14 @@ pub fn compare(options: &Options) -> Result<(), String> {
     if run.failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", run.failed.join(" "))) }
 }
 
-/// The binary that was built with this one: both lie in one folder, or this one in `examples` below it.
+/// Returns the path of the rarog binary built with this one: in the same directory, or in the parent of `examples`.
 pub fn beside() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     let folder = own.parent().filter(|folder| folder.ends_with("examples")).unwrap_or(&own);
     folder.with_file_name("rarog")
 }
 
-/// cargo builds each profile into a folder of its name.
+/// Infers the build profile from the name of cargo's output directory.
 fn profile(binary: &Path) -> String {
     let folders = binary.ancestors().skip(1).filter_map(Path::file_name);
     let folder = folders.into_iter().find(|name| *name != "examples").map(|name| name.to_string_lossy().into_owned());
@@ -115,7 +115,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Set by set, so that only the files of one are there at a time.
+    /// Runs the workloads grouped by data set, so that only one set is on disk at a time.
     fn all(&mut self) -> Result<(), String> {
         let all: Vec<&Workload> = WORKLOADS.iter().collect();
         let wanted = if self.options.workloads.is_empty() { all } else { self.options.workloads.clone() };
@@ -187,7 +187,7 @@ impl Run<'_> {
         Ok(costs.iter().map(|costs| slope(costs, [self.options.small, self.options.large])).collect())
     }
 
-    /// What more workers gain, and what encoding costs.
+    /// Prints the speedup from additional workers and the cost of encoding.
     fn print_rest(
         &mut self,
         workload: &'static Workload,
@@ -216,7 +216,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A key given as a condition is to cost no more than one given as a partition.
+    /// Checks that correlating by an equality condition costs about the same as partitioning by the key.
     fn compare_keys(&self) {
         if let (Some(by_partition), Some(by_condition)) = (self.costs.get("w8"), self.costs.get("w8n")) {
             let ratio = by_condition / by_partition;
@@ -234,14 +234,14 @@ fn verdict(workload: &Workload, program: Program, ratio: f64) -> String {
     }
 }
 
-/// Of runs too short to tell them apart it says nothing.
+/// Formats a rate, or a dash if the runs were too short to measure it.
 fn rate(rate: f64) -> String {
     if rate > 0.0 && rate.is_finite() { format!("{rate:.0}") } else { "–".into() }
 }
 
 fn memory(peaks: [u64; 2]) -> String {
     if peaks.contains(&0) {
-        // It ended before anyone looked.
+        // The process exited before the first sample.
         return "–".into();
     }
     let [small, large] = peaks.map(|bytes| bytes as f64 / f64::from(1 << 20));
@@ -249,7 +249,7 @@ fn memory(peaks: [u64; 2]) -> String {
     format!("{small:.0}, {large:.0}{}", if flat { " flat" } else { " GROWS" })
 }
 
-/// Is the program one that this rarog runs? Other mistakes in it are an error.
+/// Returns whether this rarog binary supports the workload's program. Fails on any compile error other than E0900.
 fn runs(rarog: &Path, workload: &Workload) -> Result<bool, String> {
     let mut command = Command::new(rarog);
     command.args(["check", "--format", "json"]).arg(program(workload));
@@ -273,7 +273,7 @@ fn same_rows(rarog: &Path, workload: &Workload, input: &Path) -> Result<Rows, St
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = spawned.map_err(|error| format!("{}: {error}", rarog.display()))?;
         let stdout = child.stdout.take().ok_or("no output")?;
-        // Both ends are read, so that neither waits for room.
+        // Drain both pipes, so that the child cannot block on a full one.
         let mut stderr = child.stderr.take().ok_or("no messages")?;
         let messages = std::thread::spawn(move || {
             let mut text = Vec::new();

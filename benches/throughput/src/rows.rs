@@ -1,4 +1,4 @@
-//! Result rows in a form that two programs can be compared by: integer CSV, summed up in an order-free checksum.
+//! Normalizes result rows to integer CSV and computes an order-independent checksum, to compare two programs.
 
 use crate::workloads::Workload;
 use serde_json::Value;
@@ -7,7 +7,6 @@ use std::io::BufRead;
 /// Number of rows and their checksum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rows {
-    /// Rows.
     pub count: u64,
     /// Sum of the rows' hashes, wrapping.
     pub checksum: u64,
@@ -27,7 +26,7 @@ impl Rows {
         self.checksum = self.checksum.wrapping_add(row.bytes().fold(0xcbf2_9ce4_8422_2325, hash));
     }
 
-    /// The rows of `rarog run --output jsonl`.
+    /// Reads the output of `rarog run --output jsonl`.
     pub fn of_output(workload: &Workload, output: impl BufRead) -> Result<Rows, String> {
         let mut rows = Rows::default();
         for line in output.lines() {
@@ -48,7 +47,7 @@ fn row(workload: &Workload, output: &Value) -> Result<String, String> {
     Ok(cells?.join(","))
 }
 
-/// `n`, `total*100`: a value as integer or text, or a number rounded after multiplying it.
+/// Formats a column: `n` is an integer or a string, and `total*100` is a number that is scaled and rounded.
 fn cell(column: &str, event: &str, data: &Value) -> Result<String, String> {
     if column == "event_type" {
         return Ok(event.into());

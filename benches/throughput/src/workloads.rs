@@ -1,22 +1,21 @@
-//! The workloads: which events a program reads, what its rows are compared by, what it may cost.
+//! The workloads, each with its data set, the columns to compare and its CPU budget.
 
 #[derive(Debug)]
 pub struct Workload {
-    /// Its name; `programs/NAME.vpl` is its program.
+    /// The program is in `programs/NAME.vpl`.
     pub name: &'static str,
-    /// The set of events, as `rarog generate` calls it.
+    /// The data set's name in `rarog generate`.
     pub set: &'static str,
     /// The largest acceptable ratio of CPU per event to the anchor's.
     pub must: Option<f64>,
-    /// The columns of result rows by the beginning of their event types. `c*k` is a number that is compared rounded after
-    /// multiplying it by k.
+    /// The result columns by event type prefix. `c*k` means that column c is multiplied by k and rounded before
+    /// comparison.
     pub rows: &'static [(&'static str, &'static [&'static str])],
 }
 
 const MEANS: &[&str] = &["sensor", "start", "n", "total*100"];
 const TAKEOVERS: &[&str] = &["a", "b", "c"];
 
-/// All workloads.
 pub const WORKLOADS: &[Workload] = &[
     workload("w1", "sensors", Some(2.7), &[("", &["seq"])]),
     workload("w2", "sensors", Some(2.0), &[("", &["seq", "sensor", "temp_f*1000"])]),
@@ -49,7 +48,7 @@ const fn workload(
     Workload { name, set, must, rows }
 }
 
-/// The workload of a name.
+/// Looks up a workload by name.
 pub fn named(name: &str) -> Result<&'static Workload, String> {
     WORKLOADS.iter().find(|workload| workload.name == name).ok_or_else(|| {
         let names: Vec<&str> = WORKLOADS.iter().map(|workload| workload.name).collect();

@@ -7,7 +7,7 @@ use super::out::Out;
 
 const WINDOW_MS: i64 = 1000;
 
-/// The second in which a sensor was last seen, and how many were seen in this one.
+/// The second in which each sensor was last seen, and the count for the current second.
 #[derive(Default)]
 pub struct Distinct {
     sensors: Keyed<Option<i64>>,

@@ -1,8 +1,8 @@
-//! The events of the sets, all declared fields typed.
+//! The event types of the data sets, with all declared fields.
 
 use serde::Deserialize;
 
-/// Set sensors.
+/// An event of the `sensors` set.
 #[derive(Deserialize)]
 pub struct Reading<'a> {
     #[serde(rename = "type")]
@@ -14,13 +14,13 @@ pub struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Other types are none of the programs' business.
+    /// The programs ignore other event types.
     pub fn is_reading(&self) -> bool {
         self.event == "SensorReading"
     }
 }
 
-/// Set ticks.
+/// An event of the `ticks` set.
 #[derive(Deserialize)]
 pub struct Tick<'a> {
     #[serde(rename = "type")]
@@ -32,13 +32,13 @@ pub struct Tick<'a> {
 }
 
 impl Tick<'_> {
-    /// Other types are none of the programs' business.
+    /// The programs ignore other event types.
     pub fn is_tick(&self) -> bool {
         self.event == "StockTick"
     }
 }
 
-/// Set clicks.
+/// An event of the `clicks` set.
 #[derive(Deserialize)]
 pub struct Click<'a> {
     #[serde(rename = "type")]
@@ -46,12 +46,12 @@ pub struct Click<'a> {
     pub ts: i64,
     pub user_id: &'a str,
     pub value: i64,
-    // Declared, so decoded, although no row has it.
+    // No output uses this field, but it is declared and therefore decoded.
     #[expect(dead_code)]
     pub seq: i64,
 }
 
-/// Set auth: a login has `ip`, a transfer `amount`.
+/// An event of the `auth` set: a login has `ip`, a transfer has `amount`.
 #[derive(Deserialize)]
 pub struct Auth<'a> {
     #[serde(rename = "type")]
@@ -65,7 +65,7 @@ pub struct Auth<'a> {
     pub seq: i64,
 }
 
-/// Set orders: an order has `sku` and `price`, a payment `amount`.
+/// An event of the `orders` set: an order has `sku` and `price`, a payment has `amount`.
 #[derive(Deserialize)]
 pub struct Trade<'a> {
     #[serde(rename = "type")]

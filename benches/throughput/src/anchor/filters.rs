@@ -4,7 +4,7 @@ use super::Anchor;
 use super::events::Reading;
 use super::out::{Out, scaled};
 
-/// Every second reading.
+/// Passes about half of the readings.
 pub struct Hot;
 
 impl Anchor for Hot {

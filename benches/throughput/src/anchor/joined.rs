@@ -1,4 +1,4 @@
-//! w10: every order with every payment of the same id that is at most ten seconds away.
+//! w10: joins orders and payments with the same id within ten seconds.
 
 use super::Anchor;
 use super::events::Trade;
@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 
 const APART_MS: i64 = 10_000;
 
-/// What came in the last ten seconds, in the order of arrival; each knows the one of the same id before it, and a map knows
-/// the last one of each id. Records are numbered from 1 on.
+/// The records of the last ten seconds in arrival order, numbered from 1. Each links to the previous record with its
+/// id, and a map holds the latest record of each id.
 #[derive(Default)]
 pub struct Joined {
     recent: VecDeque<Side>,
-    /// Numbers that are forgotten.
+    /// Number of evicted records.
     forgotten: u32,
     last: HashMap<u64, u32, foldhash::fast::RandomState>,
 }
@@ -25,12 +25,12 @@ struct Side {
     at: i64,
     id: u64,
     paid: bool,
-    /// Number of the one of the same id before it; 0: there is none.
+    /// Number of the previous record with the same id, or 0 if there is none.
     before: u32,
 }
 
 impl Joined {
-    /// Forgets what is too old to be joined with something at `now`.
+    /// Evicts the records that are too old to join with one at `now`.
     fn forget(&mut self, now: i64) {
         while let Some(side) = self.recent.front().copied().filter(|side| side.at + APART_MS < now) {
             self.recent.pop_front();

@@ -1,11 +1,11 @@
-//! Keys as small numbers, so that state can be a vector.
+//! Interns keys as dense indexes, so that state can be stored in a vector.
 
 use hashbrown::HashMap;
 
-/// Texts of up to so many bytes are compared and hashed as one number.
+/// Strings of up to this many bytes are compared and hashed as one integer.
 const SHORT_BYTES: usize = 8;
 
-/// A short text as a number. Those of the sets have no zero byte, so that none is another one with zeros behind it.
+/// Packs a short string into an integer. The data sets' keys contain no NUL, so zero padding cannot cause collisions.
 pub fn pack(text: &str) -> Result<u64, String> {
     if text.len() > SHORT_BYTES {
         return Err(format!("the key {text} is longer than {SHORT_BYTES} bytes, which the sets do not have"));
@@ -15,10 +15,10 @@ pub fn pack(text: &str) -> Result<u64, String> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// Numbers for keys in the order in which they come, and a state for each.
+/// Assigns indexes to keys in order of first occurrence, and holds a state for each.
 pub struct Keyed<S> {
     numbers: HashMap<u64, u32, foldhash::fast::RandomState>,
-    /// By number: the key and its state.
+    /// The key and state for each index.
     pub all: Vec<(Box<str>, S)>,
 }
 
@@ -29,7 +29,7 @@ impl<S> Default for Keyed<S> {
 }
 
 impl<S: Default> Keyed<S> {
-    /// The number of a key.
+    /// Returns a key's index, inserting the key if it is new.
     pub fn number(&mut self, key: &str) -> Result<usize, String> {
         let packed = pack(key)?;
         if let Some(number) = self.numbers.get(&packed) {
@@ -41,7 +41,7 @@ impl<S: Default> Keyed<S> {
         Ok(number)
     }
 
-    /// A key and its state.
+    /// Returns the interned key and its state.
     pub fn entry(&mut self, key: &str) -> Result<(&str, &mut S), String> {
         let number = self.number(key)?;
         let (name, state) = &mut self.all[number];

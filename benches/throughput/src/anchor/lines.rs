@@ -29,7 +29,7 @@ pub fn each(mut input: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), Stri
 /// Decodes a line.
 #[allow(unsafe_code)]
 pub fn decode<'a, E: Deserialize<'a>>(line: &'a [u8]) -> Result<E, String> {
-    // SAFETY: the lines are the generator's own, which are ASCII; this is the fastest decoder that a program could use
-    // for input that it trusts, and that is what an anchor is for.
+    // SAFETY: the lines come from the generator and are ASCII. A baseline should use the fastest decoder available for
+    // trusted input.
     unsafe { sonic_rs::from_slice_unchecked(line) }.map_err(|error| error.to_string())
 }

@@ -7,7 +7,7 @@ use super::out::{Out, scaled};
 
 const PANE_MS: i64 = 10_000;
 
-/// Sums by sensor and pane; the pane `p` is in the place `p % PANES`.
+/// Sums by sensor and pane. Pane `p` is stored in slot `p % PANES`.
 #[derive(Default)]
 pub struct Means<const PANES: usize> {
     sensors: Keyed<Panes<PANES>>,
@@ -31,7 +31,7 @@ impl<const PANES: usize> Means<PANES> {
     /// Closes the windows that end after pane `from` and up to the beginning of pane `to`.
     #[cold]
     fn close(&mut self, from: i64, to: i64, out: &mut Out) {
-        // After that many panes nothing is left.
+        // All slots are empty after `PANES` steps.
         for end in from + 1..=to.min(from + PANES as i64) {
             let start = (end - PANES as i64) * PANE_MS;
             for (sensor, panes) in &mut self.sensors.all {

@@ -1,6 +1,6 @@
-//! The anchors: what a careful programmer writes by hand for one job on one thread. 1 MiB reads, newline search, unchecked
-//! decoding of all declared fields, interned keys, dense state. They rely on what the sets of events promise (order of time,
-//! short keys) and give rows when they are due, not when it is convenient; a tenth of that freedom would be a bug in an engine.
+//! The baselines ("anchors"): a specialized single-threaded program for each job, with 1 MiB reads, newline search,
+//! unchecked decoding of all declared fields, interned keys and dense state. They emit rows as soon as they are due.
+//! They rely on properties of the data sets (time order, short keys) that a general engine could not assume.
 
 mod events;
 mod keys;
@@ -31,17 +31,17 @@ use std::path::Path;
 
 /// A hand-written program.
 trait Anchor {
-    /// A line of its input.
+    /// The type that an input line decodes to.
     type Event<'a>: Deserialize<'a>;
 
-    /// Takes the next event.
+    /// Processes the next event.
     fn take(&mut self, event: Self::Event<'_>, out: &mut Out) -> Result<(), String>;
 
-    /// Nothing follows.
+    /// Called at the end of input.
     fn end(&mut self, _out: &mut Out) {}
 }
 
-/// Runs a workload on a file and gives its rows: counted, and with their checksum only if that is asked for.
+/// Runs a workload on a file and returns the row count, and the checksum unless `count_only` is set.
 pub fn run(workload: &Workload, file: &Path, count_only: bool) -> Result<Rows, String> {
     let input = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
     run_on(workload, input, count_only).map_err(|error| format!("{}: {error}", file.display()))

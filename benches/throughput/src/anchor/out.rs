@@ -1,9 +1,9 @@
-//! Where rows go.
+//! The output sink of the baselines.
 
 use crate::rows::Rows;
 use std::fmt::Write as _;
 
-/// Counts rows, and sums them up if it is to.
+/// Counts rows and optionally checksums them.
 pub struct Out {
     rows: Rows,
     text: String,
@@ -11,12 +11,12 @@ pub struct Out {
 }
 
 impl Out {
-    /// Without rows.
     pub fn new(count_only: bool) -> Out {
         Out { rows: Rows::default(), text: String::new(), count_only }
     }
 
-    /// Takes a row: `out.row(format_args!("{user},{a}"))`. Counted rows are evaluated, too, and only not formatted.
+    /// Adds a row: `out.row(format_args!("{user},{a}"))`. With `count_only`, the arguments are evaluated but not
+    /// formatted.
     #[inline]
     pub fn row(&mut self, row: std::fmt::Arguments<'_>) {
         if self.count_only {
@@ -30,13 +30,13 @@ impl Out {
         self.rows.add(&self.text);
     }
 
-    /// All rows.
+    /// Returns the row count and checksum.
     pub fn rows(self) -> Rows {
         self.rows
     }
 }
 
-/// A number in the units that rows have.
+/// Converts a value to the fixed-point representation used in rows.
 pub fn scaled(value: f64, by: f64) -> i64 {
     (value * by).round() as i64
 }

@@ -1,5 +1,6 @@
-//! w12: a hundred queries at once. Their thresholds ascend, so a reading stops at the first filter that refuses it, and adds
-//! to one count and sum only: that of the highest threshold it is above. A window's query has all from its own on.
+//! w12: a hundred concurrent queries. The thresholds ascend, so filtering stops at the first filter that rejects a
+//! reading. Each reading updates only the bucket of the highest threshold it exceeds, and a window query adds up the
+//! buckets from its own threshold upwards.
 
 use super::Anchor;
 use super::events::Reading;
@@ -8,7 +9,7 @@ use super::out::{Out, scaled};
 const QUERIES: usize = 50;
 const WINDOW_MS: i64 = 10_000;
 
-/// Thresholds of the filters, and count and sum of the open window by number of thresholds that a reading is above.
+/// The filter thresholds, and the open window's counts and sums, bucketed by the number of thresholds exceeded.
 pub struct Queries {
     filters: [f64; QUERIES],
     sums: [(u64, f64); QUERIES + 1],
@@ -41,9 +42,9 @@ impl Queries {
     }
 }
 
-/// Of 0.0, 1.0, … 49.0 as many as are below `temperature`.
+/// Returns how many of the thresholds 0.0, 1.0, … 49.0 are below `temperature`.
 fn thresholds_below(temperature: f64) -> usize {
-    // A negative number becomes 0, and so does what is no number.
+    // Negative numbers and NaN cast to 0.
     (temperature.ceil() as usize).min(QUERIES)
 }
 

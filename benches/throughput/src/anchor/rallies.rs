@@ -8,14 +8,14 @@ use super::out::Out;
 const WITHIN_MS: i64 = 60_000;
 const LEAST_RISES: usize = 3;
 
-/// The rally that each symbol is in.
+/// The current rally of each symbol.
 #[derive(Default)]
 pub struct Rallies(Keyed<Rally>);
 
 #[derive(Default)]
 struct Rally {
     price: f64,
-    /// Times of its first tick and of every rise.
+    /// Timestamps of the first tick and of every rise.
     times: Vec<i64>,
 }
 
@@ -29,7 +29,7 @@ impl Anchor for Rallies {
         let (symbol, rally) = self.0.entry(tick.symbol)?;
         if tick.price <= rally.price {
             if tick.price < rally.price && rally.times.len() > LEAST_RISES {
-                // Of a rally of more than a minute the part that is short enough counts.
+                // If the rally lasted more than a minute, only its last minute counts.
                 let first = rally.times.partition_point(|at| at + WITHIN_MS < tick.ts);
                 let times = &rally.times[first..];
                 if let ([start, .., end], true) = (times, times.len() > LEAST_RISES) {

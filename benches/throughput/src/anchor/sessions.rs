@@ -1,4 +1,4 @@
-//! w6: sessions of clicks, closed as soon as the user has been silent for longer than the gap.
+//! w6: click sessions, closed as soon as the user has been inactive for longer than the gap.
 
 use super::Anchor;
 use super::events::Click;
@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 
 const GAP_MS: i64 = 10_000;
 
-/// Open sessions by user, and all clicks of the last ten seconds, which tell who has become silent.
+/// Open sessions by user, and the clicks of the last ten seconds, which serve as an expiry queue.
 #[derive(Default)]
 pub struct Sessions {
     users: Keyed<Session>,
     recent: VecDeque<(i64, u32)>,
 }
 
-/// Open if it has clicks.
+/// A session is open if `clicks` is nonzero.
 #[derive(Clone, Copy, Default)]
 struct Session {
     first: i64,

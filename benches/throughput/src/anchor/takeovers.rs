@@ -1,4 +1,4 @@
-//! w8: a login, a change of the password and a transfer over 5000 of a user within five minutes, and no logout in between.
+//! w8: a login, a password change and a transfer over 5000 by one user within five minutes, with no logout in between.
 
 use super::Anchor;
 use super::events::Auth;
@@ -7,15 +7,15 @@ use super::out::Out;
 
 const WITHIN_MS: i64 = 300_000;
 
-/// What has begun, by user.
+/// Partial matches by user.
 #[derive(Default)]
 pub struct Takeovers(Keyed<Begun>);
 
 #[derive(Default)]
 struct Begun {
-    /// Time and number of logins.
+    /// Timestamp and sequence number of each login.
     logins: Vec<(i64, i64)>,
-    /// The same with the change of the password that followed.
+    /// Like `logins`, plus the sequence number of the following password change.
     changes: Vec<(i64, i64, i64)>,
 }
 

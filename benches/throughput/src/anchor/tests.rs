@@ -1,5 +1,5 @@
-//! Every anchor against a model that follows the text of its workload record by record, on small dense inputs: few keys,
-//! gaps that are sometimes longer than windows, records of one time.
+//! Checks every baseline against a naive model of its workload. The inputs are small and dense, with few keys, equal
+//! timestamps, and gaps that sometimes exceed the window size.
 
 use super::run_on;
 use crate::rows::Rows;
@@ -20,7 +20,7 @@ impl Random {
     }
 }
 
-/// An event of any set: what a set calls its key, its number in hundredths, and its count.
+/// A generic event. Each data set maps `key`, `cents` (a value in hundredths) and `count` to its own fields.
 #[derive(Clone, Debug)]
 struct Event {
     ty: &'static str,
@@ -42,7 +42,7 @@ fn events(set: &str, random: &mut Random) -> Vec<Event> {
     };
     let mut walk = 100_000;
     let event = |seq: u64| {
-        // Some come at once, most soon, a few after a long time.
+        // Most gaps are short, some are zero, and a few are long.
         ts += match random.below(10) {
             0 => 0,
             1 => random.below(40 * longest_gap) as i64 / 2,
@@ -86,7 +86,7 @@ fn text(set: &str, events: &[Event]) -> String {
             _ => format!(r#""user_id":"{key}","seq":{seq}"#),
         };
         writeln!(text, r#"{{"type":"{ty}","@timestamp":"2026-01-01T00:00:00.000Z","ts":{ts},{fields}}}"#)
-            .expect("a string takes it");
+            .expect("writing to a String cannot fail");
     }
     text
 }
@@ -122,7 +122,7 @@ fn model(workload: &str, events: &[Event]) -> Vec<String> {
         "w1" => all.iter().filter(|event| event.cents > 5000).map(|event| event.seq.to_string()).collect(),
         "w2" => {
             let hot = all.iter().filter(|event| event.cents > 9000);
-            // 1.8 times hundredths are thousandths times 18.
+            // Multiplying hundredths by 18 applies the factor 1.8 and converts to thousandths.
             hot.map(|event| format!("{},{},{}", event.seq, event.key, event.cents * 18 + 32_000)).collect()
         }
         "w3" => means(events, 10_000),
@@ -173,7 +173,7 @@ fn sessions(events: &[Event]) -> Vec<String> {
     rows
 }
 
-/// The first event after `from` of its user that `wanted` takes.
+/// Returns the same user's first event after `from` that satisfies `wanted`.
 fn next<'a>(events: &[&'a Event], from: &Event, wanted: impl Fn(&Event) -> bool) -> Option<&'a Event> {
     let later = events[from.seq as usize + 1..].iter().copied();
     later.filter(|event| event.key == from.key).find(|event| wanted(event))
@@ -207,7 +207,7 @@ fn rallies(events: &[Event]) -> Vec<String> {
             let top = ticks[start + rises];
             let Some(fall) = ticks.get(start + rises + 1) else { continue };
             let ended = fall.cents < top.cents && fall.ts - ticks[start].ts <= 60_000;
-            // Of those with one end the longest comes first.
+            // Among rallies with the same end, the longest is found first.
             if ended && rises >= 3 && ends.insert(start + rises) {
                 rows.push(format!("{key},{},{},{rises}", ticks[start].ts, top.ts));
             }
@@ -264,13 +264,13 @@ fn anchors_give_the_rows_of_their_models() {
             for row in &model(workload.name, &events) {
                 expected.add(row);
             }
-            let rows = run_on(workload, input.as_bytes(), false).expect("an anchor takes its set");
+            let rows = run_on(workload, input.as_bytes(), false).expect("valid input");
             assert_eq!(rows, expected, "{} with seed {seed}", workload.name);
-            let counted = run_on(workload, input.as_bytes(), true).expect("an anchor takes its set");
+            let counted = run_on(workload, input.as_bytes(), true).expect("valid input");
             assert_eq!(counted.count, expected.count);
             found += rows.count;
         }
-        assert!(found > 20, "{}: {found} rows say little", workload.name);
+        assert!(found > 20, "{}: too few rows: {found}", workload.name);
     }
 }
 

@@ -1,4 +1,4 @@
-//! w11k: the ten sensors with the largest sums of every ten seconds, equal ones by name.
+//! w11k: the top ten sensors by sum in each ten-second window, with ties broken by name.
 
 use super::Anchor;
 use super::events::Reading;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 const WITHIN_MS: i64 = 300_000;
 
-/// Time and number of the logins that wait, by user.
+/// Timestamp and sequence number of pending logins, by user.
 #[derive(Default)]
 pub struct Transfers(Keyed<VecDeque<(i64, i64)>>);
 

@@ -1,11 +1,12 @@
-//! The soak: is state bounded? A million keys flood each operator, and go; its memory has to go with them.
+//! A soak test for bounded state. Each operator is flooded with a million keys and must free the memory when they
+//! expire.
 //!
 //! ```text
 //! calm: few keys, 60 s of events ─► flood: ten million events over a million keys, 60 s ─► calm again
 //!        resident memory: base            peak                                             after ≈ base
 //! ```
-//! Operators whose state has no bound in time must end the run at `max_keys` instead, and name themselves.
-//! It measures no speed.
+//! Operators whose state never expires must instead fail at `max_keys`, with an error that names the operator. Speed is
+//! not measured.
 
 mod programs;
 
@@ -17,26 +18,26 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-/// Events of the flood and of each calm.
+/// Number of events in the flood phase and in each calm phase.
 const FLOOD_EVENTS: u64 = 10_000_000;
 const CALM_EVENTS: u64 = 300_000;
-/// Keys of the flood and of each calm.
+/// Number of keys in the flood phase and in each calm phase.
 const FLOOD_KEYS: u64 = 1_100_000;
 const CALM_KEYS: u64 = 100;
-/// Event time that each of the three takes, ms.
+/// Duration of each phase in event time.
 const PHASE_MS: u64 = 60_000;
 /// Epoch ms of the first event.
 const BEGIN_MS: u64 = 1_767_225_600_000;
-/// Calms behind the flood, at most.
+/// Maximum number of calm phases after the flood.
 const CALM_ROUNDS: u64 = 5;
-/// Memory may stay above the base by this share, and by so much.
+/// Memory may exceed the baseline by this fraction plus `ALLOWANCE_BYTES`.
 const SHARE: f64 = 0.5;
 const ALLOWANCE_BYTES: u64 = 16 << 20;
-/// How often memory is looked at until it stands still, and for how long at most.
+/// Poll interval and maximum number of polls while waiting for memory usage to stabilize.
 const LOOK: Duration = Duration::from_millis(200);
 const LOOKS: u32 = 50;
 
-/// Runs the programs of these names, or all.
+/// Runs the named programs, or all of them if `names` is empty.
 pub fn run(rarog: &Path, names: &[String]) -> Result<(), String> {
     if let Some(unknown) = names.iter().find(|name| PROGRAMS.iter().all(|program| program.name != *name)) {
         let known: Vec<&str> = PROGRAMS.iter().map(|program| program.name).collect();
@@ -117,13 +118,13 @@ impl Soak {
         })
     }
 
-    /// Memory before and after the flood; `None`: the program has gone.
+    /// Returns the memory usage before and after the flood, or `None` if the process has exited.
     fn phases(&mut self) -> Option<(u64, u64)> {
         self.phase(0, CALM_EVENTS, CALM_KEYS)?;
         let base = self.settled()?;
         self.phase(1, FLOOD_EVENTS, FLOOD_KEYS)?;
         let mut after = u64::MAX;
-        // The allocator gives pages back some tenths of a second after they have become empty, when it is used.
+        // The allocator returns empty pages to the OS after a few hundred milliseconds, and only while it is in use.
         for round in 2..2 + CALM_ROUNDS {
             self.phase(round, CALM_EVENTS, CALM_KEYS)?;
             after = self.settled()?;
@@ -134,7 +135,7 @@ impl Soak {
         Some((base, after))
     }
 
-    /// Writes the events of one phase, in order of time.
+    /// Writes the events of one phase in timestamp order.
     fn phase(&mut self, number: u64, events: u64, keys: u64) -> Option<()> {
         const BLOCK: u64 = 1000;
         let begin = BEGIN_MS + number * PHASE_MS;
@@ -156,7 +157,7 @@ impl Soak {
         Some(())
     }
 
-    /// Resident memory when it stands still.
+    /// Waits for resident memory to stabilize and returns it.
     fn settled(&mut self) -> Option<u64> {
         let mut last = resident(self.child.id())?;
         for _ in 0..LOOKS {
@@ -178,7 +179,7 @@ fn returned(base: u64, peak: u64, after: u64) -> Verdict {
     Verdict { holds, words: format!("{:>7} {:>7} {:>7}  {word}", mb(base), mb(peak), mb(after)) }
 }
 
-/// What memory may be when the flood has gone.
+/// Returns the maximum memory usage allowed after the flood.
 fn bound(base: u64) -> u64 {
     (base as f64 * (1.0 + SHARE)) as u64 + ALLOWANCE_BYTES
 }

@@ -1,23 +1,23 @@
-//! The programs of the soak: one per operator that keeps something per key.
+//! The soak test's programs: one for each operator with keyed state.
 
-/// What has to become of the memory.
+/// How an operator's state is bounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// State goes when its time has passed: memory returns to where it was.
+    /// State expires, so memory returns to the baseline.
     Time,
-    /// Nothing ever frees a key: the pipeline stops at `max_keys`, and says so.
+    /// Keys never expire, so the pipeline fails with a `max_keys` error.
     Keys,
 }
 
-/// An operator under soak.
+/// An operator under test.
 pub struct Program {
     pub name: &'static str,
     pub bound: Bound,
-    /// What stands behind the declarations.
+    /// The source that follows the event declarations.
     pub text: &'static str,
 }
 
-/// The events that all of them read.
+/// The event declarations shared by all programs.
 pub const EVENTS: &str = "event A:\n    ts: timestamp\n    key: str\n    v: int\nevent B extends A {}\n";
 
 const fn timed(name: &'static str, text: &'static str) -> Program {
