@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Makes images under the names that the Dockerfile and the compose files use, where no registry can be reached: from Debian's
-# packages, with mmdebstrap. Images that are there already are left alone.
+# Builds substitutes for the images that the Dockerfile and the compose files use, for hosts without registry access.
+# They are built from Debian packages with mmdebstrap. Existing images are kept.
 #
 #   docker/stand-ins.sh            debian:bookworm-slim and eclipse-mosquitto:2.0.22
-#   docker/stand-ins.sh --rust     and rust:1-bookworm, with the toolchain of this machine (for the target `product`)
+#   docker/stand-ins.sh --rust     and rust:1-bookworm, with this host's toolchain (for the target `product`)
 set -euo pipefail
 
 is_there() { docker image inspect "$1" > /dev/null 2>&1; }
@@ -25,7 +25,7 @@ if ! is_there debian:bookworm-slim; then
     mmdebstrap --quiet --variant=apt --include=ca-certificates \
         --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
         --dpkgopt='path-exclude=/usr/share/locale/*' bookworm "$base"
-    # What this machine trusts beside the usual, its containers trust as well.
+    # Make containers trust the host's additional CA certificates.
     cp /etc/ssl/certs/ca-certificates.crt "$base/etc/ssl/certs/"
     cp /usr/local/share/ca-certificates/*.crt "$base/usr/local/share/ca-certificates/" 2> /dev/null || true
     printf '%s\n' 'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb || true"; };' \

@@ -1,7 +1,7 @@
-# Sourced by packaging/deb and packaging/tarball: builds rarog, and lays out what is installed.
+# Sourced by packaging/deb and packaging/tarball: builds rarog and stages the files to install.
 #
-# RAROG_PROFILE is the profile of the build: `dist` (default) is optimised over all crates at once and takes longest; `release` is what
-# `cargo install` builds. RAROG_BINARY is a binary that was built before, and nothing is built then.
+# RAROG_PROFILE selects the build profile: `dist` (default) optimises across all crates and is the slowest to build;
+# `release` is the one `cargo install` uses. Set RAROG_BINARY to a prebuilt binary to skip the build.
 
 fail() {
     echo "$(basename "$0"): $*" >&2
@@ -21,7 +21,8 @@ build_rarog() {
     binary="$target/$profile/rarog"
 }
 
-# Binary, manual pages, completions, examples and licences below a folder, as they lie below /usr or /usr/local.
+# Installs the binary, man pages, completions, examples and licences under a prefix, with the layout of /usr or
+# /usr/local.
 stage() {
     local below=$1 page
     install -D -m 755 "$binary" "$below/bin/rarog"
