@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_example_says_what_it_is_and_how_it_runs() {
+    fn examples_start_with_description_and_command() {
         for example in examples() {
             let about = example.comment(0);
             let command = example.comment(1);

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_wins_and_the_declaration_says_the_rest() {
+    fn url_override_keeps_other_declared_parameters() {
         let params = |list: &[(&str, &str)]| -> Vec<(String, String)> {
             list.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
         };
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_connector_options_are_rejected() {
         for wrong in [
             "b",
             "=mqtt://h",

@@ -214,7 +214,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
 #[cfg(test)]
 mod tests {
     #[test]
-    fn evt_is_told_from_json_and_csv() {
+    fn distinguishes_evt_from_json_and_csv() {
         for events in ["# a\n\nLogin { a: 1 }", "@5s {}", "BATCH 10", "Trade(\"X\", 1)"] {
             assert!(super::is_evt(events), "{events}");
         }

@@ -92,8 +92,8 @@ run_part() {
                 RAROG_PIPELINE_WORKERS=8 optimized parallel::faults::results &&
                 RAROG_PIPELINE_WORKERS=16 optimized parallel::faults::results
             ;;
-        upgrade) with_release 0.2.0 1d8ec8a a_rolling_upgrade && with_release 0.3.0 9aeafad0 an_upgrade_joins ;;
-        autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
+        upgrade) with_release 0.2.0 1d8ec8a rolling_upgrade_keeps_counts_exact && with_release 0.3.0 9aeafad0 upgrade_merges_split_sessions ;;
+        autonomy) RAROG_AWAY=600 run_tests --test integration -- windows_continue_without_coordinators ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)
             mapfile -t targets < <(tests/fuzz/run.sh --list | sed -n "${1#*-}~6p")

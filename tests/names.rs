@@ -13,7 +13,7 @@ const CRATES: [&str; 7] = ["connectors/src", "control/src", "dataflow/src", "lan
 const IDIOMS: [&str; 2] = ["Error", "Inner"];
 
 #[test]
-fn types_of_a_crate_have_names_of_their_own() {
+fn type_names_are_unique_per_crate() {
     let mut shared = Vec::new();
     for folder in CRATES {
         let mut types: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -215,7 +215,7 @@ fn letter_or_lifetime(text: &str) -> usize {
 }
 
 #[test]
-fn only_what_declares_a_type_counts() {
+fn scanner_finds_only_type_declarations() {
     let text = r##"
         //! struct Comment;
         /* enum Outer { /* enum Nested */ } */

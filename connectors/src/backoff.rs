@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_grow_and_stay_within_their_limits() {
+    fn delays_grow_within_bounds() {
         let mut backoff = Backoff::default();
         assert_eq!(backoff.next_delay(0), Backoff::SHORTEST);
         let longest = (0..20).map(|_| backoff.next_delay(450_000)).max();

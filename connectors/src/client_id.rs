@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn different_parts_give_different_ids() {
+    fn ids_do_not_collide() {
         let ids = [
             for_run("", "a", "b", ConnectionEnd::Source),
             for_run("", "a", "b", ConnectionEnd::Sink),

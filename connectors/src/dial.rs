@@ -54,7 +54,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn every_address_of_a_name_is_tried() {
+    fn tries_all_addresses() {
         let living = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         let living = living.local_addr().map(|address| (living, address)).expect("it is bound");
         let refusing =

@@ -78,7 +78,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn reports_are_few_and_count_what_they_leave_out() {
+    fn rate_limits_reports_and_counts_failures() {
         let said = Arc::new(Mutex::new(Vec::new()));
         let of_hook = said.clone();
         let hook = move |report: TroubleReport<'_>| of_hook.lock().push(format!("{report:?}"));

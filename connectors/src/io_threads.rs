@@ -125,7 +125,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_task_that_is_cut_is_gone_with_all_that_belongs_to_it() {
+    fn abort_waits_for_subtasks() {
         let (dropped, told) = channel::<()>();
         let task = ConnectionTask::spawn(|guard| async move {
             tokio::spawn(async move {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn callbacks_that_block_hold_nobody_up() {
+    fn blocking_callbacks_do_not_stall_others() {
         // More tasks than threads, each waiting for a task that is spawned later.
         let mut tasks = Vec::new();
         let mut next = None::<Receiver<()>>;
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_callback_can_end_its_own_task() {
+    fn callback_can_abort_own_task() {
         let (sender, own) = channel::<ConnectionTask>();
         let (done, ended) = channel();
         let task = ConnectionTask::spawn(|_| async move {

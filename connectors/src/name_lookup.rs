@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_looked_up_and_addresses_are_not() {
+    fn resolves_names_and_ip_literals() {
         let look_up =
             |host: &'static str| crate::io_threads::block_on(addresses(host, 0)).expect("threads can be started");
         assert!(look_up("localhost").is_ok_and(|found| !found.is_empty()));

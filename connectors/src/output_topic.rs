@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_in_their_place() {
+    fn substitutes_values() {
         let mut under = OutputTopic::default();
         under.push_text("$aws/things/");
         assert_eq!(under.push_value("küche 1", false), Ok(()));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_another_topic_or_none_is_refused() {
+    fn rejects_injection_and_invalid_topics() {
         let long = "x".repeat(TOPIC_BYTES + 1);
         let deep = "/".repeat(TOPIC_LEVELS);
         for (values, why) in [

@@ -41,14 +41,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_seeds_give_equal_sequences() {
+    fn deterministic_for_seed() {
         let mut a = SplitMix64::new(7);
         let mut b = SplitMix64::new(7);
         assert!((0..100).all(|_| a.next_u64() == b.next_u64()));
     }
 
     #[test]
-    fn below_stays_below() {
+    fn below_respects_bound() {
         let mut random = SplitMix64::new(1);
         assert!((0..1000).all(|_| random.below(10) < 10));
         assert_eq!(random.below(0), 0);

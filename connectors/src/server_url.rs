@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_clear_server_is_refused() {
+    fn malformed_urls_are_rejected() {
         for text in ["", "x:///db", "x://h:0", "x://u:word", "x://u:1/2@h", "x://a,b", "x://%2Frun", "x://u:%FF@h"] {
             assert!(ServerUrl::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn the_password_becomes_a_parameter() {
+    fn extracts_password_parameter() {
         let text = |name: &str, text: &str| (name.into(), SettingValue::Text(text.into()));
         let expected = vec![text("url", "redis://h/2"), text("password", "${WORD}")];
         assert_eq!(parameters_of_url("redis", "//:${WORD}@h/2"), Ok(expected));

@@ -254,7 +254,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn parameters_have_several_spellings_and_the_use_wins() {
+    fn coerces_types_and_applies_overrides() {
         let own = named(&[
             ("port", text("1884")),
             ("topic", text("a")),
@@ -277,7 +277,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn errors_name_the_parameter() {
         let own = named(&[
             ("port", SettingValue::Integer(0)),
             ("tls", SettingValue::Integer(1)),

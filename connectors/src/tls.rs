@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_do_not_serve_are_named() {
+    fn errors_name_invalid_files() {
         let text = file("text", "no certificate");
         let broken = file("broken", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
         let identity = |certificates: &Path| Some(TlsIdentity { certificates: certificates.into(), key: text.clone() });
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_checked_unless_that_is_turned_off() {
+    fn hostname_is_verified_unless_disabled() {
         let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/mqtt/tls/ca.pem");
         let files = TlsFiles { ca: Some(ca), identity: None };
         let pinning = |checks_name| files.pinning_client(checks_name).expect("there is an authority");
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_found_behind_a_socket_error() {
+    fn unwraps_tls_error_from_io_error() {
         let names = TlsSettingNames { ca: "ca_file", identity: "cert_file" };
         let tls = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let wrapped = io::Error::new(io::ErrorKind::InvalidData, io::Error::other(tls));

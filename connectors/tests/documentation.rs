@@ -53,7 +53,7 @@ fn with_tables(mut page: String) -> (String, Vec<&'static str>) {
 }
 
 #[test]
-fn the_tables_of_the_manual_are_those_of_the_kinds() {
+fn parameter_tables_are_up_to_date() {
     // Their only parameter is `format`, which the prose covers.
     let mut documented = vec!["stdin", "stdout", "console"];
     // An alias of `postgres`.
@@ -81,7 +81,7 @@ fn the_tables_of_the_manual_are_those_of_the_kinds() {
 }
 
 #[test]
-fn every_parameter_says_what_it_does() {
+fn all_parameters_have_descriptions() {
     for kind in KINDS.iter().map(|kind| kind.declaration()) {
         assert!(kind.summary.ends_with('.'), "{}", kind.name);
         for parameter in kind.parameters {

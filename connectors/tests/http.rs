@@ -129,7 +129,7 @@ fn tag(outcomes: &Receiver<Outcome>) -> u64 {
 }
 
 #[test]
-fn a_request_carries_what_it_has_to() {
+fn sink_sends_method_headers_and_body() {
     let (listener, port) = listen();
     let requests = serve(listener, |_, _| status("204 No Content").replace("2\r\n\r\nno", "0\r\n\r\n"));
     let mut target = target(port);
@@ -151,7 +151,7 @@ fn a_request_carries_what_it_has_to() {
 }
 
 #[test]
-fn a_server_that_is_busy_slow_or_hangs_up_gets_it_again_and_a_refusal_is_final() {
+fn sink_retries_only_transient_failures() {
     let (listener, port) = listen();
     let requests = serve(listener, |number, body| match (body, number) {
         ("{\"n\":2}", _) => status("422 Unprocessable Entity"),
@@ -181,7 +181,7 @@ fn a_server_that_is_busy_slow_or_hangs_up_gets_it_again_and_a_refusal_is_final()
 }
 
 #[test]
-fn a_server_that_never_takes_it_is_given_up_after_some_attempts() {
+fn sink_gives_up_after_max_attempts() {
     let (listener, port) = listen();
     let requests = serve(listener, |_, _| status("500 Internal Server Error"));
     let (sink, outcomes, _) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target(port)) });
@@ -192,7 +192,7 @@ fn a_server_that_never_takes_it_is_given_up_after_some_attempts() {
 }
 
 #[test]
-fn a_server_that_dies_is_waited_for_and_holds_the_pipeline_back() {
+fn server_outage_applies_backpressure() {
     let (listener, port) = listen();
     drop(listener);
     let config =
@@ -216,7 +216,7 @@ fn a_server_that_dies_is_waited_for_and_holds_the_pipeline_back() {
 }
 
 #[test]
-fn a_server_whose_machine_is_silent_is_waited_for_too() {
+fn sink_waits_for_unresponsive_host() {
     let silent = silent_port::SilentPort::new();
     let target = HttpTarget { timeout: Duration::from_secs(1), ..target(silent.address().port()) };
     let (sink, outcomes, said) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target) });
@@ -232,7 +232,7 @@ fn a_server_whose_machine_is_silent_is_waited_for_too() {
 }
 
 #[test]
-fn what_has_no_server_to_wait_for_fails_and_what_is_under_way_at_the_end_is_counted() {
+fn unreachable_outputs_fail_or_stay_unconfirmed() {
     let (listener, port) = listen();
     drop(listener);
     let hasty = HttpSinkConfig { wait_for_server: false, attempts: 2, ..HttpSinkConfig::new(target(port)) };
@@ -284,7 +284,7 @@ fn receive(source: &HttpSource, count: usize) -> Vec<Message> {
 const POST: &str = "POST /in HTTP/1.1";
 
 #[test]
-fn a_request_is_answered_when_all_its_effects_are_safe() {
+fn source_responds_after_all_acks() {
     let source = source(at(&["/in"]));
     let mut one = send(&source, POST, "[{\"a\":1},{\"a\":2}]");
     let messages = receive(&source, 2);
@@ -304,7 +304,7 @@ fn a_request_is_answered_when_all_its_effects_are_safe() {
 }
 
 #[test]
-fn what_cannot_be_taken_is_refused_with_the_reason_and_leaves_nothing_behind() {
+fn source_rejects_invalid_requests() {
     let config = HttpSourceConfig { token: Some("secret".into()), ..at(&["/in", "/other"]) };
     let source = source(config);
     let with_token = format!("{POST}\r\nauthorization: Bearer secret");
@@ -332,7 +332,7 @@ fn what_cannot_be_taken_is_refused_with_the_reason_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_refusal_reaches_who_sends_everything_before_he_reads() {
+fn rejected_body_is_drained() {
     let source = source(HttpSourceConfig { token: Some("secret".into()), ..at(&["/in"]) });
     let large = " ".repeat(BODY_LIMIT_BYTES + 1);
     let chunk = format!("{:x}\r\n{large}\r\n", large.len());
@@ -353,7 +353,7 @@ fn a_refusal_reaches_who_sends_everything_before_he_reads() {
 }
 
 #[test]
-fn who_asks_before_he_sends_is_refused_without_the_body() {
+fn expect_continue_is_rejected_early() {
     let source = source(at(&["/in"]));
     let head = "POST /else HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 20000000";
     let mut stream = send(&source, head, "");
@@ -362,7 +362,7 @@ fn who_asks_before_he_sends_is_refused_without_the_body() {
 }
 
 #[test]
-fn a_coding_that_is_not_taken_is_named_with_those_that_are() {
+fn unsupported_encoding_lists_alternatives() {
     let source = source(HttpSourceConfig { whole_paths: vec!["/whole".into()], ..at(&["/in", "/whole"]) });
     let with = |path: &str, coding: &str| format!("POST {path} HTTP/1.1\r\ncontent-encoding: {coding}");
     for (path, coding) in [("/in", "identity, br"), ("/whole", "zstd")] {
@@ -376,7 +376,7 @@ fn a_coding_that_is_not_taken_is_named_with_those_that_are() {
 }
 
 #[test]
-fn a_source_that_is_full_or_stops_says_so_and_loses_nothing_that_it_has_accepted() {
+fn full_or_stopping_source_returns_503() {
     let source = source(HttpSourceConfig { inbox_limit_bytes: 200, ..at(&["/in"]) });
     let mut first = send(&source, POST, "{\"a\":1}");
     let taken = receive(&source, 1);
@@ -401,7 +401,7 @@ fn a_source_that_is_full_or_stops_says_so_and_loses_nothing_that_it_has_accepted
 }
 
 #[test]
-fn a_port_that_is_taken_is_named() {
+fn bind_error_names_address() {
     let (_listener, port) = listen();
     let error = HttpSource::start(HttpSourceConfig::new("127.0.0.1", port, ["/".to_owned()]), || {});
     let error = error.err().expect("the port is taken").to_string();

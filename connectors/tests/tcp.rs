@@ -53,7 +53,7 @@ fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()
 }
 
 #[test]
-fn every_line_of_every_connection_is_a_message() {
+fn receives_lines_from_all_connections() {
     let free = listener();
     let port = port(&free);
     drop(free);
@@ -90,7 +90,7 @@ fn every_line_of_every_connection_is_a_message() {
 }
 
 #[test]
-fn the_connection_limit_is_reported() {
+fn warns_at_connection_limit() {
     let port = crate::ports::free_port();
     let (noticed, notices) = channel();
     let (source, wakes) = source(port, Arc::new(move |notice| _ = noticed.send(notice.to_owned())));
@@ -107,7 +107,7 @@ fn the_connection_limit_is_reported() {
 }
 
 #[test]
-fn a_half_closed_server_keeps_its_connection() {
+fn half_close_keeps_connection() {
     let server = listener();
     let (sink, _) = sink(port(&server));
     let stream = server.accept().expect("it connects").0;
@@ -147,7 +147,7 @@ fn output(number: u64) -> Output {
 }
 
 #[test]
-fn outputs_wait_for_a_server_and_go_on_over_its_next_connection() {
+fn sink_resumes_after_reconnect() {
     let server = listener();
     let port = port(&server);
     let (sink, confirmed) = sink(port);
@@ -172,7 +172,7 @@ fn outputs_wait_for_a_server_and_go_on_over_its_next_connection() {
 }
 
 #[test]
-fn nothing_counts_as_confirmed_before_it_was_told() {
+fn flush_waits_for_outcome_callback() {
     let server = listener();
     let (goes_on, may_tell) = channel::<()>();
     let may_tell = Mutex::new(may_tell);
@@ -193,7 +193,7 @@ fn nothing_counts_as_confirmed_before_it_was_told() {
 }
 
 #[test]
-fn a_server_that_does_not_come_up_in_time_is_a_failure() {
+fn connect_timeout_fails_sink() {
     // No test server listens on 127.0.0.2, so the port stays closed there.
     let taken = listener();
     let port = port(&taken);

@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_looked_up_in_the_cluster() {
+    fn resolves_cluster_connectors() {
         let program = ProgramCompiler::default().compile(&PROGRAM.into(), &broker()).expect("it compiles");
         assert!(!program.stateful);
         assert_eq!(program.connectors.keys().collect::<Vec<_>>(), ["mqtt_1"]);
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn diagnostics_have_the_lines_of_the_text() {
+    fn diagnostics_use_source_positions() {
         let text = PROGRAM.replace("temperature > 50.0", "temprature > 50.0").replace(".to(mqtt_1", ".to(mqtt_9");
         let problems = ProgramCompiler::default().compile(&text.into(), &broker()).expect_err("the program is invalid");
         let places: Vec<_> = problems.iter().map(|problem| (problem.line, problem.column, &*problem.code)).collect();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_compiled_counts_while_its_connectors_stay() {
+    fn connector_change_invalidates_cache() {
         let compiler = ProgramCompiler::default();
         let source: Arc<str> = PROGRAM.into();
         let mut known = broker();
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_is_bounded() {
+    fn cache_is_bounded() {
         let compiler = ProgramCompiler::default();
         for at in 0..CACHE_PROGRAMS + 3 {
             compiler.compile(&format!("let a = {at}\n").into(), &BTreeMap::new()).expect("it compiles");
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_says_what_the_placement_runs() {
+    fn order_describes_placement() {
         let (mut state, key) = state(PROGRAM);
         let compiler = ProgramCompiler::default();
         let order = compiler.order(&state, &key).expect("there is a placement");

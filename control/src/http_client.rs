@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_connect_timeout_can_be_raised() {
+    async fn connect_timeout_is_configurable() {
         let url = serve(|_, mut stream| async move {
             read_head(&mut stream).await;
             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("the client waits");
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_name_a_host_and_a_port() {
+    fn parses_urls() {
         for (url, secure, authority, prefix) in [
             ("http://a:1/", false, "a:1", ""),
             ("http://[::1]:9", false, "[::1]:9", ""),
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_are_used_again() {
+    async fn connections_are_reused() {
         let url = serve(|number, mut stream| async move {
             while let Some(head) = read_head(&mut stream).await {
                 assert!(head.starts_with("GET /p/x?y=1 HTTP/1.1\r\n"), "{head}");
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_closed_in_the_meantime_is_replaced() {
+    async fn closed_idle_connection_is_replaced() {
         let url = serve(|_, mut stream| async move {
             if read_head(&mut stream).await.is_some() {
                 stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.expect("the client reads");
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn errors_say_whether_something_was_sent() {
+    async fn errors_distinguish_unsent_requests() {
         let client = HttpClient::new(Arc::new(TcpNet)).with_body_limit(4);
         let refused = {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

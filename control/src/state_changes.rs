@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_are_told_apart_by_what_they_do() {
+    fn operators_are_matched_by_definition() {
         let all = of_program(&plan("1m", "1"), &plan("2m", "2"));
         let told: Vec<_> = all.iter().map(|it| (it.stream.as_str(), it.state)).collect();
         for expected in [("Sums", StateChange::Lost), ("Firsts", StateChange::Kept), ("Sums", StateChange::New)] {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edited_condition_keeps_the_state_with_a_note() {
+    fn edited_condition_keeps_state_with_note() {
         let [old, new] = [1, 2].map(|limit| {
             let text = format!("stream S = R .where(v > {limit}) .aggregate(n: count()) .emit(n)\n");
             compile(&text, &CompileOptions::default()).plan.expect("it is right")
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn other_replicas_go_on_with_what_can_be_divided_or_begin_without_state() {
+    fn rescaling_keeps_only_partitionable_state() {
         let plan = plan("1m", "1");
         let replicas = |replicas| PipelineSpec { replicas, partition_key: Some("v".into()), ..pipeline("p") };
         let states = |before, count, goes_on| -> Vec<_> {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_one_key_cannot_be_added_up() {
+    fn partial_states_of_one_key_cannot_be_merged() {
         let text = "stream Sums = R\n    .partition_by(room)\n    .aggregate(n: count())\n";
         let plan = compile(text, &CompileOptions::default()).plan.expect("it is right");
         let by = |key: &str, replicas| PipelineSpec { replicas, partition_key: Some(key.into()), ..pipeline("p") };

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_numbered_is_written_as_the_number_of_its_record() {
+    fn unnumbered_arrival_serializes_as_record() {
         let plain = Arrival { record: 7 << 24 | 3, number: 0 };
         let bytes = postcard::to_stdvec(&plain);
         let of_record = postcard::to_stdvec(&{ plain.record });

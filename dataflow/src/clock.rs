@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn it_moves_behind_each_record_and_never_falls() {
+    fn advances_monotonically_after_each_record() {
         let mut w = watermark(2);
         let first = chunk(0, 0, vec![5, 5, 9]);
         let over = w.over(&first);
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_due_when_a_source_falls_silent_is_not_late() {
+    fn results_fired_by_idleness_are_not_late() {
         let mut w = Watermark::new(&Plan::default(), &[ClockTerm { input: None, delay: 0 }], 2, true);
         w.pass(&chunk(0, 0, vec![5]));
         w.pass(&chunk(1, 1, vec![13]));
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_waits_for_a_producer_whose_sources_are_idle() {
+    fn reader_waits_for_idle_producer() {
         let of_sources = |sources: Vec<u32>| Watermark {
             terms: vec![Term { sources, all: false, delay: 0 }],
             clocks: vec![50, 55],
@@ -415,14 +415,14 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_input_is_beyond_all_times() {
+    fn end_of_input_advances_to_forever() {
         let w = watermark(2);
         let over = Chunk { end: true, ..chunk(0, 0, vec![]) };
         assert_eq!(w.over(&over).last(), FOREVER);
     }
 
     #[test]
-    fn an_empty_chunk_moves_nothing() {
+    fn empty_chunk_does_not_advance() {
         let mut w = watermark(0);
         w.pass(&chunk(0, 0, vec![4]));
         w.pass(&chunk(1, 0, vec![]));

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_give_back_what_they_were_made_of() {
+    fn values_round_trip() {
         let text = |text: &str| Value::Str(text.into());
         let samples = [
             vec![Value::Int(2), Value::Null, Value::Int(-1)],
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_any_types_follow_each_other() {
+    fn concat_handles_mixed_types() {
         let text = |text: &str| Value::Str(text.into());
         let parts = [
             vec![text("a"), Value::Null],
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_keep_their_kind() {
+    fn ints_and_floats_stay_distinct() {
         assert!(matches!(from_values(vec![Value::Int(2), Value::Null]), Column::Int(_)));
         assert!(matches!(from_values(vec![Value::Int(2), Value::Float(2.0)]), Column::Any(_)));
     }

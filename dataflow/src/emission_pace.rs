@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_record_at_first_more_while_little_is_emitted_and_one_again_after_a_burst() {
+    fn limit_ramps_up_and_resets_after_burst() {
         let pace = EmissionPace { is_limited: true, interval: None, most: AtomicUsize::new(EMITTED_PER_CHUNK) };
         assert_eq!(pace.records(), Some(1));
         for _ in 0..100 {

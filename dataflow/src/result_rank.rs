@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_results_stay_between_those_of_their_neighbours() {
+    fn nested_ranks_sort_lexicographically() {
         let numbers = [0, 1, TWO_BYTES - 1, TWO_BYTES, FOUR_BYTES - 1, FOUR_BYTES, 1 << 29];
         let pairs: Vec<[u64; 2]> = numbers.iter().flat_map(|outer| numbers.map(|inner| [*outer, inner])).collect();
         let ranks: Vec<ResultRank> = pairs.iter().map(|pair| of(pair)).collect();
@@ -155,14 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_fit_any_more_keep_their_order() {
+    fn overflowing_numbers_keep_order() {
         let deep = |last: u64| of(&[1, 2, 3, 4, 5, 6, 7, 8, last]);
         assert!(deep(1) < deep(2) && deep(2) < deep(300));
         assert!(of(&[0, 1 << 40]) > of(&[0, 5]));
     }
 
     #[test]
-    fn direct_results_have_their_first_numbers_behind_the_parts_of_their_way() {
+    fn direct_results_number_path_segments_first() {
         let rank = (0..5).fold(ResultRank::default(), |rank, number| rank.numbered(phase::DIRECT, number));
         assert_eq!(rank.parts, [1, 2, 3]);
         assert_eq!(rank.numbers.codes().map(|(_, number)| number).collect::<Vec<_>>(), [3, 4]);

@@ -193,14 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn raw_records_show_declared_types_and_no_type_key() {
+    fn raw_records_apply_types_and_omit_type_key() {
         let whole = raw(&[r#"{"type":"A","t":60,"z":{"k":1},"t":61}"#, r#"{"event_type":1}"#], 2);
         assert_eq!(json(&whole.get(0)), r#"{"t":61.0,"z":{"k":1}}"#);
         assert_eq!(json(&whole.get(1)), r#"{"event_type":1}"#);
     }
 
     #[test]
-    fn rows_are_taken_and_joined() {
+    fn take_and_concat() {
         let whole = raw(&[r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":3}"#], 0);
         let taken = whole.take(&[2, 0]);
         assert!(matches!(Whole::concat(&[&taken, &whole]), Whole::Raw { .. }));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_columns_leave_out_nulls_and_hidden_columns() {
+    fn of_columns_omits_nulls_and_hidden_columns() {
         let column = |name: &str, keep_null, hidden| ColumnDef { name: name.into(), ty: Type::Any, keep_null, hidden };
         let layout = Layout {
             columns: vec![column("a", false, false), column("b", true, false), column("c", false, true)],

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_murmur3() {
+    fn matches_reference_vectors() {
         // From the reference implementation (MurmurHash3_x64_128, seed 0).
         assert_eq!(hash128(b""), (0, 0));
         assert_eq!(hash128(b"hello"), (0xcbd8_a7b3_41bd_9b02, 0x5b1e_906a_48ae_1d19));

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_is_an_outer_local_inside_of_its_lambda_only() {
+    fn lambda_binds_its_parameter() {
         let sum = AggregateCall { function: AggregateFn::Sum, argument: Some(times(Expr::Of(0, 0), Expr::Local(3))) };
         let sum = Expr::Captured(0, Capture::Aggregate(Box::new(sum)));
         assert_eq!(sum.outer_locals(), [3]);

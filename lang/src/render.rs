@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn people_see_the_line_with_carets() {
+    fn human_output_has_carets() {
         let text = "stream S = E\n\t.where(valeu > 30.0)\n";
         let diagnostic = Diagnostic::new("E0206", at(text, "valeu"), "unknown field valeu").help("did you mean value?");
         let expected = "error[E0206]: unknown field valeu\n --> hot.vpl:2:9\n  |\n2 | \t.where(valeu > 30.0)\n  | \t       ^^^^^\n  = help: did you mean value?\n";
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_characters_without_mark_and_carriage_return() {
+    fn columns_ignore_bom_and_cr() {
         let text = "\u{feff}é = $\r\n\"ü\" €";
         let source = source(text);
         let place = |needle| {
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn tools_get_one_object_per_line_in_order() {
+    fn json_output_is_sorted() {
         let text = "a \"b\"\nc\n";
         let late = Diagnostic::new("E0110", at(text, "c"), "found \"c\"");
         let end = Span { file: 0, start: 8, end: 8 };
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_shown_around_the_place() {
+    fn long_lines_are_truncated() {
         let text = format!("{}$${}", "é".repeat(5000), "x".repeat(5000));
         let shown = render_human(&[Diagnostic::new("E0101", at(&text, "$$"), "m")], &[source(&text)]);
         let lines: Vec<&str> = shown.lines().collect();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_over_lines_or_behind_the_end_has_carets_too() {
+    fn multiline_and_eof_spans_have_carets() {
         let text = "ab\ncd";
         let whole = Span { file: 0, start: 1, end: 5 };
         let end = Span { file: 0, start: 5, end: 5 };

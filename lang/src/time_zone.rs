@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zones_are_found_by_name_and_by_offset() {
+    fn finds_by_name_and_offset() {
         let seconds = |name| find(name).map(|zone| zone.to_offset(jiff::Timestamp::UNIX_EPOCH).seconds());
         for (name, ahead) in [("Europe/Berlin", 3600), ("asia/kolkata", 19_800), ("UTC", 0), ("-09:30", -34_200)] {
             assert_eq!(seconds(name), Some(ahead), "{name}");
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_city_has_a_zone() {
+    fn finds_by_city() {
         assert_eq!(of_city("new york").as_deref(), Some("America/New_York"));
         assert_eq!(of_city("Atlantis"), None);
     }

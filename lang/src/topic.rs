@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_fields() {
+    fn captures_levels_as_fields() {
         for (text, filter, topic, expected) in [
             ("tele/{device}/SENSOR", "tele/+/SENSOR", "tele/living room/SENSOR", &[("device", "living room")][..]),
             ("{a}/{b}", "+/+", "/x", &[("a", ""), ("b", "x")]),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_match_as_the_protocol_says() {
+    fn matching_follows_mqtt_spec() {
         for (text, topic, expected) in [
             ("a/b", "a/b", true),
             ("a/b", "a/b/c", false),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_for_levels() {
+    fn substitutes_variables() {
         let pattern = pattern("${SITE}/a${N}/{device}");
         assert!(pattern.matches("plant/a1/x") && !pattern.matches("plant/a1"));
         let value = |text: &str| Ok(text.replace("${SITE}", "plant/+").replace("${N}", "1"));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn open_levels_get_names() {
+    fn with_fields_names_wildcards() {
         for (text, expected) in [("a/+/b", "a/{device}/b"), ("+/+/#", "{device}/{part2}/{rest...}"), ("a/{b}", "a/{b}")]
         {
             assert_eq!(pattern(text).with_fields(), expected);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_patterns_say_what_is_wrong() {
+    fn invalid_pattern_messages() {
         for (text, expected) in [
             ("a/x{b}", "only part of a level"),
             ("a/{b", "only part of a level"),

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_in_braces_behind_a_dollar() {
+    fn parses_variables_and_escapes() {
         for (text, expected) in [
             ("${A}", "<A>"),
             ("x${A_1}y${b}", "x<A_1>y<b>"),

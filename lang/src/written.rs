@@ -173,7 +173,7 @@ mod tests {
     use crate::compile::{CompileOptions, compile};
 
     #[test]
-    fn nodes_have_the_operators_that_they_are_compiled_from() {
+    fn nodes_map_to_source_text() {
         let program = "stream A = E where x > 1 # big\n  .partition_by(k)\n  .window(1m)\n  .aggregate(\n n: count() # all\n)\n  \
                        .emit as Total(n)\n\
                        stream B = A as a\n  -> F where k == a.n .within(5s) .emit(a.n)\n\

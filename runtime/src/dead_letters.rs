@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn live_runs_add_to_what_is_there() {
+    fn live_runs_append() {
         let path = std::env::temp_dir().join(format!("rarog-dead-{}.jsonl", std::process::id()));
         let write = |dead: DeadFile| {
             let mut open = dead.lock().expect("there is a file");

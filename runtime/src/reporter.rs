@@ -75,13 +75,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_cannot_forge_lines() {
+    fn control_characters_are_escaped() {
         assert_eq!(on_one_line("a\tb é"), "a\tb é");
         assert_eq!(on_one_line("n\nERROR \u{1b}]0;x\u{9b}2J\u{202e}"), "n\\nERROR \\u{1b}]0;x\\u{9b}2J\\u{202e}");
     }
 
     #[test]
-    fn numbers_are_short() {
+    fn abbreviates_numbers() {
         let numbers = [0.0, 950.4, 9999.0, 12_345.0, 999_949.0, 999_951.0, 4.5e6];
         assert_eq!(numbers.map(abbreviated), ["0", "950", "9999", "12.3k", "999.9k", "1.0M", "4.5M"]);
     }

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_change_a_terminal_is_shown_as_an_escape() {
+    fn terminal_control_characters_are_escaped() {
         let shown = |text: &str| String::from_utf8(seen(text.as_bytes()).into_owned()).expect("valid UTF-8");
         assert_eq!(shown("{\"a\":\"é\\u001b\"}\n"), "{\"a\":\"é\\u001b\"}\n");
         assert_eq!(shown("\u{9b}2J\u{202e}x\n"), "\\u009b2J\\u202ex\n");

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_read_and_do_not_show() {
+    fn variables_are_resolved_and_redacted() {
         // `PATH` is set in every test process.
         let path = std::env::var("PATH").expect("there is a PATH");
         let secrets = Secrets::of_run();
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_puts_something_that_fits_in_the_place_of_variables() {
+    fn check_substitutes_valid_placeholders() {
         let secrets = Secrets::of_check(false);
         let read = |kind: &str, name: &str, text: &str| secrets.text(kind, name, text).expect("nothing is read");
         assert!(read("http", "url", "${BASE}/a").starts_with("http://6"));
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_read_only_what_is_meant_for_programs() {
+    fn worker_access_is_restricted() {
         let folder = scratch("worker");
         fs::write(folder.join("outside"), "no").expect("it is writable");
         fs::write(folder.join("below/word"), "fire\r\n").expect("it is writable");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_hold_no_secret_are_refused() {
+    fn invalid_secret_files_are_rejected() {
         let folder = scratch("files");
         let empty = folder.join("empty");
         let long = folder.join("long");

@@ -59,7 +59,7 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     #[test]
-    fn who_waits_is_woken_even_if_he_comes_late() {
+    fn late_waker_is_woken_immediately() {
         let stop = Stop::default();
         let woken = Arc::new(AtomicU32::new(0));
         let wake = || {
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waker_may_add_another() {
+    fn waker_can_register_another() {
         let stop = Arc::new(Stop::default());
         let woken = Arc::new(AtomicU32::new(0));
         let of_waker = stop.clone();

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_named_with_their_fields() {
+    fn message_lists_events_and_fields() {
         let fields = [("at", Type::Time), ("celsius", Type::Float)];
         let inputs = vec![input("Reading", Some(&fields)), input("Other", None)];
         let plan = Plan { inputs, ..Plan::default() };

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_truncation_and_every_flipped_bit_is_refused() {
+    fn rejects_truncation_and_bit_flips() {
         let definitions =
             json!({"connectors": [], "groups": [{"name": "g", "pipelines": [{"name": "p", "source": ""}]}]});
         let mut file = MAGIC.to_vec();

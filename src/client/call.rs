@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_have_exit_codes() {
+    fn error_responses_map_to_exit_codes() {
         for (status, name, expected) in [
             (400, "compile_error", exit::FAILED),
             (400, "invalid_operation", exit::REFUSED),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_one_part_of_a_path() {
+    fn path_segments_are_percent_encoded() {
         assert_eq!(segment("a.b-c_1"), "a.b-c_1");
         assert_eq!(segment("hot#1/é"), "hot%231%2F%C3%A9");
     }

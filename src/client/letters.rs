@@ -297,7 +297,7 @@ mod tests {
     use rarog_runtime::reporter::is_unseen;
 
     #[test]
-    fn letters_forge_no_lines() {
+    fn dead_letters_escape_control_characters() {
         let letter = Letter {
             topic: Some("a\nb\u{9b}2J".into()),
             detail: "422: no\n2026 ERROR FORGED\u{1b}]0;x".into(),

@@ -237,14 +237,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_that_nobody_asked_for_has_a_reason() {
+    fn stream_end_reports_reason() {
         let reset = || Err(HttpError::Unknown { url: "http://h".into(), reason: "connection reset".into() });
         assert!(forward(reset, drop).contains("connection reset"));
         assert!(forward(|| Ok(None), drop).contains("has stopped"));
     }
 
     #[test]
-    fn records_move_no_cursor_and_mean_the_same() {
+    fn escaping_preserves_json_value() {
         let record = "{\"a\":\"\u{9b}2J \u{202e}x \u{feff}é\"}";
         let shown = escaped(record);
         assert_eq!(shown, "{\"a\":\"\\u009b2J \\u202ex \\ufeffé\"}");
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_put_together_from_pieces() {
+    fn parses_events_across_chunks() {
         let text = b":\n\ndata: {\"a\":1}\n\nevent: warning\ndata: {}\n\n";
         let event = |kind: &str, data: &str| ServerSentEvent { kind: kind.into(), data: data.into() };
         for size in [1, 7, text.len()] {

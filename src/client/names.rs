@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_name_is_answered_with_what_there_is() {
+    fn unknown_name_suggests_alternatives() {
         let said = |name: &str, known: &[&str]| unknown("group", name, known.iter().copied()).message;
         assert_eq!(said("sensor", &["sensors", "orders"]), "there is no group sensor; did you mean sensors?");
         assert_eq!(said("x", &["sensors", "orders"]), "there is no group x; there are sensors, orders");

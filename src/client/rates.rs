@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_counter_that_went_back_counts_from_zero() {
+    fn reset_counter_counts_from_zero() {
         assert_eq!([growth(5, 7), growth(5, 3), growth(0, 0)], [2.0, 3.0, 0.0]);
     }
 }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_counted() {
+    fn overflowing_lines_are_counted() {
         assert_eq!(fitted("a\nb\n", 3), "a\nb\n");
         assert_eq!(fitted("a\nb\nc\n", 3), "a\n… 2 more lines\n");
         assert_eq!(fitted("a\nb\n", 0), "a\nb\n");

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_said() {
+    fn reports_stored_state() {
         let stored = |seconds: f64| {
             let restore = json!({"seconds": seconds, "is_estimate": false});
             let checkpoint = json!({"at": "2026-01-01T00:00:00Z", "age_ms": 1, "bytes": 5_200_000, "copies": [], "restore": restore});
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_trouble_is_named_with_what_to_do() {
+    fn problems_include_advice() {
         let well = judged(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("running")]));
         assert_eq!(well.text(Style::default()), "all is well: 2 coordinators, 1 worker, 1 pipeline in 1 group\n");
         for (raft, workers, pipelines, said) in [
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_without_a_key_are_named_and_are_no_problem() {
+    fn open_servers_are_listed_but_healthy() {
         let is_open = |health| serde_json::from_value::<ServerHealth>(health).expect("the shape is right").is_open();
         let worker_health = |has_key: Option<bool>| {
             is_open(json!({
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_is_no_problem() {
+    fn migration_in_progress_is_healthy() {
         let moving = judged(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("moving")]));
         assert!(moving.is_well());
         assert!(moving.text(Style::default()).ends_with("\nin progress: pipeline g/p is moving\n"));

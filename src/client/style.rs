@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_are_off_unless_asked_for_and_take_no_room() {
+    fn colours_are_opt_in_and_have_zero_width() {
         assert_eq!(Style::default().status("failed"), "failed");
         let coloured = Style { is_coloured: true }.status("failed");
         assert_eq!(coloured, "\x1b[31mfailed\x1b[0m");

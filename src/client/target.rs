@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_wins_over_the_environment_and_that_over_the_context() {
+    fn precedence_is_flags_then_env_then_context() {
         let some = |text: &str| Some(text.to_owned());
         let nothing = Cluster::default();
         let named = Cluster { context: some("two"), ..Cluster::default() };
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn without_contexts_it_is_the_coordinator_on_this_machine() {
+    fn defaults_to_local_coordinator() {
         let target = choose(&Cluster::default(), &|_| None, || Ok(Contexts::default()));
         assert_eq!(target.ok(), Some(Target::new(&[LOCAL.into()], None)));
         let unknown = Cluster { context: Some("tow".into()), ..Cluster::default() };

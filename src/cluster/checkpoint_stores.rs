@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_told_without_what_was_sent() {
+    fn error_summary_omits_credentials() {
         let answer = b"<?xml version=\"1.0\"?>\n<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message>\
                        <Token-0>c2VjcmV0</Token-0><HostId>h</HostId></Error>";
         assert_eq!(refusal(answer), "ExpiredToken: The provided token has expired.");
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_missing_may_come_and_a_wrong_url_does_not() {
+    fn missing_directory_and_bad_url_have_distinct_exit_codes() {
         let missing = std::env::temp_dir().join(format!("no-checkpoints-{}", std::process::id()));
         let opened = |url: String| {
             let connector = OwnConnector(HttpClient::new(tls::of_object_stores().expect("there are authorities")));

@@ -27,7 +27,7 @@ mod tests {
     use crate::cluster::logging::logged;
 
     #[test]
-    fn a_server_without_a_key_is_louder_if_other_machines_reach_it() {
+    fn missing_key_logs_error_on_non_loopback_address() {
         let open = keys(None, None, false).expect("there need be none");
         let locked = keys(Some("hush"), None, false).expect("it is a key");
         for (address, level) in [("127.0.0.1:9000", " WARN "), ("0.0.0.0:9000", "ERROR "), ("10.0.0.7:9000", "ERROR ")]

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_targets_are_read_and_others_are_named() {
+    fn parses_filters_and_reports_invalid_ones() {
         for good in ["", "debug", "rarog_control=debug,info", "off"] {
             assert!(filter(good).is_ok(), "{good}");
         }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_one_line() {
+    fn events_are_escaped_to_one_line() {
         for (event, line) in [
             ("INFO hot\n", "INFO hot\n"),
             ("INFO n\n2026 ERROR FORGED\n", "INFO n\\n2026 ERROR FORGED\n"),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_can_ask_for_frames() {
+    fn frame_traces_cannot_be_enabled() {
         let frames = without_frames();
         for part in ["tungstenite::protocol", "tungstenite::handshake::client", "hyper::proto", "openraft::core"] {
             assert!(!frames.would_enable(part, &tracing::Level::TRACE), "{part}");

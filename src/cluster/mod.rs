@@ -50,7 +50,7 @@ mod tests {
     use rarog_control::seams::real::FolderError;
 
     #[test]
-    fn a_server_is_tried_again_if_its_disk_is_full() {
+    fn full_disk_has_retryable_exit_code() {
         for (kind, code) in [
             (ErrorKind::StorageFull, exit::FAILED),
             (ErrorKind::QuotaExceeded, exit::FAILED),

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_made_of_files_stays_until_better_ones_come() {
+    fn reloads_only_valid_changed_files() {
         let file = std::env::temp_dir().join(format!("rarog-kept-{}", std::process::id()));
         let of_make = file.clone();
         let make = move || {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn options_have_a_place() {
+    fn options_record_their_line() {
         let text = "[all]\ntimeout = \"3s\"\n\n[coordinator]\nraft = true\nraft_peers = [\"a\", \"b\"]\nport = 1\n\
                     [connectors]\njson = true\n[connectors.add]\nreplace = true\n";
         let file = read(text).expect("it is right");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_named_with_its_line() {
+    fn invalid_entries_report_their_line() {
         for (text, said) in [
             ("[coordinator]\nprot = 1", "f:2: there is no option prot of rarog coordinator; did you mean port?"),
             ("[cordinator]\nport = 1", "f:1: there is no command cordinator; did you mean coordinator?"),

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_do_not_show() {
+    fn secrets_are_masked() {
         assert_eq!(masked(true, "hush"), "***");
         for (value, shown) in [
             ("http://a:1,http://b", "http://a:1,http://b"),

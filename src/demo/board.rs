@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_beat_shows_what_came_since_the_last_one() {
+    fn report_covers_only_last_interval() {
         let mut beat = RateInterval { before: [10, 5, 1], latencies: (0..100).rev().collect() };
         let line = beat.line(110, &BoardCounts { outputs: 45, alerts: 1 });
         assert_eq!(line, "100 readings/s in, 40/s above 50 degrees out, 0 alerts/s; in to out p50 50 ms, p99 99 ms");

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_sensors_are_hot_and_some_are_not() {
+    fn temperatures_straddle_threshold() {
         let temperatures = (0..2000).map(|seq| {
             let reading = reading(seq, Duration::from_millis(seq * 10), true);
             let reading: serde_json::Value = serde_json::from_str(&reading).expect("a reading is JSON");

@@ -105,7 +105,7 @@ mod tests {
 
     /// The expected values come from numpy 2.4: `default_rng(1)`, `integers(0, 1000, 5)`, then `integers(0, 10000, 5)`.
     #[test]
-    fn numbers_are_numpys() {
+    fn matches_numpy() {
         let mut pcg = Pcg64::new(1);
         assert_eq!(pcg.column(5, 1000), [473, 511, 755, 950, 34]);
         assert_eq!(pcg.column(5, 10_000), [1441, 8229, 9486, 2492, 3118]);

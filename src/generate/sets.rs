@@ -220,7 +220,7 @@ mod tests {
 
     /// Checks the benchmark workloads' row counts for a million lines against numpy's data sets.
     #[test]
-    fn sets_of_a_million_lines_are_numpys() {
+    fn million_line_sets_match_numpy() {
         let Some(SetLines { columns: Columns::Sensors { hundredths, .. }, .. }) =
             SetLines::draw(Set::Sensors, MILLION, None)
         else {
@@ -253,7 +253,7 @@ mod tests {
 
     /// With a mean of 8 s, a fraction 1 - e^-1.25 of the delays is below 10 s.
     #[test]
-    fn orders_are_paid_by_their_law() {
+    fn payment_delays_are_exponential() {
         let Some(SetLines { columns: Columns::Orders { entries, cents }, .. }) =
             SetLines::draw(Set::Orders, MILLION, None)
         else {
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_their_form() {
+    fn lines_have_expected_format() {
         let orders = text(Set::Orders, 3);
         assert_eq!(orders.lines().count(), 2);
         assert!(orders.contains(r#"{"type":"Order","@timestamp":"2026-01-01T00:00:00.000Z","ts":1767225600000,"order_id":"o0000000","sku":"k000","price":"#), "{orders}");

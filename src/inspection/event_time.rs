@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_input_that_counts_holds_the_watermark() {
+    fn slowest_active_input_holds_watermark() {
         let plan = plan();
         let active = IdleClock::Active;
         let runs_on = |clock: i64| IdleClock::RunsOn(clock * SECOND);

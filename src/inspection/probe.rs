@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_are_chosen_and_what_finds_no_room_is_counted() {
+    async fn filters_samples_and_counts_overflow() {
         let (mut watcher, probe) = watcher(&glance(None, Some("t >= 4 and t != 6"), Some(2)));
         let node = probe.nodes[0];
         for _ in 0..BEHIND_LIMIT + 2 {
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_than_anybody_reads_is_counted_and_not_shown() {
+    async fn records_over_rate_limit_are_counted() {
         let (mut watcher, probe) = watcher(&glance(None, None, None));
         let all = 3 * SHOWN_PER_SECOND as i64;
         probe.see(probe.nodes[0], &rows(0, all));
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_may_want_fewer() {
+    async fn reader_can_lower_rate_limit() {
         let (mut watcher, probe) = watcher(&RecordFilter { per_second: Some(2), ..RecordFilter::default() });
         probe.see(probe.nodes[0], &rows(0, 1000));
         let mut shown = 0;
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_are_wrong_are_answered_with_what_there_is() {
+    fn invalid_requests_list_alternatives() {
         let plan = plan();
         let gauges = Gauges::default();
         for (glance, said) in [

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_is_found_that_fits_all_texts() {
+    fn infers_format_matching_all_values() {
         let found = |texts: &[&str]| {
             let mut formats = FittingFormats::default();
             for text in texts {

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_shows_only_as_a_variable() {
+    fn password_is_shown_only_as_variable() {
         let mut named = broker();
         assert_eq!(super::connector(&named), "connector broker = mqtt(host: \"h\")\n");
         named.params[2].1 = Value::Str("${WORD}".into());
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_devices_becomes_an_event() {
+    fn device_topic_becomes_event() {
         let mut event =
             found(Some("tele/kitchen/SENSOR"), None, &[r#"{"at":"2026-01-01T08:00:00Z","AM2301":{"Temp":21.5}}"#]);
         event.records.levels[1] = None;
@@ -412,7 +412,7 @@ stream SensorMinutes = Sensor
     }
 
     #[test]
-    fn what_others_have_written_stays_text() {
+    fn untrusted_text_is_escaped() {
         let topic = "a\nconnector evil = http()\u{1b}[2J/\"x";
         let events = vec![
             found(Some(topic), None, &[r#"{"a\"b\n":1,"in":2,"Mem.total":3.5}"#]),

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_takes_all_values_that_came() {
+    fn inferred_type_covers_all_values() {
         let records = [
             r#"{"z":1,"a":1,"text":"x","on":true,"at":"2026-01-01T08:00:00Z","ts":1767225600000,"n":null,"m":1}"#,
             r#"{"z":2,"a":1.5,"text":"2026-01-01T08:00:00Z","on":null,"ts":1767225600001,"n":{"x":1},"m":"one","l":[1]}"#,

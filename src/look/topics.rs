@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_told_from_what_they_say() {
+    fn merges_device_levels_but_not_message_types() {
         let sensor = r#"{"Time":1,"AM2301":{}}"#;
         let state = r#"{"Uptime":1,"Vcc":2}"#;
         let messages = [

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headings_and_table_rows_document_operators_and_functions() {
+    fn operators_and_functions_are_documented() {
         assert!(of_operator("filter").is_some_and(|text| text.ends_with("drops the record.")));
         for name in
             ["window", "aggregate", "emit", "within", "lookup", "max_runs", "from", "to", "key", "score", "forecast"]

@@ -26,7 +26,7 @@ fn server(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Finis
 }
 
 #[test]
-fn an_empty_key_is_refused_however_it_is_given() {
+fn empty_key_is_rejected_from_any_source() {
     let scratch = Scratch::new("empty-key");
     for command in ["coordinator", "server"] {
         let says = ["--api-key", "RAROG_API_KEY", "is empty"];
@@ -61,7 +61,7 @@ fn said(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)], is_up: &st
 }
 
 #[test]
-fn servers_without_a_key_say_so_when_they_start() {
+fn servers_warn_without_key() {
     let scratch = Scratch::new("no-key");
     for (command, is_up) in [("coordinator", "coordinator listens"), ("server", "the worker is up")] {
         for (key, says) in [(None, true), (Some("hush"), false)] {
@@ -74,7 +74,7 @@ fn servers_without_a_key_say_so_when_they_start() {
 }
 
 #[test]
-fn workers_say_what_no_option_limits() {
+fn workers_log_unrestricted_access() {
     let scratch = Scratch::new("no-limits");
     let limits = [("RAROG_ALLOW_FILES", "."), ("RAROG_ALLOW_HOSTS", "a,b:1"), ("RAROG_ALLOW_LISTEN", "none")];
     let options = ["--allow-files", "--allow-hosts", "--allow-listen"];
@@ -93,7 +93,7 @@ fn workers_say_what_no_option_limits() {
 }
 
 #[test]
-fn events_forge_nothing_in_the_log_of_a_worker() {
+fn events_cannot_forge_worker_log_lines() {
     let scratch = Scratch::new("forged-log");
     scratch.file("in.jsonl", "{\"event_type\":\"E\",\"name\":\"n\\n2026 ERROR FORGED\\u001b]0;title\\u0007\"}\n");
     let program = "connector f = file(path: \"in.jsonl\")\nevent E:\n    name: str\nstream S = E\n    .from(f)\n    \

@@ -30,7 +30,7 @@ fn pipeline(url: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn a_program_that_wants_more_than_a_worker_allows_is_refused() {
+fn worker_rejects_disallowed_resources() {
     let mut cluster = Cluster::start("allowed", 0);
     let scratch = cluster.scratch.path("");
     for folder in ["data", "secrets", "alone"] {
@@ -97,7 +97,7 @@ fn a_program_that_wants_more_than_a_worker_allows_is_refused() {
 }
 
 #[test]
-fn a_cluster_says_what_its_workers_do_not_allow() {
+fn cluster_reports_policy_violations() {
     let mut cluster = Cluster::start("allowed-cluster", 0);
     fs::create_dir_all(cluster.scratch.path("data")).expect("it can be made");
     let data = cluster.scratch.path("data");
@@ -130,7 +130,7 @@ fn a_cluster_says_what_its_workers_do_not_allow() {
 }
 
 #[test]
-fn a_name_that_a_range_alone_allows_is_called_within_the_range() {
+fn host_name_must_resolve_within_allowed_range() {
     let mut cluster = Cluster::start("allowed-names", 0);
     for (kind, range, is_called) in [
         ("tcp", "10.0.0.0/8", false),

@@ -17,7 +17,7 @@ fn names(line: &str, anchors: &[&str]) -> bool {
 }
 
 #[test]
-fn servers_and_who_calls_them_get_the_key() {
+fn servers_and_clients_get_api_key() {
     for (file, processes) in [("compose.yaml", 4), ("compose.cluster.yaml", 7)] {
         let text = fs::read_to_string(checkout().join("docker").join(file)).expect("it is there");
         let lines: Vec<&str> = text.lines().collect();
@@ -45,7 +45,7 @@ fn servers_and_who_calls_them_get_the_key() {
 }
 
 #[test]
-fn what_programs_may_use_is_limited_wherever_workers_are_started() {
+fn workers_have_allowlists() {
     for (file, workers) in [("compose.yaml", 2), ("compose.cluster.yaml", 4)] {
         let text = fs::read_to_string(checkout().join("docker").join(file)).expect("it is there");
         let lines: Vec<&str> = text.lines().collect();
@@ -73,7 +73,7 @@ fn what_programs_may_use_is_limited_wherever_workers_are_started() {
 }
 
 #[test]
-fn the_settings_of_the_broker_suit_the_image_that_runs_it() {
+fn broker_settings_match_pinned_image() {
     let read = |file: &str| fs::read_to_string(checkout().join("docker").join(file)).expect("it is there");
     let settings = read("mosquitto.conf");
     let inflight = settings.lines().find_map(|line| line.strip_prefix("max_inflight_messages "));
@@ -90,7 +90,7 @@ fn the_settings_of_the_broker_suit_the_image_that_runs_it() {
 }
 
 #[test]
-fn every_broker_that_is_named_has_its_settings() {
+fn docs_list_settings_for_each_broker() {
     let page = fs::read_to_string(checkout().join("docs/mqtt.md")).expect("it is there");
     let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
     for broker in ["mosquitto", "EMQX", "HiveMQ", "VerneMQ", "AWS IoT Core", "Azure Event Grid"] {

@@ -45,7 +45,7 @@ const USER: &str =
     "[all]\ncoordinator = \"http://127.0.0.1:4\"\ntimeout = \"3s\"\n\n[coordinator]\nport = 9500\nraft = true\n";
 
 #[test]
-fn the_nearest_says_which_cluster_is_meant() {
+fn most_specific_setting_selects_cluster() {
     let place = Place::new("nearest", PROJECT, USER);
     let variable = [("RAROG_COORDINATOR", "http://127.0.0.1:5")];
     place.calls(3, &["ls"], &[]);
@@ -63,7 +63,7 @@ fn the_nearest_says_which_cluster_is_meant() {
 }
 
 #[test]
-fn each_value_says_where_it_comes_from() {
+fn config_show_reports_origins() {
     let place = Place::new("origin", PROJECT, USER);
     let home = place.0.path("");
     let show = |name: &str, args: &[&str], variables: &[(&str, &str)]| {
@@ -81,7 +81,7 @@ fn each_value_says_where_it_comes_from() {
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_said_with_its_line() {
+fn config_errors_report_line() {
     let place = Place::new("wrong", "[coordinator]\nprot = 1\n", "");
     place.rarog("project", &["ls"], &[]).exits(2).says(&["rarog.toml:2: ", "no option prot", "did you mean port?"]);
     place.rarog("project", &["ls", "--help"], &[]).exits(0);
@@ -92,7 +92,7 @@ fn what_is_wrong_in_a_file_is_said_with_its_line() {
 }
 
 #[test]
-fn workers_for_all_commands_means_threads_of_run() {
+fn global_workers_setting_only_sets_run_threads() {
     let place = Place::new("workers", "[all]\nworkers = 3\n", "");
     let value = |command: &[&str], option: &str| {
         let shown = place.rarog("project", &[&["config", "show"], command].concat(), &[]).exits(0).stdout;

@@ -18,7 +18,7 @@ pub fn rarog(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Fi
 }
 
 #[test]
-fn contexts_are_made_chosen_and_forgotten() {
+fn context_set_use_and_remove() {
     let scratch = Scratch::new("contexts");
     let context = |args: &[&str]| rarog(&scratch, &[&["context"], args].concat(), &[]);
     context(&["set", "plant"]).exits(2).says(&["--coordinator"]);
@@ -42,7 +42,7 @@ fn contexts_are_made_chosen_and_forgotten() {
 }
 
 #[test]
-fn who_is_called_is_said_by_flags_then_variables_then_the_context() {
+fn precedence_is_flags_then_env_then_context() {
     let scratch = Scratch::new("precedence");
     for (name, port) in [("a", "1"), ("b", "2")] {
         rarog(&scratch, &["context", "set", name, "--coordinator", &format!("http://127.0.0.1:{port}")], &[]).exits(0);

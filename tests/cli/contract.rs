@@ -34,7 +34,7 @@ fn operations(document: &Value) -> Vec<(String, String, Option<usize>, bool)> {
 }
 
 #[test]
-fn who_may_do_what_is_reviewed_in_one_place() {
+fn access_matrix_matches_snapshot() {
     for (name, args) in [("coordinator", &[][..]), ("worker", &["--worker"])] {
         let line = |(method, path, role, _): (String, String, Option<usize>, bool)| {
             format!("{:<10}{method:<7}{path}\n", role.map_or("everybody", |role| ROLES[role]))
@@ -84,7 +84,7 @@ impl Caller {
 }
 
 #[test]
-fn every_call_asks_for_the_role_that_the_document_says() {
+fn routes_enforce_documented_roles() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
     let cluster = Cluster::locked("contract", keys);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
@@ -97,7 +97,7 @@ fn every_call_asks_for_the_role_that_the_document_says() {
 }
 
 #[test]
-fn no_two_operations_have_one_id() {
+fn operation_ids_are_unique() {
     for args in [&[][..], &["--worker"]] {
         let document = document(args);
         let methods = document["paths"].as_object().expect("it has paths").values();

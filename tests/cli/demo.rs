@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const POLL: Duration = Duration::from_millis(20);
 
 #[test]
-fn the_demonstration_shows_alerts_and_ends() {
+fn demo_prints_alerts_and_exits() {
     let finished = rarog(&["demo", "--seconds", "5", "--rate", "500"]).exits(0);
     assert!(finished.stdout.lines().any(|line| line.contains("ALERT s")), "{}\n{}", finished.stdout, finished.stderr);
     let summary = finished.stderr.lines().last().expect("a summary");
@@ -24,7 +24,7 @@ fn the_demonstration_shows_alerts_and_ends() {
 }
 
 #[test]
-fn a_cluster_that_loses_a_worker_and_its_leader_loses_no_event() {
+fn cluster_demo_loses_no_events_on_failover() {
     let finished = rarog(&["demo", "--cluster", "--seconds", "4", "--rate", "500", "--json"]).exits(0);
     let account: Value = serde_json::from_str(&finished.stdout).expect("one object");
     check("json/demo-cluster.txt", &members(&finished.stdout));
@@ -46,7 +46,7 @@ fn children(demo: u32) -> usize {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn nothing_outlives_a_demonstration_that_is_killed() {
+fn killed_demo_cleans_up() {
     let mut demo = process::start(checkout(), &["demo", "--cluster"].map(String::from)).expect("it starts");
     let deadline = Instant::now() + LIMIT;
     let pid = demo.id();

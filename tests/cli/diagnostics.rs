@@ -24,7 +24,7 @@ fn codes_of(example: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_wrong_example_has_its_diagnostic_and_each_corrected_one_has_none() {
+fn only_wrong_examples_trigger_their_diagnostic() {
     let is_wrong = |code: &String| {
         let text = rarog(&["explain", code]).exits(0).stdout;
         let (wrong, corrected) = text
@@ -60,7 +60,7 @@ fn every_code_is_documented() {
 }
 
 #[test]
-fn check_points_to_explain_and_a_file_wins_over_a_code() {
+fn check_suggests_explain_and_files_shadow_codes() {
     let checked = rarog_with(&["check", "-"], "event E:\n    a: int\nstream S = E .emit(b)\n").exits(1);
     assert!(checked.stderr.ends_with("`rarog explain E0206` shows an example\n"), "{}", checked.stderr);
     rarog(&["explain", "E9999"]).exits(2).says(&["no diagnostic E9999"]);

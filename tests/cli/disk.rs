@@ -77,7 +77,7 @@ fn number(line: &str) -> Option<u64> {
 }
 
 #[test]
-fn what_did_not_reach_the_disk_is_covered_by_no_checkpoint_and_written_again() {
+fn unsynced_output_is_not_checkpointed_and_is_rewritten() {
     let scratch = with_shim("disk");
     let line = |n: u32| {
         if n % 100 == 7 {
@@ -114,7 +114,7 @@ fn what_did_not_reach_the_disk_is_covered_by_no_checkpoint_and_written_again() {
 }
 
 #[test]
-fn new_files_and_folders_have_their_names_on_the_disk() {
+fn new_directory_entries_are_synced() {
     let scratch = with_shim("names");
     scratch.file("in.jsonl", "{\"event_type\":\"E\",\"v\":1}\n");
     for folder in ["results", "letters"] {
@@ -140,7 +140,7 @@ fn have_their_names_on_the_disk(scratch: &Scratch, folders: &[&str]) {
 }
 
 #[test]
-fn a_coordinator_whose_disk_fails_ends_so_that_it_is_started_again() {
+fn coordinator_exits_on_disk_failure() {
     let scratch = with_shim("coordinator-disk");
     let args = ["coordinator", "--port", "0", "--raft-data-dir", "servers/first"];
     let told = [("FAILING_FILE", "servers/first/raft.log"), ("SYNCED", "synced")];
@@ -153,7 +153,7 @@ pub const UNUSABLE: &str = "connector load = generator(rate: 10)\nevent SensorRe
                         stream S = SensorReading\n    .from(load)\n    .emit(sensor_id)\n";
 
 #[test]
-fn a_pipeline_whose_dead_letters_find_no_room_has_failed_and_says_why() {
+fn unwritable_dead_letters_fail_pipeline_with_reason() {
     let mut cluster = Cluster::start("no-room", 0);
     for folder in ["worker-1", "alone"] {
         create_dir(cluster.scratch.path(folder)).expect("the folder is writable");

@@ -13,7 +13,7 @@ fn blocks(document: &str, kind: &str) -> Vec<String> {
 }
 
 #[test]
-fn commands_in_the_readme_print_what_it_shows() {
+fn readme_commands_match_output() {
     let mut commands = 0;
     for block in blocks("README.md", "console") {
         for session in block.split("$ ").skip(1) {
@@ -28,7 +28,7 @@ fn commands_in_the_readme_print_what_it_shows() {
 }
 
 #[test]
-fn tables_are_read_and_written_as_the_manual_shows() {
+fn manual_csv_examples_match_output() {
     let scratch = Scratch::new("manual");
     let only = |kind: &str| blocks("docs/files.md", kind).into_iter().next().expect("an example");
     scratch.file("readings.csv", only("csv"));
@@ -44,7 +44,7 @@ fn tables_are_read_and_written_as_the_manual_shows() {
 }
 
 #[test]
-fn programs_in_the_readme_are_the_examples() {
+fn readme_programs_match_examples() {
     let example = fs::read_to_string(checkout().join("examples/hot.vpl")).expect("an example");
     let scratch = Scratch::new("readme");
     for (index, block) in blocks("README.md", "vpl").iter().enumerate() {
@@ -65,7 +65,7 @@ fn rust_below(folder: &Path) -> String {
 }
 
 #[test]
-fn every_promise_names_tests_that_there_are() {
+fn guarantees_cite_existing_tests() {
     let promises = fs::read_to_string(checkout().join("docs/guarantees.md")).expect("the promises");
     let tests = ["tests", "connectors/tests", "control/tests", "runtime/tests"]
         .map(|folder| rust_below(&checkout().join(folder)))
@@ -80,7 +80,7 @@ fn every_promise_names_tests_that_there_are() {
 }
 
 #[test]
-fn every_command_of_the_reference_exists() {
+fn documented_flags_exist() {
     let reference = fs::read_to_string(checkout().join("docs/cli.md")).expect("the reference");
     let commands = [
         "run",

@@ -13,7 +13,7 @@ fn rarog_in(folder: &str, command: &str) -> Finished {
 }
 
 #[test]
-fn an_example_runs_as_it_says_where_it_was_written() {
+fn example_runs_with_suggested_command() {
     let scratch = Scratch::new("example");
     let folder = scratch.path("");
     let said = rarog_in(&folder, "rarog example hot").exits(0).stdout;
@@ -61,7 +61,7 @@ fn recipes_run_without_warnings_and_are_formatted() {
 }
 
 #[test]
-fn an_example_is_never_written_over_a_file() {
+fn example_never_overwrites_files() {
     let scratch = Scratch::new("example-there");
     let folder = scratch.path("");
     scratch.file("hot.jsonl", "mine");

@@ -36,7 +36,7 @@ fn cp1252(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_table_is_the_same_however_it_is_saved() {
+fn csv_dialects_produce_same_results() {
     let scratch = Scratch::new("tables");
     let program = program(&scratch);
     let wanted = rarog(&["run", &program, "--input", &scratch.file("table.csv", TABLE)]).exits(0).stdout;
@@ -72,7 +72,7 @@ Reading;2026-01-01T08:02:00Z;s3;-3;
 }
 
 #[test]
-fn rows_without_a_type_are_the_only_event() {
+fn untyped_rows_default_to_only_event_type() {
     let scratch = Scratch::new("untyped");
     let input =
         scratch.file("export.csv", "at,device,celsius\n2026-01-01T08:00:05Z,hall,20\n2026-01-01T08:00:25Z,hall,22\n");
@@ -83,7 +83,7 @@ fn rows_without_a_type_are_the_only_event() {
 }
 
 #[test]
-fn json_need_not_be_one_record_per_line() {
+fn json_arrays_and_multiline_records() {
     let scratch = Scratch::new("documents");
     let program = program(&scratch);
     let records = [
@@ -112,7 +112,7 @@ fn json_need_not_be_one_record_per_line() {
 }
 
 #[test]
-fn what_is_no_table_is_refused_at_once() {
+fn unsupported_files_are_rejected_early() {
     let scratch = Scratch::new("refused");
     let program = program(&scratch);
     for (name, bytes, why) in [
@@ -128,7 +128,7 @@ fn what_is_no_table_is_refused_at_once() {
 }
 
 #[test]
-fn dead_letters_show_the_row_and_where_it_stands() {
+fn dead_letters_include_row_and_offset() {
     let scratch = Scratch::new("rows");
     let program = program(&scratch);
     let dead = scratch.path("dead.jsonl");
@@ -185,7 +185,7 @@ fn in_pieces(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> St
 }
 
 #[test]
-fn a_run_goes_on_at_the_right_row() {
+fn run_resumes_at_correct_row() {
     let program = "stream N = E .aggregate(n: count(), total: sum(v)) .emit(n, total, t)\n".replace(", t)", ")");
     let rows: String = (0..20).map(|n| format!("E;{n},5;\"ü\n{n}\"\n")).collect();
     let table = format!("event_type;v;t\n{rows}");
@@ -207,7 +207,7 @@ fn a_run_goes_on_at_the_right_row() {
 }
 
 #[test]
-fn results_are_one_table_for_a_spreadsheet() {
+fn csv_output_is_single_table() {
     let scratch = Scratch::new("sheet");
     let program = scratch.file(
         "p.vpl",
@@ -234,7 +234,7 @@ Sums,1970-01-01T00:00:00Z,x,,,7
 }
 
 #[test]
-fn a_program_reads_tables_by_itself() {
+fn file_connector_reads_csv() {
     let scratch = Scratch::new("from");
     let table = scratch.file("table.csv", TABLE);
     let declared = PROGRAM.replace("Reading .emit", "Reading .from(table) .emit");
@@ -259,7 +259,7 @@ stream Mean = Weather
 ";
 
 #[test]
-fn fields_name_the_columns_of_a_file_without_a_header() {
+fn fields_name_headerless_columns() {
     let scratch = Scratch::new("headerless");
     let rows = "2026-03-02T08:00:00Z,4.5\n2026-03-02T08:30:00Z,5.5\n";
     let german = rows.replace(',', ";").replace('.', ",");
@@ -279,7 +279,7 @@ fn fields_name_the_columns_of_a_file_without_a_header() {
 }
 
 #[test]
-fn headerless_files_keep_their_first_row_in_tables_and_across_checkpoints() {
+fn headerless_files_keep_first_row() {
     let scratch = Scratch::new("headerless-text");
     let logins = scratch.file("logins.csv", "user,ann\nadmin,bob\nuser,cy\nuser,ann\nadmin,bob\n");
     let staff = scratch.file("staff.csv", "ann;007\nbob;008\n");

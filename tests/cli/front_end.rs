@@ -11,7 +11,7 @@ const SENSORS: &str = "examples/sensors.vpl";
 const MISTAKES: &str = "examples/mistakes.vpl";
 
 #[test]
-fn a_good_program_passes_in_silence() {
+fn valid_program_checks_silently() {
     let finished = rarog(&["check", HOT, SENSORS, "examples/visits.vpl", "examples/relay.vpl"]).exits(0);
     assert_eq!((finished.stdout.as_str(), finished.stderr.as_str()), ("", ""));
     let finished = rarog(&["check", "--format", "json", HOT]).exits(0);
@@ -19,7 +19,7 @@ fn a_good_program_passes_in_silence() {
 }
 
 #[test]
-fn ten_mistakes_give_ten_diagnostics() {
+fn check_reports_all_errors() {
     let finished = rarog(&["check", "--format", "json", MISTAKES]).exits(1);
     let diagnostics: Vec<Value> =
         finished.stdout.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect();
@@ -36,7 +36,7 @@ fn ten_mistakes_give_ten_diagnostics() {
 }
 
 #[test]
-fn diagnostics_for_people_show_the_place() {
+fn human_diagnostics_show_location() {
     let finished = rarog(&["check", MISTAKES]).exits(1);
     assert_eq!(finished.stdout, "", "diagnostics go to stderr");
     let text = finished.stderr;
@@ -47,7 +47,7 @@ fn diagnostics_for_people_show_the_place() {
 }
 
 #[test]
-fn mistakes_of_a_kafka_connector_keep_no_program_from_a_file() {
+fn kafka_connector_errors_only_block_live_runs() {
     const PROGRAM: &str = "tests/cases/connector-declared-only/program.vpl";
     let checked = rarog(&["check", PROGRAM]).exits(0).says(&["W0600", "connector Orders"]);
     assert!(!checked.stderr.contains("error["), "{}", checked.stderr);
@@ -55,13 +55,13 @@ fn mistakes_of_a_kafka_connector_keep_no_program_from_a_file() {
 }
 
 #[test]
-fn several_programs_are_checked_each() {
+fn check_accepts_multiple_programs() {
     let finished = rarog(&["check", "--format", "json", MISTAKES, HOT, MISTAKES]).exits(1);
     assert_eq!(finished.stdout.lines().filter(|line| line.contains(r#""error""#)).count(), 20);
 }
 
 #[test]
-fn a_folder_is_checked_with_the_connectors_of_its_groups() {
+fn check_directory_uses_group_connectors() {
     let scratch = Scratch::new("folder");
     let program = "event A:\n    v: int\nstream S = A\n    .from(plant, topic: \"a\")\n    .emit(v)\n";
     for group in ["line", "oven"] {
@@ -76,7 +76,7 @@ fn a_folder_is_checked_with_the_connectors_of_its_groups() {
 }
 
 #[test]
-fn a_connector_may_come_from_outside() {
+fn connector_flag_declares_connector() {
     let scratch = Scratch::new("connector");
     const PROGRAM: &str = "event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .emit(v)\n";
     let program = scratch.file("p.vpl", PROGRAM);
@@ -104,7 +104,7 @@ fn a_connector_may_come_from_outside() {
 }
 
 #[test]
-fn a_connector_that_no_program_has_is_an_error() {
+fn unknown_connector_flag_is_error() {
     let scratch = Scratch::new("unknown-connector");
     let text = "connector broker = mqtt(host: \"h\")\nconnector spare = console()\n\
                 event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .emit(v)\n";
@@ -122,7 +122,7 @@ fn a_connector_that_no_program_has_is_an_error() {
 }
 
 #[test]
-fn ends_that_cannot_be_opened_have_their_places() {
+fn invalid_sources_and_sinks_report_location() {
     let text = "connector b = mqtt(host: \"h\")\nconnector out = console()\nevent A:\n    v: int\n\
                 stream S = A\n    .from(b, topic: \"a/#/b\")\n    .to(b, topic: \"x/+\")\n\
                 stream T = A\n    .from(out)\n    .emit(v)\n";
@@ -138,7 +138,7 @@ fn ends_that_cannot_be_opened_have_their_places() {
 
 #[cfg(unix)]
 #[test]
-fn what_has_no_end_is_no_program() {
+fn endless_program_file_is_rejected() {
     let scratch = Scratch::new("endless");
     let program = scratch.file("p.vpl", "import \"/dev/zero\"\n");
     for path in ["/dev/zero", &program] {
@@ -147,7 +147,7 @@ fn what_has_no_end_is_no_program() {
 }
 
 #[test]
-fn a_program_may_come_on_standard_input() {
+fn program_from_stdin() {
     let text = "event A { v:int }\nstream S=A.emit( w )\n";
     rarog_with(&["check", "-"], text).exits(1).says(&["error[E0206]", "<stdin>:2:18"]);
     let formatted = rarog_with(&["fmt", "-"], text).exits(0).stdout;
@@ -174,7 +174,7 @@ fn programs() -> Vec<(String, String)> {
 }
 
 #[test]
-fn formatting_settles_and_changes_no_comment() {
+fn fmt_is_idempotent_and_keeps_comments() {
     let scratch = Scratch::new("fmt");
     let programs = programs();
     let paths: Vec<String> = programs.iter().map(|(name, text)| scratch.file(&format!("{name}.vpl"), text)).collect();
@@ -191,7 +191,7 @@ fn formatting_settles_and_changes_no_comment() {
 }
 
 #[test]
-fn fmt_changes_what_it_should_and_nothing_else() {
+fn fmt_skips_writes_on_check_or_syntax_error() {
     let scratch = Scratch::new("fmt-check");
     let messy = scratch.file("messy.vpl", "event A { v:int }\nstream S=A.where( v>1 )   # why\n  .emit( v )\n");
     let before = scratch.read("messy.vpl");
@@ -215,7 +215,7 @@ fn every_example_is_formatted() {
 }
 
 #[test]
-fn explain_says_what_an_old_protocol_costs() {
+fn explain_lists_mqtt_3_limitations() {
     let text = "connector B = mqtt(host: \"h\", protocol: \"3.1.1\")\nevent E:\n    v: int\n\
                 stream S = E\n    .from(B, topic: \"in\")\n    .to(B, topic: \"out\")\n";
     let new = rarog_with(&["explain", "-"], &text.replace("3.1.1", "5")).exits(0).stdout;
@@ -226,7 +226,7 @@ fn explain_says_what_an_old_protocol_costs() {
 }
 
 #[test]
-fn explain_shows_where_windows_begin() {
+fn explain_shows_window_alignment() {
     let text = "stream S = E .window(calendar: 'week', time_zone: 'europe/berlin', offset: -2h) .emit(v)\n\
                 stream T = E .window(2d, sliding: 1d, time_zone: '+02:00') .aggregate(n: count()) .emit(n)\n";
     let explained = rarog_with(&["explain", "-"], text).exits(0).stdout;
@@ -240,7 +240,7 @@ fn explain_shows_where_windows_begin() {
 }
 
 #[test]
-fn every_program_can_be_explained_and_drawn() {
+fn explain_and_graph_accept_all_programs() {
     for (name, _) in programs() {
         // Use the original path, because imports are relative to it.
         let program = format!("tests/cases/{name}/program.vpl");
@@ -284,7 +284,7 @@ fn explain_names_input_that_stays_on_one_worker() {
 }
 
 #[test]
-fn explain_tells_promises_and_losses() {
+fn explain_shows_guarantees_and_losses() {
     let explained = rarog(&["explain", "examples/relay.vpl"]).exits(0).stdout;
     for word in ["broker", "sensors/+/readings", "temperature", "at least once"] {
         assert!(explained.contains(word), "it should say {word}:\n{explained}");

@@ -5,7 +5,7 @@ use crate::cli::{rarog, rarog_with};
 use serde_json::Value;
 
 #[test]
-fn events_follow_from_the_arguments() {
+fn generation_is_deterministic() {
     for set in ["readings", "sensors", "ticks", "auth", "clicks", "orders"] {
         let first = rarog(&["generate", set, "--count", "50"]).exits(0).stdout;
         assert_eq!(first, rarog(&["generate", set, "--count", "50"]).stdout, "{set}");
@@ -19,7 +19,7 @@ fn events_follow_from_the_arguments() {
 }
 
 #[test]
-fn a_file_takes_what_stdout_would() {
+fn file_output_matches_stdout() {
     let scratch = Scratch::new("generate");
     let path = scratch.path("clicks.jsonl");
     let finished = rarog(&["generate", "clicks", "--count", "20", "--output", &path]).exits(0);
@@ -29,7 +29,7 @@ fn a_file_takes_what_stdout_would() {
 
 /// This is the example from the help text.
 #[test]
-fn what_is_generated_runs_through_the_example() {
+fn generated_events_run_through_example() {
     let readings = rarog(&["generate", "readings", "--count", "3000"]).exits(0).stdout;
     let run = rarog_with(&["run", "examples/sensors.vpl", "--input", "-"], &readings).exits(0).says(&["in 3000"]);
     assert!(
@@ -40,7 +40,7 @@ fn what_is_generated_runs_through_the_example() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_arguments_are_rejected() {
     rarog(&["generate", "sensors", "--rate", "5"]).exits(2).says(&["readings"]);
     rarog(&["generate", "--rate", "-5"]).exits(2).says(&["positive"]);
     rarog(&["generate", "--output", "no/such/folder/x"]).exits(2).says(&["no/such/folder/x"]);

@@ -19,7 +19,7 @@ fn help(path: &[&str]) -> String {
 }
 
 #[test]
-fn every_command_explains_itself() {
+fn help_matches_snapshots() {
     let top = rarog(&["--help"]).exits(0).stdout;
     shown::check("help/rarog.txt", &top);
     let commands = commands(&top);
@@ -32,7 +32,7 @@ fn every_command_explains_itself() {
 }
 
 #[test]
-fn shells_and_man_know_every_command() {
+fn completions_and_man_pages_cover_commands() {
     for shell in ["bash", "zsh", "fish"] {
         let script = rarog(&["completions", shell]).exits(0).stdout;
         assert!(script.contains("rescale") && script.contains("partition-key"), "{shell}: {script}");

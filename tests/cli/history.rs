@@ -32,7 +32,7 @@ fn inputs_of_different_formats_are_merged_by_event_time() {
 }
 
 #[test]
-fn newest_first_file_names_sort() {
+fn newest_first_file_suggests_sort() {
     let rows: String = (0..20).rev().map(|n| format!("2026-01-01T00:{n:02}:00Z,{n}\n")).collect();
     let files = [("a.csv", &*format!("at,n\n{rows}"))];
     let program = format!("{READING}stream S = R.window(10m).aggregate(n: sum(n)).emit(n)");

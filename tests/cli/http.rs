@@ -33,7 +33,7 @@ fn post(port: u16, path: &str, body: &[u8]) -> String {
 }
 
 #[test]
-fn a_format_means_the_same_at_the_connector_and_at_its_use() {
+fn format_applies_on_connector_or_source() {
     let scratch = Scratch::new("http-formats");
     for (format, body, expected) in [
         ("text", &b"on line"[..], vec![json!({"value": "on line"})]),
@@ -62,7 +62,7 @@ fn a_format_means_the_same_at_the_connector_and_at_its_use() {
 }
 
 #[test]
-fn what_is_sent_to_this_machine_can_be_looked_at() {
+fn look_inspects_http_and_tcp_input() {
     let record = b"{\"event_type\":\"Reading\",\"celsius\":1.5}\n";
     for scheme in ["http", "tcp"] {
         let port = free_port();

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 #[test]
-fn only_servers_have_to_answer() {
+fn health_check_probes_only_servers() {
     let dockerfile = fs::read_to_string(checkout().join("docker/Dockerfile")).expect("it is there");
     let check = dockerfile.split_once("HEALTHCHECK").and_then(|(_, rest)| rest.split_once("CMD "));
     let check = check.and_then(|(_, rest)| rest.lines().next()).expect("there is a check");

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::process::Command;
 
 #[test]
-fn one_package_alone_has_binaries() {
+fn only_root_package_has_binaries() {
     let mut command = Command::new(env!("CARGO"));
     let command = command.args(["metadata", "--no-deps", "--format-version", "1", "--offline"]).current_dir(checkout());
     let output = command.output().expect("cargo runs this test");

@@ -39,27 +39,27 @@ fn examples(text: &str) -> Vec<Example<'_>> {
 }
 
 #[test]
-fn programs_of_the_reference_put_out_what_it_shows() {
+fn language_reference_examples() {
     programs_put_out_what_is_shown("docs/language.md", 30);
 }
 
 #[test]
-fn recipes_give_the_shown_output() {
+fn recipe_examples() {
     programs_put_out_what_is_shown("docs/recipes.md", 24);
 }
 
 #[test]
-fn programs_for_devices_put_out_what_is_shown() {
+fn device_examples() {
     programs_put_out_what_is_shown("docs/devices.md", 10);
 }
 
 #[test]
-fn programs_for_formats_put_out_what_is_shown() {
+fn format_examples() {
     programs_put_out_what_is_shown("docs/formats.md", 0);
 }
 
 #[test]
-fn programs_that_give_other_results_than_in_varpulis_put_out_what_is_shown() {
+fn varpulis_difference_examples() {
     programs_put_out_what_is_shown("docs/varpulis.md", 1);
 }
 

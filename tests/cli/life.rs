@@ -34,7 +34,7 @@ fn cluster(name: &str, workers: usize) -> (Cluster, String) {
 }
 
 #[test]
-fn a_folder_is_applied_changed_and_deleted() {
+fn apply_update_and_delete_group() {
     let (cluster, folder) = cluster("life", 1);
     let show = |name: &str, finished: Finished| check(&format!("{name}.txt"), &settled(&finished.stdout));
     show("diff-new", cluster.rarog(&["diff", "-f", &folder]).exits(1));
@@ -106,7 +106,7 @@ fn a_folder_is_applied_changed_and_deleted() {
 }
 
 #[test]
-fn pipelines_move_and_multiply() {
+fn migrate_rescale_and_drain() {
     let (mut cluster, folder) = cluster("moves", 2);
     cluster.rarog(&["apply", "-f", &folder, "--wait"]).exits(0);
     let worker_of = |cluster: &Cluster, pipeline: &str| {
@@ -154,7 +154,7 @@ fn pipelines_move_and_multiply() {
 }
 
 #[test]
-fn connectors_are_registered_and_changed() {
+fn connector_add_replace_and_remove() {
     let cluster = Cluster::start("connectors", 0);
     let connectors = |args: &[&str]| cluster.rarog(&[&["connectors"], args].concat());
     for _ in 0..2 {
@@ -183,7 +183,7 @@ fn connectors_are_registered_and_changed() {
 }
 
 #[test]
-fn one_worker_is_led_without_its_cluster() {
+fn commands_target_worker_directly() {
     let cluster = Cluster::start("alone", 1);
     let alone = |args: &[&str]| rarog(&[args, &["--server", &cluster.workers[0]]].concat());
     let text = format!("connector load = generator(rate: 50)\n{EVENTS}{}", HOT.replace("import \"events.vpl\"\n", ""));

@@ -11,7 +11,7 @@ const MODEST: &str = "connector load = generator(rate: 20)\nstream Warm = Sensor
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_pipeline_that_outgrows_the_memory_ends_alone() {
+fn out_of_memory_fails_only_offending_pipeline() {
     let cluster = Cluster::with_workers("outgrown", &[&["--max-memory", "400"]]);
     // Each record has a distinct string of about 200 kB, and the window retains them all.
     let greedy = "fn long(seq: int) -> str:\n    var text = \"reading \" + to_string(seq)\n    for i in 0..14:\n        \
@@ -35,7 +35,7 @@ fn a_pipeline_that_outgrows_the_memory_ends_alone() {
 }
 
 #[test]
-fn a_pipeline_that_takes_long_for_an_event_is_named() {
+fn status_reports_slow_pipeline() {
     let mut cluster = Cluster::start("long-turn", 1);
     let lone = cluster.add_lone_worker("lone", &[]);
     let slow = "fn slow(x: int) -> int:\n    var n = 0\n    for i in 0..10000:\n        for j in 0..1900:\n            n := n + 1\n    \
@@ -64,7 +64,7 @@ const BUSY: &str = "fn busy(seq: int) -> int:\n    var text = \"reading \" + to_
                     .where(busy(seq) > 0)\n    .emit(seq)\n";
 
 #[test]
-fn a_worker_ends_in_time_whatever_its_pipelines_do() {
+fn busy_pipelines_do_not_block_shutdown() {
     let mut cluster = Cluster::start("busy-end", 1);
     for name in ["deleted", "left"] {
         let program = cluster.scratch.file(&format!("{name}.vpl"), BUSY);

@@ -4,7 +4,7 @@ use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};
 
 #[test]
-fn what_it_writes_of_a_file_runs_on_it() {
+fn generated_program_runs_on_file() {
     let scratch = Scratch::new("look");
     let table = "At;Room;Temp. (°C);doors\n2026-01-01T08:00:00Z;hall;21,5;2\n2026-01-01T08:00:30Z;hall;22;3\n";
     let file = scratch.file("readings.csv", table);
@@ -21,7 +21,7 @@ fn what_it_writes_of_a_file_runs_on_it() {
 }
 
 #[test]
-fn it_ends_after_a_count_and_says_when_nothing_came() {
+fn count_limit_and_empty_input() {
     let records = "{\"type\":\"A\",\"x\":1}\n{\"type\":\"B\",\"x\":\"\\u001b[2J\"}\n{\"type\":\"A\",\"y\":2.5}\n";
     let looked = rarog_with(&["look", "-", "--count", "2"], records).exits(0);
     assert!(looked.stdout.contains("event A:\n    x: int\n") && !looked.stdout.contains('y'), "{}", looked.stdout);
@@ -32,7 +32,7 @@ fn it_ends_after_a_count_and_says_when_nothing_came() {
 }
 
 #[test]
-fn what_cannot_be_looked_at_is_named() {
+fn invalid_targets_are_reported() {
     for (args, code, why) in [
         (&["look", "no-such-file.csv"][..], 2, "there is no such file"),
         (&["look", "ftp://localhost/x"], 2, "the kinds are"),

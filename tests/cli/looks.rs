@@ -35,7 +35,7 @@ pub fn until<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
 }
 
 #[test]
-fn pipelines_can_be_looked_into_while_they_run() {
+fn inspect_running_pipelines() {
     let cluster = Cluster::start("looks", 1);
     let programs =
         [("held", HELD), ("free", FREE)].map(|(name, text)| cluster.scratch.file(&format!("{name}.vpl"), text));
@@ -107,7 +107,7 @@ fn pipelines_can_be_looked_into_while_they_run() {
 }
 
 #[test]
-fn records_are_shown_as_they_pass() {
+fn tap_streams_records() {
     let cluster = Cluster::start("tap", 1);
     let program = cluster.scratch.file("held.vpl", HELD);
     cluster.rarog(&["apply", &program, "--wait"]).exits(0);
@@ -134,7 +134,7 @@ const OTHER: &str = "event SensorReading:\n    sensor_id: str\n    temperature: 
                      .emit(sensor_id, temperature)\n";
 
 #[test]
-fn what_comes_in_is_recorded_as_a_case() {
+fn record_saves_input_as_test_case() {
     let cluster = Cluster::start("record", 1);
     let program = cluster.scratch.file("held.vpl", HELD);
     cluster.rarog(&["apply", &program, "--wait"]).exits(0);

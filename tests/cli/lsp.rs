@@ -49,7 +49,7 @@ fn neovim_checks_completes_fixes_renames_and_formats() {
 }
 
 #[test]
-fn invalid_requests_get_errors_and_the_server_continues() {
+fn server_survives_invalid_requests() {
     let at = json!({"textDocument": {"uri": "untitled:1"}, "position": {"line": 99, "character": 99}});
     let messages = [
         json!({"id": 1, "method": "initialize", "params": {}}),
@@ -71,7 +71,7 @@ fn invalid_requests_get_errors_and_the_server_continues() {
 }
 
 #[test]
-fn the_extension_names_files_that_exist() {
+fn vscode_extension_references_existing_files() {
     let read = |name: &Value| -> Value {
         let path = checkout().join("packaging/editors/vscode").join(name.as_str().unwrap_or_default());
         serde_json::from_slice(&std::fs::read(path).expect("the file exists")).expect("JSON")

@@ -73,7 +73,7 @@ fn views_count_towards_max_state_within_one_step() {
 }
 
 #[test]
-fn an_exploding_view_fails_instead_of_its_neighbour() {
+fn exploding_view_does_not_fail_other_pipelines() {
     let cluster = Cluster::with_workers("view-worker", &[&["--max-memory", "250"]]);
     apply(&cluster, "counts", COUNTS);
     apply_view(&cluster, "joined", 300, ".select(a: d.note, b: o.note)", None);
@@ -100,7 +100,7 @@ const KILLER: &str = "fn long(seq: int) -> int:\n    var text = \"reading\" + to
                       stream Long = SensorReading\n    .from(load)\n    .where(long(seq) > 0)\n    .emit(seq)\n";
 
 #[test]
-fn a_pipeline_that_kills_its_worker_is_not_handed_on() {
+fn worker_killing_pipeline_is_not_rescheduled() {
     let mut cluster = Cluster::start("killer", 0);
     cluster.add_limited_worker("worker-1", "ulimit -v 500000");
     apply(&cluster, "free", FREE);

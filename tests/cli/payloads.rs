@@ -33,7 +33,7 @@ fn results_show_the_payload() {
 }
 
 #[test]
-fn formats_that_cannot_apply_warn_and_use_json() {
+fn inapplicable_formats_warn_and_use_json() {
     let scratch = Scratch::new("unusable-formats");
     for operators in [
         r#".select(room, n).to(b, format: "nonsense")"#,
@@ -52,7 +52,7 @@ fn formats_that_cannot_apply_warn_and_use_json() {
 }
 
 #[test]
-fn mistakes_are_diagnosed() {
+fn format_errors_are_diagnosed() {
     let scratch = Scratch::new("format-mistakes");
     scratch.file("bad.proto", "syntax = \"proto3\";\nmessage A { int32 a = ; }");
     scratch.file("two.proto", "syntax = \"proto3\";\nmessage A {}\nmessage B {}");

@@ -23,7 +23,7 @@ fn project(name: &str) -> Scratch {
 }
 
 #[test]
-fn cases_are_blessed_and_judged() {
+fn cases_are_blessed_and_checked() {
     let scratch = project("cases");
     let test = |args: &[&str]| rarog(&[&["test", &scratch.path("")], args].concat());
     test(&[]).exits(1);
@@ -42,7 +42,7 @@ fn cases_are_blessed_and_judged() {
 }
 
 #[test]
-fn cases_of_errors_and_folders_without_cases() {
+fn error_cases_and_empty_directories() {
     let scratch = Scratch::new("refused");
     rarog(&["test", &scratch.path("")]).exits(2).says(&["there are no cases"]);
     scratch.file("program.vpl", "event A:\n    v: int\nstream S = A\n    .emit(w)\n");
@@ -53,13 +53,13 @@ fn cases_of_errors_and_folders_without_cases() {
 }
 
 #[test]
-fn the_golden_cases_of_this_repository_are_cases() {
+fn test_command_runs_golden_cases() {
     let finished = rarog(&["test", "tests/cases/emit-arith", "tests/cases/agg-multi-key"]).exits(0);
     assert_eq!(finished.stdout, "2 passed, 0 failed\n");
 }
 
 #[test]
-fn two_versions_are_compared_on_recorded_input() {
+fn replay_compares_program_versions() {
     let scratch = project("replay");
     let case = scratch.path("cases/hot");
     let new = scratch.file("new.vpl", PROGRAM.replace("50", "49 + 1"));

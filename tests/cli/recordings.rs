@@ -33,7 +33,7 @@ fn recording_resumes_after_every_chunk() {
 }
 
 #[test]
-fn recording_survives_an_editor() {
+fn recording_tolerates_bom_comments_and_crlf() {
     let scratch = Scratch::new("recording-edited");
     let input = format!("\u{feff}// a note\n\n{}", stored("input.evt")).replace('\n', " \r\n");
     assert_eq!(replay(&scratch, &input, &[]).exits(0).stdout, stored("expected.jsonl"));

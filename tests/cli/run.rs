@@ -16,7 +16,7 @@ fn lines(text: &str) -> Vec<Value> {
 }
 
 #[test]
-fn results_go_to_stdout_and_the_summary_to_stderr() {
+fn results_on_stdout_summary_on_stderr() {
     let finished = rarog(&["run", HOT, "--input", READINGS]).exits(0).says(&["in 7", "out 6", "late 0", "dead 1"]);
     let outputs = lines(&finished.stdout);
     assert_eq!(outputs.len(), 6, "{}", finished.stdout);
@@ -27,7 +27,7 @@ fn results_go_to_stdout_and_the_summary_to_stderr() {
 }
 
 #[test]
-fn every_form_of_a_run_gives_the_same() {
+fn run_and_simulate_variants_agree() {
     let wanted = rarog(&["run", VISITS, "--input", CLICKS]).exits(0).stdout;
     assert_eq!(lines(&wanted).len(), 9, "{wanted}");
     let clicks = fs::read_to_string(checkout().join(CLICKS)).expect("an example");
@@ -53,7 +53,7 @@ fn every_form_of_a_run_gives_the_same() {
 }
 
 #[test]
-fn the_dead_letter_of_a_late_record_is_whole() {
+fn late_dead_letter_keeps_all_fields() {
     let scratch = Scratch::new("late");
     let path = |name: &str| scratch.path(name);
     let program = "stream S = E.where(v > 0).window(1s).aggregate(n: count()).emit(n: n)";
@@ -80,7 +80,7 @@ fn the_dead_letter_of_a_late_record_is_whole() {
 }
 
 #[test]
-fn without_output_it_counts() {
+fn output_none_prints_counts() {
     for args in
         [vec!["run", VISITS, "--input", CLICKS, "--output", "none"], vec!["simulate", "-p", VISITS, "-e", CLICKS, "-q"]]
     {
@@ -91,7 +91,7 @@ fn without_output_it_counts() {
 }
 
 #[test]
-fn a_verbose_simulation_shows_what_comes_in() {
+fn verbose_simulate_prints_inputs() {
     let scratch = Scratch::new("verbose");
     let events = scratch.file("in.evt", "# clicks\nBATCH 5\n@1s Click { page: \"a\" }\n\nClick { page: \"b\" }\n");
     let finished = rarog(&["simulate", "-p", VISITS, "-e", &events, "--verbose"]).exits(0);
@@ -100,7 +100,7 @@ fn a_verbose_simulation_shows_what_comes_in() {
 }
 
 #[test]
-fn pretty_is_for_people() {
+fn pretty_output() {
     let finished = rarog(&["run", HOT, "--input", READINGS, "--output", "pretty"]).exits(0);
     assert_eq!(finished.stdout.lines().count(), 6);
     let first = finished.stdout.lines().next().expect("a line");
@@ -110,7 +110,7 @@ fn pretty_is_for_people() {
 }
 
 #[test]
-fn dead_letters_go_into_their_file() {
+fn dead_letters_are_written_to_file() {
     let scratch = Scratch::new("dead");
     let dead = scratch.path("dead.jsonl");
     let input = scratch.file(
@@ -138,7 +138,7 @@ fn dead_letters_go_into_their_file() {
 }
 
 #[test]
-fn a_run_that_could_use_nothing_says_what_came_and_what_it_expected() {
+fn unusable_input_reports_received_and_expected() {
     let scratch = Scratch::new("unusable");
     let input = |text: &str| scratch.file("in.jsonl", text);
     let wrong = "{\"type\":\"Reading\",\"celsius\":\"hot\"}\n";
@@ -162,7 +162,7 @@ fn a_run_that_could_use_nothing_says_what_came_and_what_it_expected() {
 }
 
 #[test]
-fn dead_letters_say_why_a_line_is_no_json() {
+fn dead_letters_explain_invalid_json() {
     let scratch = Scratch::new("why");
     let dead = scratch.path("dead.jsonl");
     let deep = format!("{{\"type\":\"Reading\",\"x\":{}{}}}\n", "[".repeat(64), "]".repeat(64));
@@ -183,7 +183,7 @@ fn dead_letters_say_why_a_line_is_no_json() {
 }
 
 #[test]
-fn a_byte_order_mark_is_no_part_of_the_first_record() {
+fn byte_order_mark_is_skipped() {
     let scratch = Scratch::new("mark");
     for (name, reading, program) in [("in.jsonl", READINGS, HOT), ("in.evt", CLICKS, VISITS)] {
         let events = fs::read_to_string(checkout().join(reading)).expect("an example");
@@ -194,7 +194,7 @@ fn a_byte_order_mark_is_no_part_of_the_first_record() {
 }
 
 #[test]
-fn what_all_records_lack_is_said_once() {
+fn missing_event_time_warns_once() {
     let scratch = Scratch::new("once");
     let window = |name: &str| format!("stream {name} = A\n    .window(1m)\n    .aggregate(n: count())\n    .emit(n)\n");
     let program = scratch.file("p.vpl", format!("event A:\n    v: int\n{}{}", window("S"), window("T")));
@@ -204,7 +204,7 @@ fn what_all_records_lack_is_said_once() {
 }
 
 #[test]
-fn a_time_that_cannot_be_read_and_does_not_matter_is_said_once() {
+fn unused_invalid_timestamp_warns_once() {
     let scratch = Scratch::new("unreadable-time");
     fs::write(scratch.path("p.vpl"), "stream S = Meter .emit(v)").expect("a scratch file");
     let line = |time: &str| format!("{{\"type\":\"Meter\",\"v\":1,\"timestamp\":\"{time}\"}}\n");
@@ -221,7 +221,7 @@ fn a_time_that_cannot_be_read_and_does_not_matter_is_said_once() {
 }
 
 #[test]
-fn programs_of_one_name_are_told_what_can_be_done() {
+fn duplicate_program_names_suggest_fix() {
     let scratch = Scratch::new("names");
     fs::create_dir_all(scratch.path("a")).expect("the folder is writable");
     let first = scratch.file("p.vpl", "");
@@ -232,7 +232,7 @@ fn programs_of_one_name_are_told_what_can_be_done() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named_with_the_way_out() {
+fn unreadable_paths_suggest_fix() {
     let scratch = Scratch::new("unreadable");
     let binary = scratch.file("binary.vpl", b"event A:\n\xff\xfe");
     rarog(&["run", "examples/hto.vpl", "--input", READINGS]).exits(2).says(&["examples/hto.vpl", "hot.vpl"]);
@@ -247,7 +247,7 @@ fn what_cannot_be_read_is_named_with_the_way_out() {
 }
 
 #[test]
-fn usage_errors_say_what_would_be_right() {
+fn usage_errors_suggest_fix() {
     rarog(&["rnu", HOT]).exits(2).says(&["rnu", "'run'"]);
     rarog(&["run"]).exits(2).says(&["PROGRAM"]);
     rarog(&["run", HOT, "--inptu", "x"]).exits(2).says(&["--input"]);
@@ -262,20 +262,20 @@ fn usage_errors_say_what_would_be_right() {
 }
 
 #[test]
-fn a_wrong_program_does_not_run() {
+fn invalid_program_does_not_run() {
     let finished = rarog(&["run", "examples/mistakes.vpl", "--input", READINGS]).exits(1).says(&["error[E0206]"]);
     assert_eq!(finished.stdout, "");
 }
 
 #[test]
-fn several_programs_read_one_file_each_for_itself() {
+fn programs_read_shared_input_independently() {
     let finished = rarog(&["run", HOT, VISITS, "--input", READINGS]).exits(0).says(&["hot: ", "visits: "]);
     let alone = rarog(&["run", HOT, "--input", READINGS]).stdout;
     assert_eq!(finished.stdout, alone, "clicks are not in this file");
 }
 
 #[test]
-fn imports_are_read_beside_the_program() {
+fn imports_resolve_relative_to_program() {
     let scratch = Scratch::new("import");
     scratch.file("events.vpl", "event A:\n    v: int\n");
     let program = scratch.file("main.vpl", "import \"events.vpl\"\nstream S = A\n    .where(v > 1)\n    .emit(v)\n");
@@ -287,7 +287,7 @@ fn imports_are_read_beside_the_program() {
 }
 
 #[test]
-fn a_file_that_is_imported_by_two_paths_is_one_file() {
+fn import_paths_are_deduplicated() {
     let scratch = Scratch::new("import-twice");
     scratch.file("events.vpl", "import \"./main.vpl\"\nevent A:\n    v: int\n");
     let text = "import \"events.vpl\"\nimport \"./events.vpl\"\nstream S = A\n    .emit(v)\n";
@@ -296,7 +296,7 @@ fn a_file_that_is_imported_by_two_paths_is_one_file() {
 }
 
 #[test]
-fn alerts_are_counted_on_a_file_and_not_posted() {
+fn file_run_counts_alerts_without_posting() {
     let scratch = Scratch::new("alert");
     let text = "event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .where(v > 1)\n    .alert(webhook: \"http://localhost/\", message: \"{v}\")\n    .emit(v)\n";
     let program = scratch.file("alert.vpl", text);
@@ -307,7 +307,7 @@ fn alerts_are_counted_on_a_file_and_not_posted() {
 }
 
 #[test]
-fn a_live_run_that_cannot_reach_its_broker_in_time_ends_with_code_3() {
+fn connect_timeout_exits_with_code_3() {
     let scratch = Scratch::new("unreachable");
     let port = free_port();
     let program =
@@ -318,7 +318,7 @@ fn a_live_run_that_cannot_reach_its_broker_in_time_ends_with_code_3() {
 }
 
 #[test]
-fn dead_letters_do_not_overwrite_what_is_read() {
+fn dead_letters_do_not_overwrite_inputs() {
     let scratch = Scratch::new("spare");
     let readings = fs::read_to_string(checkout().join(READINGS)).expect("an example");
     let input = scratch.file("in.jsonl", &readings);
@@ -331,7 +331,7 @@ fn dead_letters_do_not_overwrite_what_is_read() {
 }
 
 #[test]
-fn live_events_that_no_stream_reads_are_told_once_and_counted() {
+fn unread_event_types_warn_once_and_are_counted() {
     let scratch = Scratch::new("unread");
     let text = "connector input = stdin()\nevent Reading:\n    v: int\n    ts: timestamp\n\
                 stream S = Reading\n    .from(input)\n    .emit(v)\n";
@@ -354,7 +354,7 @@ fn live_events_that_no_stream_reads_are_told_once_and_counted() {
 
 /// Event content cannot inject log lines or terminal escape sequences.
 #[test]
-fn events_forge_nothing_on_stderr() {
+fn stderr_escapes_control_characters() {
     let scratch = Scratch::new("forged");
     let program =
         scratch.file("p.vpl", "event E:\n    v: int\n    name: str\nstream S = E.print(name).log(message: name)\n");
@@ -369,7 +369,7 @@ fn events_forge_nothing_on_stderr() {
 }
 
 #[test]
-fn the_steps_of_an_evaluation_can_be_set() {
+fn eval_step_limit_is_configurable() {
     let scratch = Scratch::new("eval-steps");
     let program =
         "fn points(count):\n    for i in 0..count:\n        emit Point(i: i)\nstream P = Go .process(points(count))\n";
@@ -386,7 +386,7 @@ fn the_steps_of_an_evaluation_can_be_set() {
 
 #[cfg(unix)]
 #[test]
-fn others_may_read_nothing_of_what_a_run_keeps() {
+fn run_state_is_owner_only() {
     use std::os::unix::fs::PermissionsExt;
 
     let scratch = Scratch::new("kept");

@@ -16,7 +16,7 @@ fn scored(run: &Finished) -> Vec<Value> {
 }
 
 #[test]
-fn default_exports_give_the_numbers_of_onnx_runtime_in_any_batches() {
+fn scores_match_onnx_runtime_for_any_batch_size() {
     let scratch = Scratch::new("score-exports");
     let expected = include_str!("../models/expected.json");
     let expected: Value = serde_json::from_str(expected).expect("JSON");
@@ -48,7 +48,7 @@ fn default_exports_give_the_numbers_of_onnx_runtime_in_any_batches() {
 }
 
 #[test]
-fn one_name_is_the_second_class_and_a_missing_input_gives_null() {
+fn single_output_is_positive_class_and_bad_input_is_null() {
     let scratch = Scratch::new("score-null");
     scratch.file("m.onnx", model("xgboost-binary"));
     let score = |outputs| format!(".score(model: \"m.onnx\", inputs: [a, b, c, d * 2], outputs: [{outputs}])");
@@ -68,7 +68,7 @@ fn one_name_is_the_second_class_and_a_missing_input_gives_null() {
 }
 
 #[test]
-fn check_names_wrong_sizes_unknown_operators_and_damage() {
+fn check_rejects_invalid_models() {
     let scratch = Scratch::new("score-check");
     let dense = model("dense");
     let at = dense.windows(7).position(|name| name == b"Sigmoid").expect("it has one");

@@ -51,7 +51,7 @@ impl Drop for Terminal {
 }
 
 #[test]
-fn what_changes_is_drawn_in_place_and_the_terminal_is_left_as_it_was() {
+fn redraws_in_place_and_restores_terminal() {
     let cluster = Cluster::start("screens", 1);
     for (name, text) in [("held", HELD), ("free", FREE)] {
         cluster.rarog(&["apply", &cluster.scratch.file(&format!("{name}.vpl"), text), "--wait"]).exits(0);

@@ -81,7 +81,7 @@ fn word(word: &str) -> String {
 }
 
 #[test]
-fn what_differs_from_run_to_run_is_replaced() {
+fn volatile_values_are_replaced() {
     let id = "0123abcd-0000-4000-8000-0123456789ab";
     let text = format!("  \"id\": \"{id}\",\na    2026-01-01T00:00:00.123Z   http://127.0.0.1:34567  b c\n");
     assert_eq!(settled(&text), "  \"id\": \"<id>\",\na  <time>  http://127.0.0.1:<port>  b c\n");

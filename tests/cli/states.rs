@@ -8,7 +8,7 @@ use crate::cli::looks::until;
 const PROGRAMS: [(&str, &str); 2] = [("sums", "n: count()"), ("highs", "high: max(temperature)")];
 
 #[test]
-fn a_checkpoint_of_another_pipeline_is_refused() {
+fn restore_rejects_foreign_checkpoint() {
     let cluster = Cluster::start("states", 1);
     let text = |aggregate: &str| {
         format!(
@@ -35,7 +35,7 @@ fn a_checkpoint_of_another_pipeline_is_refused() {
 
 #[cfg(unix)]
 #[test]
-fn others_may_read_nothing_of_what_a_cluster_keeps() {
+fn cluster_state_is_owner_only() {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::path::PathBuf;

@@ -29,7 +29,7 @@ fn times(output: &str) -> Vec<Value> {
 }
 
 #[test]
-fn each_piped_line_is_processed_at_once_with_its_arrival_time() {
+fn piped_lines_are_unbuffered_and_use_arrival_time() {
     let scratch = Scratch::new("stdin-live");
     for (parameters, line, value) in [
         ("", r#"{"value":"up"}"#, "up"),
@@ -56,7 +56,7 @@ fn each_piped_line_is_processed_at_once_with_its_arrival_time() {
 }
 
 #[test]
-fn replays_on_standard_input_keep_their_times() {
+fn stdin_replay_keeps_event_times() {
     let scratch = Scratch::new("stdin-replay");
     let json = program(&scratch, "");
     let lines = "{\"value\":1}\n{\"ts\":5000}\n{\"value\":2}\n";

@@ -54,7 +54,7 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 }
 
 #[test]
-fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
+fn file_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-on-file");
     let runs = [
         ("operators.vpl", "on-file"),
@@ -74,7 +74,7 @@ fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
 }
 
 #[test]
-fn a_live_run_goes_on_behind_its_checkpoint() {
+fn live_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-live");
     let command = ["run", "live.vpl", "--checkpoint-dir", "from-file"];
     let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
@@ -83,7 +83,7 @@ fn a_live_run_goes_on_behind_its_checkpoint() {
 }
 
 #[test]
-fn a_recording_passes() {
+fn old_recordings_pass() {
     let scratch = stored("stored-recording");
     for folder in ["recording", "0.3.0/recording"] {
         let finished = rarog_in(&scratch, &["test", folder]).exits(0);
@@ -92,7 +92,7 @@ fn a_recording_passes() {
 }
 
 #[test]
-fn contexts_are_known() {
+fn old_contexts_load() {
     let scratch = stored("stored-contexts");
     let variables = [("RAROG_CONTEXTS", scratch.path("cluster/contexts.json"))];
     let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -139,7 +139,7 @@ fn windows(scratch: &Scratch) -> Vec<u64> {
 }
 
 #[test]
-fn a_cluster_shows_its_groups_and_takes_its_pipelines_up_again() {
+fn cluster_restores_groups_and_resumes_pipelines() {
     let scratch = stored("stored-cluster");
     let before = groups(&scratch.read("cluster/groups.json"));
     let cluster = Cluster::resumed(scratch, "cluster/coordinator", "cluster/worker");
@@ -163,14 +163,14 @@ fn a_cluster_shows_its_groups_and_takes_its_pipelines_up_again() {
 }
 
 #[test]
-fn assignments_of_a_worker_are_kept_when_it_is_adopted() {
+fn adopted_worker_keeps_assignments() {
     let scratch = stored("stored-worker");
     let finished = rarog_in(&scratch, &["workers", "adopt", "--state-dir", "cluster/worker"]).exits(0);
     assert!(finished.stdout.contains(" belonged to cluster "), "{}", finished.stdout);
 }
 
 #[test]
-fn a_worker_runs_what_was_deployed_on_it_directly() {
+fn standalone_worker_restores_pipelines() {
     let mut cluster = Cluster::start("stored-alone", 0);
     copy(&checkout().join("tests/stored/alone"), Path::new(&cluster.scratch.path("alone")));
     // Start twice, because the first start migrates the state directory.

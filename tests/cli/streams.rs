@@ -24,7 +24,7 @@ fn feed(child: &mut Child) {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_the_run_quietly() {
+fn run_exits_cleanly_on_closed_stdout() {
     let mut child = start(&["run", "examples/hot.vpl", "--input", "-"]);
     feed(&mut child);
     let mut lines = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -40,7 +40,7 @@ fn a_reader_that_goes_away_ends_the_run_quietly() {
 }
 
 #[test]
-fn nobody_has_to_read_what_is_said_on_stderr() {
+fn run_survives_closed_stderr() {
     let mut child = start(&["run", "examples/hot.vpl", "--input", "-"]);
     drop(child.stderr.take());
     let mut stdin = child.stdin.take().expect("stdin is piped");
@@ -54,7 +54,7 @@ fn nobody_has_to_read_what_is_said_on_stderr() {
 }
 
 #[test]
-fn a_reader_of_events_that_goes_away_ends_generate_quietly() {
+fn generate_exits_cleanly_on_closed_stdout() {
     let mut child = start(&["generate", "--rate", "100000"]);
     let mut lines = BufReader::new(child.stdout.take().expect("stdout is piped"));
     lines.read_line(&mut String::new()).expect("an event");
@@ -67,7 +67,7 @@ fn a_reader_of_events_that_goes_away_ends_generate_quietly() {
 }
 
 #[test]
-fn a_signal_ends_a_run_with_its_summary() {
+fn signal_stops_run_with_summary() {
     for signal in ["-INT", "-TERM"] {
         let mut child = start(&["run", "examples/hot.vpl", "--input", "-"]);
         feed(&mut child);
@@ -85,7 +85,7 @@ fn a_signal_ends_a_run_with_its_summary() {
 }
 
 #[test]
-fn a_signal_ends_a_run_that_is_in_a_long_evaluation() {
+fn signal_interrupts_long_evaluation() {
     let scratch = Scratch::new("long-evaluation");
     let program = "fn long(x: int) -> int:\n    var n = x\n    for i in 0..19000000:\n        n := n + 1\n    return n\n\
                    stream S = E .print(v) .emit(v: long(v))\n";
@@ -119,7 +119,7 @@ fn ends_in_order(child: Child, stdout: impl Read + Send + 'static, stderr: impl 
 }
 
 #[test]
-fn signals_that_come_together_are_one() {
+fn simultaneous_signals_count_as_one() {
     let mut run = start(&["run", "examples/hot.vpl", "--input", "-"]);
     feed(&mut run);
     let mut results = BufReader::new(run.stdout.take().expect("stdout is piped"));
@@ -136,7 +136,7 @@ fn signals_that_come_together_are_one() {
 }
 
 #[test]
-fn a_later_signal_ends_a_run_at_once() {
+fn second_signal_exits_immediately() {
     let scratch = Scratch::new("later-signal");
     let nobody = free_port();
     let program = format!(
@@ -165,7 +165,7 @@ fn a_later_signal_ends_a_run_at_once() {
 }
 
 #[test]
-fn results_of_a_slow_input_come_at_once() {
+fn slow_input_results_are_not_buffered() {
     let mut child = start(&["run", "examples/hot.vpl", "--input", "-"]);
     let mut stdin = child.stdin.take().expect("stdin is piped");
     stdin.write_all(READING.as_bytes()).expect("it reads");

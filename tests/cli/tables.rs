@@ -6,7 +6,7 @@ use crate::cli::scratch::Scratch;
 const EXAMPLE: [&str; 4] = ["run", "examples/maintenance/program.vpl", "--input", "examples/maintenance/input.jsonl"];
 
 #[test]
-fn the_maintenance_example_gives_what_it_expects() {
+fn maintenance_example_matches_expected() {
     let expected = include_str!("../../examples/maintenance/expected.jsonl");
     assert_eq!(rarog(&EXAMPLE).exits(0).says(&["table Devices: 3 rows", "dead 0"]).stdout, expected);
     rarog(&["test", "examples/maintenance"]).exits(0);
@@ -14,7 +14,7 @@ fn the_maintenance_example_gives_what_it_expects() {
 }
 
 #[test]
-fn a_table_is_given_another_file() {
+fn table_flag_overrides_source_file() {
     let scratch = Scratch::new("table-files");
     let with = |table: &str, file: &str| {
         rarog(&[&EXAMPLE[..], &["--table", &format!("{table}={}", scratch.path(file))]].concat())
@@ -36,7 +36,7 @@ fn a_table_is_given_another_file() {
 }
 
 #[test]
-fn rows_of_an_undeclared_event_have_the_columns_that_are_read_and_their_own_times() {
+fn undeclared_rows_keep_used_columns_and_timestamps() {
     let scratch = Scratch::new("table-columns");
     scratch.file(
         "p.vpl",
@@ -75,7 +75,7 @@ fn ignored_removals_are_counted_and_reported_once() {
 }
 
 #[test]
-fn lookups_report_a_mismatch_of_number_and_text_once() {
+fn lookup_reports_key_type_mismatch_once() {
     let program = "table T = R .key(a, b) .delete_when(gone)\n\
                    stream S = E .lookup(T as t, on: a == t.a and b == t.b, outer: true) .emit(a)\n";
     let rows = "@1s R { a: 1001, b: \"7\" }\n@1s R { a: \"A17\", b: 1 }\n@1s R { a: 5, b: 5 }\n\

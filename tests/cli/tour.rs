@@ -165,7 +165,7 @@ fn stable(shown: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_tour_shows_what_happens() {
+fn tour_matches_actual_output() {
     let document = fs::read_to_string(checkout().join(DOCUMENT)).expect("the tour");
     let scratch = Scratch::new("tour");
     let mut shell = Shell::start(Path::new(&scratch.path("")));
@@ -195,7 +195,7 @@ fn the_tour_shows_what_happens() {
 }
 
 #[test]
-fn numbers_and_their_units_may_differ_and_words_may_not() {
+fn comparison_ignores_numbers_and_units() {
     assert_eq!(stable("hot  12 ms  -\ncold  3\n"), stable("cold  -\nhot  1.5 s  4\n"));
     assert_ne!(stable("hot  running\n"), stable("hot  moving\n"));
 }

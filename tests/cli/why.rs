@@ -38,7 +38,7 @@ fn table(run: &Finished) -> &str {
 }
 
 #[test]
-fn steps_count_records_and_runs_on_any_number_of_threads() {
+fn step_counts_are_independent_of_threads() {
     let run = on(EVENTS, "run", &["--steps"]).exits(0);
     shown::check("why/steps.txt", table(&run));
     assert_eq!(table(&on(EVENTS, "run", &["--steps", "--threads", "3", "--batch-rows", "2"]).exits(0)), table(&run));
@@ -46,7 +46,7 @@ fn steps_count_records_and_runs_on_any_number_of_threads() {
 }
 
 #[test]
-fn a_run_without_output_shows_the_dead_end_and_the_texts_that_occurred() {
+fn empty_run_reports_blocking_filter_and_seen_values() {
     let run = on(&EVENTS.replace("failed", "FAILED"), "run", &[]).exits(0);
     run.says(&["no output", "Failed, line 9: .where(status == \"failed\")", "status was \"FAILED\" (2), \"ok\" (1)"]);
 }
@@ -62,7 +62,7 @@ fn keys_and_results_are_explained() {
 }
 
 #[test]
-fn wrong_questions_say_what_there_is() {
+fn invalid_queries_suggest_alternatives() {
     on(EVENTS, "why", &["--key", "bob"]).exits(2).says(&["FIELD=VALUE"]);
     on(EVENTS, "why", &["--result", "2"]).exits(1).says(&["the last one is 1"]);
     on(EVENTS, "why", &["--result", "1", "--stream", "Takover"]).exits(2).says(&["did you mean Takeover?"]);

@@ -56,7 +56,7 @@ fn why(program: &str, events: &[Value], question: [&str; 2]) -> Value {
 }
 
 #[test]
-fn the_named_events_reproduce_the_result() {
+fn reported_events_reproduce_result() {
     let scratch = Scratch::new("why-origins");
     for (seed, text) in seeds().flat_map(|seed| PROGRAMS.map(|text| (seed, text))) {
         let mut random = Random::new(seed);
@@ -120,7 +120,7 @@ fn near_misses(by: i64) -> Vec<NearMiss> {
 }
 
 #[test]
-fn planted_near_misses_are_named() {
+fn injected_near_misses_are_reported() {
     let scratch = Scratch::new("why-not");
     for seed in seeds() {
         let mut random = Random::new(seed);

@@ -204,7 +204,7 @@ fn first_order_source() {
 }
 
 #[test]
-fn third_order_source_with_an_absence_and_a_horizon() {
+fn third_order_source_with_absence_and_horizon() {
     THIRD_ORDER.meets_the_goals();
 }
 
@@ -220,7 +220,7 @@ fn equalities_in_place_of_keys() {
 }
 
 #[test]
-fn results_do_not_depend_on_threads_batches_or_restarts() {
+fn independent_of_threads_batches_and_restarts() {
     let sequences = [
         "A as a -> B+ as b -> C .partition_by(k)",
         "A as a -> B as b -> not C .partition_by(k) .watermark(out_of_order: 1s)",

@@ -87,7 +87,7 @@ fn continuous_windows() {
 }
 
 #[test]
-fn combined_before_the_exchange() {
+fn pre_aggregation_before_exchange() {
     combined::all(40);
 }
 
@@ -112,7 +112,7 @@ fn late_order() {
 }
 
 #[test]
-fn a_refused_operator_causes_no_other_error() {
+fn rejected_operator_causes_no_cascading_errors() {
     refused::all(300);
 }
 
@@ -127,21 +127,21 @@ fn packed_messages() {
 }
 
 #[test]
-fn a_key_with_its_own_clock_is_as_if_it_were_alone() {
+fn per_key_watermarks_isolate_keys() {
     per_key::alone(120);
 }
 
 #[test]
-fn silent_keys() {
+fn idle_keys() {
     per_key::silent(300);
 }
 
 #[test]
-fn the_definition_says_what_golden_cases_say() {
+fn model_matches_golden_cases() {
     golden::all();
 }
 
 #[test]
-fn the_definition_says_what_the_tables_say() {
+fn model_matches_documented_tables() {
     golden::tables::all();
 }

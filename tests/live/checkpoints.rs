@@ -38,7 +38,7 @@ fn wait_for_a_checkpoint(broker: &Broker) {
 }
 
 #[test]
-fn windows_are_right_whenever_the_run_is_killed() {
+fn windows_survive_kills() {
     const COUNT: u64 = 50_000;
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
@@ -68,7 +68,7 @@ fn windows_are_right_whenever_the_run_is_killed() {
 }
 
 #[test]
-fn a_run_that_is_stopped_keeps_its_open_windows() {
+fn graceful_stop_keeps_open_windows() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
     let path = sums(&broker);
@@ -94,7 +94,7 @@ fn a_run_that_is_stopped_keeps_its_open_windows() {
 }
 
 #[test]
-fn what_waits_while_the_server_of_an_output_is_away_is_not_late() {
+fn backlog_from_sink_outage_is_not_late() {
     let one = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let mut other = Broker::start();
     let connectors = [("one", one.port()), ("other", other.port())]
@@ -142,7 +142,7 @@ fn what_waits_while_the_server_of_an_output_is_away_is_not_late() {
 }
 
 #[test]
-fn a_file_goes_into_a_file_once_whatever_is_killed() {
+fn file_to_file_is_exactly_once_across_crashes() {
     let broker = Broker::start();
     let directory = broker.directory();
     let lines: String = (0..40_000).map(|seq| String::from_utf8(reading(seq)).expect("JSON") + "\n").collect();

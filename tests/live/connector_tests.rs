@@ -21,7 +21,7 @@ fn assert_ends_at(connector: &str, step: &str, outcome: &str) {
 }
 
 #[test]
-fn postgres_steps_are_told_apart() {
+fn postgres_check_reports_failing_step() {
     let server = Postgres::start();
     server.sql("CREATE TABLE t (v int); CREATE USER guest PASSWORD 'guest'");
     for (parameters, step, outcome) in [
@@ -36,7 +36,7 @@ fn postgres_steps_are_told_apart() {
 }
 
 #[test]
-fn wrong_hosts_and_ports_are_told_apart() {
+fn distinguishes_bad_host_from_bad_port() {
     let broker = Broker::start();
     let closed = free_port();
     assert_ends_at(&format!("mqtt(host: \"127.0.0.1\", port: {})", broker.port()), "", "ok");

@@ -119,7 +119,7 @@ fn number(payload: &[u8]) -> u64 {
 }
 
 #[test]
-fn messages_go_through_source_and_sink_once_and_in_order() {
+fn source_to_sink_delivers_once_in_order() {
     const COUNT: u64 = 20_000;
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
@@ -166,7 +166,7 @@ fn messages_go_through_source_and_sink_once_and_in_order() {
 }
 
 #[test]
-fn what_was_not_acknowledged_comes_again_to_a_successor() {
+fn unacked_messages_are_redelivered() {
     let broker = Broker::start();
     let first = source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..1000);
@@ -191,7 +191,7 @@ fn what_was_not_acknowledged_comes_again_to_a_successor() {
 }
 
 #[test]
-fn a_broker_that_restarts_costs_a_source_nothing() {
+fn source_survives_broker_restart() {
     let mut broker = Broker::start();
     let source = source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..500);
@@ -217,7 +217,7 @@ fn a_broker_that_restarts_costs_a_source_nothing() {
 }
 
 #[test]
-fn outputs_survive_a_broker_that_restarts() {
+fn sink_survives_broker_restart() {
     let mut broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
     let outcomes = Outcomes::default();
@@ -244,7 +244,7 @@ fn outputs_survive_a_broker_that_restarts() {
 }
 
 #[test]
-fn a_source_that_nobody_empties_holds_the_broker_back() {
+fn full_inbox_applies_backpressure() {
     const LIMIT: usize = 1 << 20;
     let broker = Broker::start();
     let config = SourceConfig { inbox_limit_bytes: LIMIT, ..source_config(&broker, "src") };
@@ -263,7 +263,7 @@ fn a_source_that_nobody_empties_holds_the_broker_back() {
 }
 
 #[test]
-fn large_messages_pass_and_larger_ones_do_not_get_stuck() {
+fn oversized_messages_do_not_block_others() {
     let broker = Broker::start();
     let source = source(&broker, "src");
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
@@ -289,7 +289,7 @@ fn large_messages_pass_and_larger_ones_do_not_get_stuck() {
 }
 
 #[test]
-fn credentials_are_used_and_their_lack_is_named() {
+fn authenticates_and_reports_bad_credentials() {
     let user = ("falcon".to_owned(), "fire".to_owned());
     let broker = Broker::with(&Settings { user: Some(user), ..Settings::default() });
     let wrong = MqttConfig {
@@ -312,7 +312,7 @@ fn credentials_are_used_and_their_lack_is_named() {
 }
 
 #[test]
-fn the_newer_of_two_clients_with_one_id_stays() {
+fn newer_client_wins_session_takeover() {
     for protocol in [Protocol::V5, Protocol::V311] {
         newer_stays(protocol);
     }
@@ -340,7 +340,7 @@ fn newer_stays(protocol: Protocol) {
 }
 
 #[test]
-fn a_session_that_is_forgotten_keeps_nothing() {
+fn forget_clears_session() {
     let broker = Broker::start();
     drop(source(&broker, "src"));
     publish_numbers(&broker, "in/a", 0..10);
@@ -351,7 +351,7 @@ fn a_session_that_is_forgotten_keeps_nothing() {
 }
 
 #[test]
-fn an_output_that_the_broker_refuses_fails_and_the_others_pass() {
+fn rejected_output_does_not_block_others() {
     let rules = rarog_mqtt_tests::broker::fresh_directory();
     std::fs::write(rules.join("acl"), "topic readwrite out/#\ntopic read in/#\n").expect("it is writable");
     // Without a limit on queued messages, mosquitto 2.0.11 answers a refused publish by closing the connection.
@@ -381,7 +381,7 @@ fn an_output_that_the_broker_refuses_fails_and_the_others_pass() {
 }
 
 #[test]
-fn with_the_old_protocol_an_output_that_is_too_large_fails_and_the_others_pass() {
+fn v311_oversized_output_does_not_block_others() {
     let broker = Broker::with(&Settings { lines: vec!["max_packet_size 2000".into()], ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
     let outcomes = Outcomes::default();
@@ -398,7 +398,7 @@ fn with_the_old_protocol_an_output_that_is_too_large_fails_and_the_others_pass()
 }
 
 #[test]
-fn retained_messages_come_with_the_first_subscription_only() {
+fn retained_messages_only_on_first_subscribe() {
     for source in [source, old_source] {
         retained_come_once(source);
     }
@@ -423,7 +423,7 @@ fn retained_come_once(source: fn(&Broker, &str) -> MqttSource) {
 }
 
 #[test]
-fn with_the_old_protocol_a_session_is_kept_and_can_be_forgotten() {
+fn v311_session_persists_until_forgotten() {
     let broker = Broker::start();
     let first = old_source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..10);
@@ -442,7 +442,7 @@ fn with_the_old_protocol_a_session_is_kept_and_can_be_forgotten() {
 }
 
 #[test]
-fn with_the_old_protocol_no_message_is_too_large_to_pass() {
+fn v311_has_no_incoming_size_limit() {
     let broker = Broker::start();
     let source = old_source(&broker, "src");
     let mut publisher = Publisher::connect(&broker.uri(), "load");
@@ -454,7 +454,7 @@ fn with_the_old_protocol_no_message_is_too_large_to_pass() {
 }
 
 #[test]
-fn with_the_old_protocol_many_outputs_are_under_way_at_a_time() {
+fn v311_sink_pipelines_outputs() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
     let outcomes = Outcomes::default();
@@ -471,7 +471,7 @@ fn with_the_old_protocol_many_outputs_are_under_way_at_a_time() {
 }
 
 #[test]
-fn an_end_that_stops_takes_no_more_and_loses_nothing() {
+fn stop_intake_loses_nothing() {
     let broker = Broker::start();
     let first = source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..100);

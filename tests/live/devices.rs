@@ -80,7 +80,7 @@ fn stop(mut process: Process) -> String {
 }
 
 #[test]
-fn devices_are_told_apart_by_their_topics() {
+fn devices_are_identified_by_topic() {
     let broker = Broker::start();
     let mut publisher = Publisher::connect(&broker.uri(), "devices");
     publisher.publish_retained("zigbee2mqtt/attic", r#"{"temperature":41.5}"#);

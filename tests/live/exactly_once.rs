@@ -94,7 +94,7 @@ fn forget_echoes(broker: &Broker, run: &str) {
 }
 
 #[test]
-fn each_output_arrives_once_however_often_the_run_is_killed() {
+fn exactly_once_across_kills() {
     let kills: u64 = std::env::var("RAROG_KILLS").map_or(6, |kills| kills.parse().expect("RAROG_KILLS is a number"));
     let broker = broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
@@ -154,7 +154,7 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
 }
 
 #[test]
-fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
+fn resends_only_after_echo_session_loss() {
     let broker = broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
@@ -195,7 +195,7 @@ fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
 }
 
 #[test]
-fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
+fn edited_program_delivers_or_dead_letters_outbox() {
     let broker = broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let path = |text: &str| program::write(broker.directory(), "evens", text);
@@ -230,7 +230,7 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
 }
 
 #[test]
-fn each_output_arrives_once_when_the_broker_restarts() {
+fn exactly_once_across_broker_restarts() {
     let mut broker = broker();
     // The observer stays offline while the broker queues its messages. Online, it could get redeliveries after a
     // restart.
@@ -264,7 +264,7 @@ fn each_output_arrives_once_when_the_broker_restarts() {
 }
 
 #[test]
-fn a_file_that_is_read_to_its_end_is_delivered_by_the_next_run() {
+fn outbox_of_finished_file_is_delivered_on_restart() {
     const COUNT: u64 = 10_000;
     let broker = broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
@@ -301,7 +301,7 @@ fn a_file_that_is_read_to_its_end_is_delivered_by_the_next_run() {
 }
 
 #[test]
-fn a_pipeline_that_may_not_read_what_it_writes_says_so() {
+fn warns_when_acl_blocks_echoes() {
     let directory = fresh_directory();
     let rights = directory.join("rights");
     let text = "topic readwrite in\ntopic write out\ntopic readwrite rarog/marker/#\n";
@@ -317,7 +317,7 @@ fn a_pipeline_that_may_not_read_what_it_writes_says_so() {
 }
 
 #[test]
-fn a_run_without_checkpoints_is_refused_with_the_way_out() {
+fn exactly_once_requires_checkpoints() {
     let broker = broker();
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
     let mut process = Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]);

@@ -53,7 +53,7 @@ fn from_one_to_another(one: &Broker, other: &Broker) -> String {
 }
 
 #[test]
-fn a_sinks_broker_that_is_away_holds_the_source_back() {
+fn sink_outage_applies_backpressure() {
     const COUNT: u64 = 100_000;
     let one = unhurried();
     let mut other = unhurried();
@@ -79,7 +79,7 @@ fn a_sinks_broker_that_is_away_holds_the_source_back() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_broker_that_is_away() {
+fn stop_does_not_wait_for_unreachable_broker() {
     let one = unhurried();
     let mut other = unhurried();
     let path = program::write(one.directory(), "between", &from_one_to_another(&one, &other));
@@ -101,7 +101,7 @@ fn a_stop_does_not_wait_for_a_broker_that_is_away() {
 }
 
 #[test]
-fn outputs_that_the_broker_refuses_become_dead_letters() {
+fn rejected_outputs_become_dead_letters() {
     // Without a limit on queued messages, mosquitto also closes the connection, up to 2.0.21.
     refused("max_queued_messages 100000");
     refused("max_queued_messages 0");
@@ -134,7 +134,7 @@ fn refused(setting: &str) {
 }
 
 #[test]
-fn a_run_that_was_asleep_finds_that_another_has_taken_over() {
+fn suspended_run_detects_takeover() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
     let path = program::write(broker.directory(), "seed", &program::seed("m", broker.port(), "in", "out"));
@@ -155,7 +155,7 @@ fn a_run_that_was_asleep_finds_that_another_has_taken_over() {
 }
 
 #[test]
-fn a_broker_that_hangs_for_a_while_costs_nothing() {
+fn broker_hang_loses_nothing() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
     let path = program::write(broker.directory(), "seed", &program::seed("m", broker.port(), "in", "out"));

@@ -9,7 +9,7 @@ use rarog_mqtt_tests::rest::parse;
 use std::net::{TcpListener, UdpSocket};
 
 #[test]
-fn answers_are_read() {
+fn parses_http_responses() {
     let answer = parse(b"HTTP/1.1 404 Not Found\r\nX-A: b\r\n\r\n{\"a\":1}").expect("it is one");
     assert_eq!((answer.status, answer.header("x-a"), answer.json()["a"].as_i64()), (404, Some("b"), Some(1)));
     let answer = parse(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n");

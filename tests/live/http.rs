@@ -66,7 +66,7 @@ fn publish(broker: &Broker, readings: impl Iterator<Item = String>) {
 }
 
 #[test]
-fn what_is_posted_is_answered_when_its_outputs_are() {
+fn post_responds_after_outputs_are_confirmed() {
     let directory = Directory(fresh_directory());
     let port = free_port();
     // The first request finds the server busy.
@@ -99,7 +99,7 @@ fn what_is_posted_is_answered_when_its_outputs_are() {
 }
 
 #[test]
-fn a_request_waits_for_a_server_that_is_away_and_is_turned_away_at_a_stop() {
+fn post_blocks_during_sink_outage_and_gets_503_on_stop() {
     let directory = Directory(fresh_directory());
     let port = free_port();
     let out = free_port();
@@ -118,7 +118,7 @@ fn a_request_waits_for_a_server_that_is_away_and_is_turned_away_at_a_stop() {
 }
 
 #[test]
-fn messages_are_acknowledged_when_a_server_has_taken_their_outputs() {
+fn inputs_are_acked_after_http_delivery() {
     const COUNT: u64 = 2000;
     let broker = Broker::start();
     let out = free_port();
@@ -140,7 +140,7 @@ fn messages_are_acknowledged_when_a_server_has_taken_their_outputs() {
 }
 
 #[test]
-fn outputs_that_a_server_refuses_become_dead_letters() {
+fn rejected_outputs_become_dead_letters() {
     let broker = Broker::start();
     let web = Web::start(0, |_| "422 Unprocessable Entity");
     let dead = broker.directory().join("dead.jsonl");
@@ -163,7 +163,7 @@ fn outputs_that_a_server_refuses_become_dead_letters() {
 }
 
 #[test]
-fn alerts_are_posted_again_until_they_are_taken_and_hold_their_message() {
+fn alerts_are_retried_and_block_acks() {
     let broker = Broker::start();
     let out = free_port();
     let alert = |port: u16| {
@@ -191,7 +191,7 @@ fn alerts_are_posted_again_until_they_are_taken_and_hold_their_message() {
 }
 
 #[test]
-fn an_alert_that_nobody_takes_becomes_a_dead_letter() {
+fn undeliverable_alert_becomes_dead_letter() {
     let broker = Broker::start();
     let out = free_port();
     let last = format!(".alert(webhook: \"http://127.0.0.1:{out}/\", message: \"{{n}}\")\n    .emit(n)");
@@ -204,7 +204,7 @@ fn an_alert_that_nobody_takes_becomes_a_dead_letter() {
 }
 
 #[test]
-fn requests_go_over_tls_to_servers_that_can_be_proven() {
+fn https_verifies_server_certificate() {
     let broker = Broker::start();
     let web = Web::start_secure(0, |_| "200 OK");
     let url = format!("https://localhost:{}/hook", web.port);

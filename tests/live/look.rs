@@ -17,7 +17,7 @@ const MESSAGES: [(&str, &str); 6] = [
 ];
 
 #[test]
-fn what_it_writes_of_messages_runs_on_them() {
+fn generated_program_runs_on_messages() {
     let broker = Broker::start();
     let mut publisher = Publisher::connect(&broker.uri(), "devices");
     for (topic, payload) in &MESSAGES {
@@ -56,7 +56,7 @@ fn what_it_writes_of_messages_runs_on_them() {
 }
 
 #[test]
-fn a_broker_that_cannot_be_reached_is_named() {
+fn unreachable_broker_is_reported() {
     let mut broker = Broker::start();
     broker.stop();
     let url = format!("mqtt://127.0.0.1:{}", broker.port());

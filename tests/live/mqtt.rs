@@ -53,7 +53,7 @@ fn stop(mut process: Process) -> String {
 }
 
 #[test]
-fn the_seeds_program_sends_what_it_always_sent() {
+fn output_payload_format_is_stable() {
     let broker = Broker::start();
     let observer = observe(&broker);
     let process = start(&broker, "seed", &seed(&broker), &[]);
@@ -91,7 +91,7 @@ fn kill_again_and_again(broker: &Broker, path: &Path, kills: u64, pauses: std::o
 }
 
 #[test]
-fn a_run_that_is_killed_again_and_again_loses_nothing() {
+fn repeated_kills_lose_nothing() {
     const COUNT: u64 = 200_000;
     const KILLS: u64 = 5;
     let broker = unhurried();
@@ -113,7 +113,7 @@ fn a_run_that_is_killed_again_and_again_loses_nothing() {
 }
 
 #[test]
-fn a_run_that_is_killed_over_a_backlog_loses_nothing() {
+fn kills_during_backlog_lose_nothing() {
     const COUNT: u64 = 60_000;
     const KILLS: u64 = 8;
     let broker = unhurried();
@@ -140,7 +140,7 @@ fn assert_nothing_is_left(broker: &Broker, path: &Path) {
 }
 
 #[test]
-fn a_broker_that_restarts_costs_nothing() {
+fn broker_restart_loses_nothing() {
     const COUNT: u64 = 40_000;
     let mut broker = Broker::start();
     let observer = observe(&broker);
@@ -169,7 +169,7 @@ fn a_broker_that_restarts_costs_nothing() {
 }
 
 #[test]
-fn messages_that_cannot_be_used_become_dead_letters_and_hold_nobody_up() {
+fn invalid_messages_are_dead_lettered_without_blocking() {
     let broker = Broker::start();
     let observer = observe(&broker);
     let path = seed(&broker);
@@ -213,7 +213,7 @@ fn messages_that_cannot_be_used_become_dead_letters_and_hold_nobody_up() {
 }
 
 #[test]
-fn a_doubtful_time_is_named_once_with_the_message_that_has_it() {
+fn suspicious_timestamp_warns_once_with_topic() {
     let broker = Broker::start();
     let text = format!(
         "connector plant = mqtt(host: \"127.0.0.1\", port: {})\n\
@@ -246,7 +246,7 @@ fn a_doubtful_time_is_named_once_with_the_message_that_has_it() {
 }
 
 #[test]
-fn programs_that_share_a_connector_do_not_disturb_each_other() {
+fn programs_sharing_connector_are_independent() {
     const COUNT: u64 = 5000;
     let broker = Broker::start();
     let write = |name: &str| {
@@ -279,7 +279,7 @@ fn programs_that_share_a_connector_do_not_disturb_each_other() {
 }
 
 #[test]
-fn a_second_run_of_a_name_takes_over_and_the_first_ends_with_code_4() {
+fn run_with_same_name_takes_over() {
     const COUNT: u64 = 20_000;
     let broker = Broker::start();
     let observer = observe(&broker);
@@ -301,7 +301,7 @@ fn a_second_run_of_a_name_takes_over_and_the_first_ends_with_code_4() {
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_waited_for_unless_there_is_a_limit() {
+fn retries_connecting_until_timeout() {
     let mut broker = Broker::start();
     let path = seed(&broker);
     broker.stop();
@@ -318,7 +318,7 @@ fn a_broker_that_is_not_there_is_waited_for_unless_there_is_a_limit() {
 }
 
 #[test]
-fn a_stop_finishes_what_is_under_way_and_keeps_the_rest_at_the_broker() {
+fn graceful_stop_drains_in_flight_messages() {
     const COUNT: u64 = 30_000;
     let broker = unhurried();
     let observer = observe(&broker);
@@ -361,7 +361,7 @@ fn number_before(said: &str, what: &str) -> usize {
 }
 
 #[test]
-fn a_run_that_forgets_begins_anew() {
+fn forget_discards_session() {
     let broker = Broker::start();
     let observer = observe(&broker);
     let path = seed(&broker);
@@ -379,7 +379,7 @@ fn a_run_that_forgets_begins_anew() {
 }
 
 #[test]
-fn a_run_on_several_threads_acknowledges_and_loses_nothing() {
+fn multithreaded_run_survives_kill() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
     let observer = observe(&broker);
@@ -398,7 +398,7 @@ fn a_run_on_several_threads_acknowledges_and_loses_nothing() {
 }
 
 #[test]
-fn one_of_several_programs_that_fails_leaves_the_others_alone() {
+fn failing_program_does_not_stop_others() {
     let broker = Broker::start();
     let write = |name: &str| {
         let text = program::seed("mqtt_1", broker.port(), "e2e/input/1", &format!("e2e/output/{name}"));
@@ -422,7 +422,7 @@ fn one_of_several_programs_that_fails_leaves_the_others_alone() {
 }
 
 #[test]
-fn metrics_and_health_tell_of_a_plain_run() {
+fn run_serves_metrics_and_health() {
     let mut broker = Broker::start();
     let observer = observe(&broker);
     let path = seed(&broker);

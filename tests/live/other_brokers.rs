@@ -127,7 +127,7 @@ fn keyless_replicas_need_shared_subscriptions() {
 
 #[test]
 #[ignore = "needs RabbitMQ"]
-fn rabbitmq_311_counts_each_message_once_and_refuses_keyless_replicas() {
+fn rabbitmq_311_deduplicates_and_rejects_keyless_replicas() {
     let broker = OtherBroker::rabbitmq();
     let log = count_through_faults(&broker, "3.1.1");
     assert!(log.contains("under new packet ids"), "{log}");
@@ -136,7 +136,7 @@ fn rabbitmq_311_counts_each_message_once_and_refuses_keyless_replicas() {
 
 #[test]
 #[ignore = "needs RabbitMQ 3.13 or newer"]
-fn rabbitmq_5_counts_each_message_once_and_refuses_keyless_replicas() {
+fn rabbitmq_5_deduplicates_and_rejects_keyless_replicas() {
     let broker = OtherBroker::rabbitmq();
     let log = count_through_faults(&broker, "5");
     assert!(log.contains("under new packet ids"), "{log}");
@@ -145,7 +145,7 @@ fn rabbitmq_5_counts_each_message_once_and_refuses_keyless_replicas() {
 
 #[test]
 #[ignore = "needs RabbitMQ 3.13 or newer"]
-fn rabbitmq_5_gets_each_output_exactly_once_across_kills() {
+fn rabbitmq_5_exactly_once_across_kills() {
     const COUNT: u64 = 6000;
     let broker = OtherBroker::rabbitmq();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
@@ -168,7 +168,7 @@ fn rabbitmq_5_gets_each_output_exactly_once_across_kills() {
 
 #[test]
 #[ignore = "needs NATS"]
-fn nats_counts_each_message_once_and_refuses_keyless_replicas() {
+fn nats_deduplicates_and_rejects_keyless_replicas() {
     let broker = OtherBroker::nats(Duration::from_secs(2));
     let log = count_through_faults(&broker, "3.1.1");
     assert!(!log.contains("under new packet ids"), "{log}");
@@ -177,7 +177,7 @@ fn nats_counts_each_message_once_and_refuses_keyless_replicas() {
 
 #[test]
 #[ignore = "needs NATS"]
-fn nats_is_reported_for_its_protocol_and_its_delayed_redeliveries() {
+fn nats_protocol_and_ack_wait_warnings() {
     let broker = OtherBroker::nats(Duration::from_secs(15));
     start(&broker, "five", &totals(broker.port(), "5"), "1h").wait_for_stderr(r#"set protocol: "3.1.1""#, PATIENCE);
     let text = totals(broker.port(), "3.1.1");

@@ -161,7 +161,7 @@ fn assert_complete(server: &Postgres, broker: &Broker, count: u64) {
 }
 
 #[test]
-fn windows_arrive_once_across_kills_and_server_restarts() {
+fn exactly_once_across_kills_and_server_restarts() {
     let mut server = Postgres::start();
     let directory = Directory::new();
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
@@ -190,7 +190,7 @@ fn windows_arrive_once_across_kills_and_server_restarts() {
 }
 
 #[test]
-fn rows_arrive_once_across_a_failover_and_a_rescale() {
+fn exactly_once_across_failover_and_rescale() {
     let server = Postgres::start();
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     server.sql(TABLES);
@@ -215,7 +215,7 @@ fn rows_arrive_once_across_a_failover_and_a_rescale() {
 }
 
 #[test]
-fn workers_write_their_own_rows_once_and_in_order() {
+fn parallel_writers_are_exactly_once_and_ordered() {
     let mut server = Postgres::start();
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
     server.sql(&format!("{TABLES}; CREATE TABLE pairs (id serial, part int, v int)"));
@@ -257,7 +257,7 @@ fn workers_write_their_own_rows_once_and_in_order() {
 }
 
 #[test]
-fn rows_arrive_once_through_pgbouncer() {
+fn exactly_once_through_pgbouncer() {
     let mut server = Postgres::start();
     let directory = Directory::new();
     server.sql("CREATE TABLE t (n int CHECK (n <> 7))");
@@ -268,7 +268,7 @@ fn rows_arrive_once_through_pgbouncer() {
 }
 
 #[test]
-fn outputs_wait_for_a_privilege_and_find_a_new_column() {
+fn sink_waits_for_grant_and_detects_new_column() {
     let server = Postgres::start();
     let broker = Broker::start();
     let directory = Directory::new();

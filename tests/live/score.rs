@@ -9,7 +9,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_model_is_deployed_and_replaced_without_losing_state() {
+fn model_upgrade_keeps_state() {
     let cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
     let broker = Broker::start();
     cluster.wait_for_workers(0, 1, PATIENCE);

@@ -81,7 +81,7 @@ fn write(path: &Path, lines: &[String]) {
 }
 
 #[test]
-fn a_window_closes_when_its_source_falls_silent() {
+fn idle_source_closes_window() {
     let broker = Broker::start();
     let text = format!(
         r#"connector broker = mqtt(host: "127.0.0.1", port: {})
@@ -117,7 +117,7 @@ stream Hours = Reading
 }
 
 #[test]
-fn what_waits_at_a_broker_that_cannot_be_reached_is_not_late() {
+fn backlog_from_source_outage_is_not_late() {
     const COUNT: u64 = 3500;
     let broker = Broker::start();
     let relay = Relay::to(&broker.uri());
@@ -168,7 +168,7 @@ fn timers_follow_the_wall_clock() {
 }
 
 #[test]
-fn a_file_ends_and_with_it_the_run() {
+fn run_ends_at_end_of_file() {
     let broker = Broker::start();
     let input = broker.directory().join("events.jsonl");
     let event = |n: u32| {
@@ -210,7 +210,7 @@ stream Sums = Reading
 }
 
 #[test]
-fn generated_readings_go_into_a_file() {
+fn generator_to_file() {
     let directory = Directory::new();
     let output = directory.0.join("out.jsonl");
     let text = format!(
@@ -238,7 +238,7 @@ stream Hot = SensorReading
 }
 
 #[test]
-fn subscriptions_that_overlap_share_records_and_clocks() {
+fn overlapping_subscriptions_share_records_and_clocks() {
     let broker = Broker::start();
     let text = format!(
         r#"connector broker = mqtt(host: "127.0.0.1", port: {})
@@ -287,7 +287,7 @@ stream Last = Order
 }
 
 #[test]
-fn messages_of_an_earlier_runs_subscription_are_acknowledged_and_counted() {
+fn stale_subscription_messages_are_acked_and_counted() {
     let broker = Broker::start();
     let text = |topic: &str| program::seed("broker", broker.port(), topic, "out");
     drop(run(&broker, &text("old"), &[]));
@@ -308,7 +308,7 @@ fn messages_of_an_earlier_runs_subscription_are_acknowledged_and_counted() {
 }
 
 #[test]
-fn a_live_program_without_a_sink_prints_what_it_puts_out() {
+fn program_without_sink_prints_outputs() {
     let broker = Broker::start();
     let text = format!(
         r#"connector broker = mqtt(url: "mqtt://127.0.0.1:{}", qos: 0)
@@ -334,7 +334,7 @@ stream Hot = SensorReading
 }
 
 #[test]
-fn a_program_that_nothing_comes_into_is_refused() {
+fn program_without_source_is_rejected() {
     let directory = Directory::new();
     let mut process = directory.run("stream S = E\n    .emit(n: 1)\n", &[]);
     assert_eq!(process.wait(PATIENCE).code(), Some(2), "{}", process.stderr());
@@ -342,7 +342,7 @@ fn a_program_that_nothing_comes_into_is_refused() {
 }
 
 #[test]
-fn a_password_opens_the_broker_and_a_wrong_one_is_named() {
+fn password_auth_and_wrong_password_error() {
     let user = ("falcon".to_owned(), "fire".to_owned());
     let broker = Broker::with(&Settings { user: Some(user), ..Settings::default() });
     let text = |password: &str| {

@@ -14,7 +14,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
-fn windows_that_were_open_when_it_was_stored_are_right() {
+fn open_windows_resume_from_old_checkpoint() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
     let broker = Broker::start();
     copy(&stored.join("between-topics"), &broker.directory().join("between-topics"));
@@ -43,7 +43,7 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
 }
 
 #[test]
-fn a_followed_glob_resumes_at_the_positions_of_0_3_0() {
+fn followed_glob_resumes_from_v0_3_positions() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.3.0");
     let directory = Directory::new();
     copy(&stored, &directory.0);
@@ -57,12 +57,12 @@ fn a_followed_glob_resumes_at_the_positions_of_0_3_0() {
 }
 
 #[test]
-fn keyed_replicas_resume_from_checkpoint_chains_of_0_2_0() {
+fn keyed_replicas_resume_from_v0_2_checkpoints() {
     resume_replicas_of_0_2_0(|_| ());
 }
 
 #[test]
-fn a_backup_of_0_2_0_replicas_restores_before_and_after_a_rescale() {
+fn v0_2_replica_backup_restores_across_rescale() {
     resume_replicas_of_0_2_0(|cluster| {
         let file = cluster.directory().join("sums.checkpoint").display().to_string();
         rarog(cluster, &["checkpoint", "sums", "-o", &file]);

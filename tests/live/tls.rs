@@ -45,7 +45,7 @@ fn identified(seen: Vec<Seen>) -> Vec<Seen> {
 }
 
 #[test]
-fn a_kill_and_a_restart_of_the_broker_lose_nothing() {
+fn kill_and_broker_restart_lose_nothing() {
     const COUNT: u64 = 30_000;
     for protocol in ["5", "3.1.1"] {
         let settings = Settings { max_inflight: 0, secure: vec![secure("server", true)], ..Settings::default() };
@@ -77,7 +77,7 @@ fn a_kill_and_a_restart_of_the_broker_lose_nothing() {
 }
 
 #[test]
-fn a_run_that_is_taken_over_ends() {
+fn run_exits_on_takeover() {
     for protocol in ["5", "3.1.1"] {
         let broker = Broker::with(&Settings { secure: vec![secure("server", true)], ..Settings::default() });
         let path = program::write(broker.directory(), "seed", &seed(&broker, protocol));
@@ -88,7 +88,7 @@ fn a_run_that_is_taken_over_ends() {
 }
 
 #[test]
-fn what_cannot_be_trusted_is_named_with_the_way_out() {
+fn tls_errors_suggest_fix() {
     let ports = ["server", "elsewhere", "expired"].map(|certificate| secure(certificate, false));
     let ports = [&ports[..], &[secure("server", true)]].concat();
     let broker = Broker::with(&Settings { secure: ports, ..Settings::default() });

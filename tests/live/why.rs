@@ -35,7 +35,7 @@ fn amounts(rest: &Rest, path: &str) -> Vec<Value> {
 }
 
 #[test]
-fn results_are_explained_on_threads_and_across_a_failover() {
+fn explains_results_across_threads_and_failover() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
     cluster.wait_for_workers(0, 2, PATIENCE);
     let broker = Broker::start();

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_become_rows_of_integers_in_any_order() {
+    fn rows_are_normalized_and_order_independent() {
         let output = "{\"event_type\":\"F3\",\"data\":{\"seq\":7}}\n\
                       {\"event_type\":\"W3\",\"data\":{\"start\":10000,\"n\":2,\"total\":1.005}}\n";
         assert_eq!(rows("w12", output), Ok(expected(&["W3,10000,2,100", "F3,7"])));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_such_rows_is_an_error() {
+    fn unexpected_output_is_rejected() {
         for output in ["{", r#"{"event_type":"X","data":{"seq":1}}"#, r#"{"event_type":"F1","data":{"seq":1.0}}"#] {
             assert!(rows("w12", output).is_err(), "{output}");
         }

@@ -51,7 +51,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn neither_links_nor_dots_lead_out_of_a_folder() {
+    fn symlinks_and_dots_cannot_escape() {
         let folder = std::env::temp_dir().join(format!("rarog-access-{}", std::process::id()));
         fs::create_dir_all(folder.join("data/sub")).expect("create directory");
         fs::write(folder.join("outside"), "").expect("it is writable");

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_a_range_alone_allows_leads_to_no_other_address() {
+    fn unlisted_name_must_resolve_into_range() {
         let limit =
             limit_of(&allowed(&["10.0.0.0/8:80", "0.0.0.0/0:81"]), "some.example", 80).expect("there is a range");
         let at = |ip: &str| SocketAddr::new(ip.parse().expect("an address"), 80);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_host_is_refused() {
+    fn invalid_hosts_are_rejected() {
         for text in [
             "",
             "*x",

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_limited_is_allowed_and_named() {
+    fn omitted_lists_allow_all_and_are_reported() {
         let policy = AccessPolicy::default();
         assert_eq!(policy.unlimited(), [("files", FILES), ("servers", HOSTS), ("ports", LISTEN)]);
         let mut limit = AddressLimit::default();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_names_its_option() {
+    fn parse_errors_name_the_option() {
         for (files, hosts, listen, option) in [
             (&["/no/such/folder"][..], &[][..], &[][..], FILES),
             (&[""], &[], &[], FILES),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_out_whole_and_in_order() {
+    fn writes_complete_lines_in_order() {
         let mut sink = ConsoleSink::new(Vec::new());
         sink.write_line(b"a").expect("in-memory writes cannot fail");
         assert!(sink.console.is_empty());

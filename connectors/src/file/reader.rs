@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_in_pieces_from_any_place_on() {
+    fn reads_blocks_from_any_offset() {
         let text: String = (0..100_000).map(|n| format!("line {n}\n")).collect();
         let file = TestFile::with("pieces", text.as_bytes());
         for from in [0, 7, text.len() - 1, text.len()] {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_pipe_gives_what_has_come() {
+    fn idle_pipe_returns_buffered_data() {
         let (input, mut output) = io::pipe().expect("a pipe");
         let mut reader = PieceReader::pipe(input, 0).expect("a thread");
         assert_eq!(reader.next(Some(Duration::ZERO)).ok(), Some(NextPiece::Quiet));

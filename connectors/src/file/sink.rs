@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_appended_to() {
+    fn appends_to_existing_file() {
         let path = std::env::temp_dir().join(format!("rarog-sink-{}", std::process::id()));
         for text in ["a", "b"] {
             let mut sink = FileSink::open(&path).expect("it opens");

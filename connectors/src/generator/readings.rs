@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn readings_depend_on_seed_and_number_alone() {
+    fn readings_are_deterministic() {
         let config = GeneratorConfig { count: Some(10_000), seed: 5, ..Default::default() };
         let readings = all(&config, 0);
         assert_eq!(readings, all(&config, 0));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_paces_the_readings() {
+    fn rate_is_enforced() {
         let config = GeneratorConfig { rate: 1000.0, count: Some(100), ..Default::default() };
         let began = Instant::now();
         assert_eq!(all(&config, 0).iter().filter(|b| **b == b'\n').count(), 100);

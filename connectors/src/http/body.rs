@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn one_object_an_array_or_lines() {
+    fn splits_objects_arrays_and_lines() {
         assert_eq!(texts(r#" {"a": 1} "#), Ok(vec![r#"{"a": 1}"#.into()]));
         assert_eq!(texts("\u{feff}{\"a\": 1}"), Ok(vec![r#"{"a": 1}"#.into()]));
         assert_eq!(texts(" [{}, {\"b\": [1]}]\n"), Ok(vec!["{}".into(), "{\"b\": [1]}".into()]));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_in_utf_8_come_of_forms_wide_characters_and_what_ends_them() {
+    fn normalizes_utf16_nuls_and_forms() {
         let utf16 = "\u{feff}{\"é\":1}".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         assert_eq!(plain(utf16.into()), "{\"é\":1}");
         assert_eq!(plain("{}\0\0".into()), "{}");
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_gives_nothing() {
+    fn invalid_bodies_are_rejected() {
         for (body, why) in [
             ("", "no object"),
             ("[]", "no object"),

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_ask_for_seconds_or_name_a_moment() {
+    fn retry_after_accepts_seconds_and_dates() {
         let asked = |after: &str, date: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(RETRY_AFTER, after.parse().expect("it can be sent"));

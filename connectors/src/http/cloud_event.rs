@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_stand_beside_the_data() {
+    fn headers_become_envelope_attributes() {
         let headers = [("ce-type", "T"), ("ce-source", "/caf%C3%A9 \"1\" 100%"), ("host", "h")];
         assert_eq!(
             enveloped_one(&headers, "{\"a\": 1}"),

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_sent_is_refused() {
+    fn rejects_invalid_methods_headers_and_tokens() {
         let mut target = HttpTarget::new(Url::parse("http://h").expect("a URL"));
         assert!(target.set_method("put").is_ok() && target.method == "PUT");
         for refused in [

@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_of_the_use_stand_behind_or_before_those_of_the_connector() {
+    fn merges_use_and_connector_parameters() {
         let own = [
             ("base_url", text("http://h/api")),
             ("path", text("/listens/here")),
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_names_the_connector() {
+    fn config_errors_name_the_connector() {
         let h = text("http://h");
         let wrong = |own: &[(&str, SettingValue)], of_use: &[(&str, &str)]| {
             sink_config(&settings(own, of_use), &mut Warnings::default()).expect_err("it cannot be used").to_string()

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn next_links_are_resolved_against_the_current_page() {
+    fn resolves_relative_next_links() {
         let current = Url::parse("http://h/api/rows?page=1").expect("it is a URL");
         let next = |links: &'static str| {
             let headers = HeaderMap::from_iter([(LINK, links.parse().expect("it is a header"))]);

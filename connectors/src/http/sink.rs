@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_their_limit() {
+    fn retry_delay_doubles_up_to_limit() {
         for (attempts, most) in [(1, 100), (2, 200), (4, 800), (8, 10_000), (100, 10_000)] {
             let most = Duration::from_millis(most);
             assert_eq!(pause(attempts, 0), most / 2);

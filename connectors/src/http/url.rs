@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_come_apart_and_together() {
+    fn parses_and_joins_urls() {
         for (text, authority, target) in [
             ("http://h", "h", "/"),
             ("HTTP://h:80/a?b=c", "h", "/a?b=c"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_posted_to_is_refused_with_a_reason() {
+    fn invalid_urls_are_rejected() {
         for (text, why) in [
             ("h/a", "http://"),
             ("ftp://h", "scheme"),

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_that_stays_full_begins_a_backlog() {
+    fn stalled_full_window_starts_backlog() {
         let mut watch = BacklogWatch { end: Some(0), ..BacklogWatch::default() };
         for _ in 0..20 {
             watch.arrived(true);
@@ -121,19 +121,19 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_backlog_ends_after_the_slack() {
+    fn empty_backlog_ends_after_slack() {
         assert_eq!(detected(20, 0, 0, 1), (10, 0));
     }
 
     #[test]
-    fn a_backlog_lasts_while_the_broker_waits_for_acknowledgements() {
+    fn backlog_persists_while_window_is_full() {
         for (window, period) in [(1, 1), (1, 20), (20, 1), (20, 40), (100, 3)] {
             assert_eq!(detected(window, 1000, 0, period).1, 0, "window {window}, period {period}");
         }
     }
 
     #[test]
-    fn a_backlog_ends_on_a_topic_that_is_never_quiet() {
+    fn backlog_ends_under_continuous_traffic() {
         for (live, period, most) in [(1, 1, 12), (15, 2, 12), (15, 20, 12), (1000, 2, 101)] {
             let (sample, queued) = detected(65_535, 5000, live, period);
             assert!(sample <= most && queued == 0, "{live} per sample: {sample} samples, {queued} queued");

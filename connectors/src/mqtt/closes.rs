@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_is_the_cause_if_it_was_sent_alone_often_enough() {
+    fn repeated_closes_identify_poison_output() {
         let mut watch = CloseWatch::new(3);
         let now = Instant::now();
         assert!(!watch.closed(under_way(7, 9)) && !watch.is_limited());
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn closes_that_cost_all_answers_lead_to_the_cause_in_few_steps() {
+    fn search_converges_despite_lost_acks() {
         const CAUSE: u64 = 1000;
         let mut watch = CloseWatch::new(3);
         let mut oldest = 1;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn all_is_as_before_when_the_accused_are_answered() {
+    fn limit_lifts_when_suspects_are_acked() {
         let mut watch = CloseWatch::new(3);
         watch.closed(under_way(7, 9));
         watch.closed(under_way(7, 9));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_closed_anyway_accuses_no_output() {
+    fn unrelated_closes_reject_nothing() {
         let mut watch = CloseWatch::new(3);
         for _ in 0..3 {
             assert!(!watch.closed(under_way(7, 7)));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_smaller_or_comes_later_gets_a_trial() {
+    fn cached_rejection_depends_on_topic_size_and_age() {
         let mut watch = CloseWatch::new(3);
         let now = Instant::now();
         watch.remember("t".into(), 100, now);

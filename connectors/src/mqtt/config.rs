@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_parse_in_their_usual_forms() {
+    fn parses_addresses() {
         for (text, host, port, secure) in [
             ("broker", "broker", 1883, false),
             ("broker:1884", "broker", 1884, false),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_addresses_are_refused_with_a_reason() {
+    fn rejects_invalid_addresses() {
         for text in ["", "mqtts://", "http://b", "b:0", "b:x", "b:70000", "u@b", "[::1]x", ":1883"] {
             assert!(text.parse::<Address>().is_err(), "{text}");
         }

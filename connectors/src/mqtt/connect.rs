@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_silent_or_refuses_keeps_nobody_from_the_next() {
+    fn skips_unreachable_addresses() {
         let port = broker();
         let [silent, refusing, living] =
             [[127, 0, 0, 2], [127, 0, 0, 3], [127, 0, 0, 1]].map(|ip| SocketAddr::from((ip, port)));

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn echoes_are_acknowledged_in_order_once_their_outputs_are_forgotten() {
+    fn released_echoes_are_acked_in_order() {
         let mut ledger = EchoLedger::new("a");
         for tag in [5, 6, 7] {
             ledger.sent(tag);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_confirmed_and_does_not_come_back_before_a_marker_is_missing() {
+    fn marker_reveals_missing_echoes() {
         let mut ledger = EchoLedger::new("a");
         for tag in [1, 2, 3, 4] {
             ledger.sent(tag);

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_finds_what_the_rules_for_two_filters_say() {
+    fn tree_agrees_with_pairwise_rules() {
         let filters = filters();
         let mut tree = FilterTree::default();
         for (number, filter) in filters.iter().enumerate() {

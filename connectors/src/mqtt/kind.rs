@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn uses_of_a_connector_share_a_connection_and_equal_filters_a_route() {
+    fn uses_share_connections_and_routes() {
         let uses = [
             settings(BROKER, &[("topic", "a"), ("qos", "0")]),
             settings(BROKER, &[("topic", "a")]),
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_covers_that_of_a_table_feeds_it() {
+    fn covering_filter_feeds_table() {
         let stream = |topic| settings(BROKER, &[("topic", topic)]);
         let uses = [stream("b"), stream("a/#"), settings(BROKER, &[("topic", "a/rows/+"), (FOR_TABLE, "true")])];
         assert_eq!(connections(&uses).0[0].config.table_filters, ["a/#".into()].into());
@@ -656,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_that_are_to_arrive_once_have_clients_of_their_own() {
+    fn exactly_once_uses_separate_clients() {
         let once = |topic: &str| settings(BROKER, &[("topic", topic), ("delivery", EXACTLY_ONCE)]);
         let plain = settings(BROKER, &[("delivery", AT_LEAST_ONCE)]);
         let planned = sinks(&[once("a/{x}"), plain, once("a/b"), once("c/{path...}")]).expect("they can be planned");
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_once_is_refused_where_it_cannot_be() {
+    fn invalid_exactly_once_settings_are_rejected() {
         for (more, why) in [
             (("qos", "0"), "needs qos 1"),
             (("protocol", "3.1.1"), "needs protocol 5"),
@@ -686,7 +686,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_speaks_tls_when_anything_says_so() {
+    fn scheme_flag_or_certificates_enable_tls() {
         let config = |own: &[(&str, &str)]| {
             let uses = [settings(own, &[])];
             let (connections, warnings) = connections(&uses);
@@ -711,7 +711,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_another_covers_is_not_subscribed() {
+    fn covered_filters_are_not_subscribed() {
         let topics = |list: &[&str]| {
             let mut uses: Vec<ConnectorSettings> =
                 list.iter().map(|topic| settings(BROKER, &[("topic", topic)])).collect();
@@ -730,7 +730,7 @@ mod tests {
     }
 
     #[test]
-    fn many_filters_are_not_held_against_each_other_in_pairs() {
+    fn overlap_check_is_not_quadratic() {
         let uses = |filter: &dyn Fn(usize) -> String, count| -> Vec<ConnectorSettings> {
             (0..count).map(|n| settings(BROKER, &[("topic", &filter(n))])).collect()
         };

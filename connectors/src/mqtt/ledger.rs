@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_leave_in_order_of_receipt() {
+    fn acks_are_sent_in_arrival_order() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let receipts: Vec<_> = [5, 3, 9].map(|id| deliver(&mut ledger, id, false)).into();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redelivered_open_message_waits_for_its_first_delivery() {
+    fn duplicate_waits_for_original() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let a = deliver(&mut ledger, 1, false);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn done_but_unconfirmed_messages_are_acknowledged_again() {
+    fn lost_acks_are_resent() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let a = deliver(&mut ledger, 1, false);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_sent_again_over_the_same_connection_counts_once() {
+    fn same_connection_redelivery_counts_once() {
         let mut ledger = Ledger::default();
         for session_present in [false, true] {
             ledger.begin(session_present);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_over_a_former_connection_is_answered_once_over_the_next() {
+    fn repeated_redelivery_is_acked_once() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let receipt = deliver(&mut ledger, 1, false);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_session_nothing_is_known() {
+    fn new_session_clears_history() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let a = deliver(&mut ledger, 1, false);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reused_packet_id_is_a_new_message() {
+    fn reused_packet_id_is_not_duplicate() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let a = deliver(&mut ledger, 1, false);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_process_recognises_what_was_taken_in_and_no_more() {
+    fn restored_ledger_deduplicates_up_to_checkpoint() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
         let receipts: Vec<_> = (1..=5).map(|id| deliver(&mut ledger, id, false)).collect();
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn renumbered_messages_count_once_across_cuts_and_restarts() {
+    fn deduplicates_renumbered_messages_across_restarts() {
         let redeliver = |ledger: &mut Ledger, contents: &[u64]| {
             ledger.begin(true);
             contents.iter().zip(1..).filter_map(|(content, id)| ledger.receive(id, true, *content)).count()
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn fingerprints_stay_what_they_are() {
+    fn fingerprints_are_stable() {
         assert_eq!(fingerprint(b"", b""), 0xa8c7_f832_281a_39c5);
         assert_ne!(fingerprint(b"ab", b"c"), fingerprint(b"a", b"bc"));
     }

@@ -114,7 +114,7 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test]
-    async fn nobody_marks_before_all_have_subscribed() {
+    async fn marker_waits_for_all_subscriptions() {
         let [first, second]: [Marking; 2] =
             Marking::of_connections("m", 2, true).collect::<Vec<_>>().try_into().expect("there are two");
         let is_due = |before| pin!(second.is_due(before)).poll(&mut Context::from_waker(Waker::noop())).is_ready();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn others_mark_once_a_session_with_a_marker_was_lost() {
+    async fn session_loss_triggers_republish() {
         let only = Marking::of_connections("m", 1, false).next().expect("it is there");
         let is_due = async || timeout(MARKED_AGAIN * 3, only.is_due(false)).await.is_ok();
         for _ in 0..2 {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_begun_marks_until_the_marker_has_come() {
+    async fn started_replica_publishes_until_marker_arrives() {
         let begun = Marking::of_begun("m");
         let is_due = async |before| timeout(MARKED_AGAIN * 3, begun.is_due(before)).await.is_ok();
         begun.subscribed();

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn publishes_are_parsed_back_by_rumqttc_at_every_length_boundary() {
+    fn publish_round_trips_at_length_boundaries() {
         let long_id = "x".repeat(120);
         let variants = [(Qos::AtMostOnce, true, "", None), (Qos::AtLeastOnce, false, &*long_id, Some("mark"))];
         for protocol in [Protocol::V5, Protocol::V311] {
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publish_over_the_brokers_limit_writes_nothing() {
+    fn oversized_publish_writes_nothing() {
         let codec = PacketCodec { limit: 20, ..PacketCodec::new(Protocol::V5) };
         let mut buffer = BytesMut::new();
         assert!(codec.publish(&output(Qos::AtMostOnce, false, "", 13), None, 0, &mut buffer).is_err());

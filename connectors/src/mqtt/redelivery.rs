@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn identical_payloads_are_not_lost_to_a_renumbering_broker() {
+    fn renumbering_does_not_lose_identical_payloads() {
         assert_eq!(matches(&mut after("xxxx|xx", true), 1, "xxxx"), [5, 6, 0, 0]);
         assert_eq!(matches(&mut after("xxxx", true), 1, "xx"), [0, 0]);
         assert_eq!(matches(&mut after("abc", true), 1, "db"), [0, 0], "b does not follow d");
     }
 
     #[test]
-    fn repeated_payloads_are_new_messages_at_a_conforming_broker() {
+    fn conforming_broker_can_repeat_payloads() {
         for (earlier, first, redelivered, receipts) in
             [("abc", 4, "cab", &[0, 0, 0][..]), ("ab|c", 2, "bcac", &[2, 3, 0, 0]), ("x|xx", 1, "xxxx", &[1, 2, 3, 0])]
         {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unknown_redeliveries_after_live_messages_are_reordered() {
+    fn detects_reordered_redeliveries() {
         let mut redeliveries = after("a|b", false);
         redeliveries.arrived((9, 0), DeliveryFlags { retain: true, ..LIVE });
         assert_eq!((matches(&mut redeliveries, 3, "c"), redeliveries.fault), (vec![0], None));

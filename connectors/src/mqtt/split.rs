@@ -166,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn filters_stay_in_sessions_that_fit() {
+    fn reuses_compatible_sessions() {
         assert_eq!(sessions("a b", true, &[("-", "a")]), "-0");
         assert_eq!(sessions("new b/+ a", true, &[("0", "a"), ("2", "b/1")]), "320");
         assert_eq!(sessions("$share/g/a b", true, &[("-", "$share/g/a b")]), "--");
     }
 
     #[test]
-    fn the_newest_session_takes_over() {
+    fn newest_session_takes_over() {
         let split = [("0", "a"), ("1", "b"), ("2", "c")];
         assert_eq!(sessions("a! b! c", true, &split), "112");
         assert_eq!(sessions("a b c", false, &split), "222");

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_told_takeover_within_five_seconds_is_terminal() {
+    fn second_reported_takeover_is_fatal() {
         use EndKind::TakenOver;
         assert_eq!(watch(&[(TakenOver, 0)]), (false, None));
         assert_eq!(watch(&[(TakenOver, 0), (TakenOver, 4900)]), (true, None));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_closes_are_never_terminal_and_lead_to_pauses() {
+    fn silent_closes_only_back_off() {
         use EndKind::{Objection, Other, Silent};
         let closes = [(Silent, 0), (Silent, 300), (Silent, 600)];
         assert_eq!(watch(&closes), (false, None));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_held_ends_the_pauses() {
+    fn stable_connection_resets_backoff() {
         let mut watch = TakeoverWatch::default();
         let now = Instant::now();
         for _ in 0..5 {

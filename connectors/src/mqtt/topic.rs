@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_match_as_the_protocol_says() {
+    fn matching_follows_spec() {
         for (filter, topic, expected) in [
             ("a/b", "a/b", true),
             ("a/b", "a/b/c", false),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_covers_every_topic_of_a_template() {
+    fn derives_filter_from_template() {
         for (template, filter) in [
             ("a/b", "a/b"),
             ("a/{x}/b", "a/+/b"),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_filter_covers_it_matches() {
+    fn covers_and_overlap_agree_with_matches() {
         let filters = ["a", "a/b", "a/+", "a/#", "+/b", "+", "#", "a/b/c", "a/+/c", "$SYS/#", "$SYS/x", "+/+", "+/#"];
         let topics = ["a", "a/b", "a/c", "c/b", "b", "a/b/c", "a/x/c", "$SYS/x", "$SYS", "x/y", "a/", "/"];
         for a in filters {

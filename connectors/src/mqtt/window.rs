@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_outputs_come_again_in_order() {
+    fn resends_unconfirmed_outputs_in_order() {
         let mut window = window(&["a", "b", "c"]);
         let now = Instant::now();
         assert_eq!(ids(&mut window, now), ["a", "b", "c"]);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_output_is_tried_again_and_then_fails() {
+    fn rejected_output_fails_after_retries() {
         let mut window = window(&["a"]);
         let now = Instant::now();
         assert_eq!(ids(&mut window, now), ["a"]);
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_bounded_by_count_and_bytes() {
+    fn bounded_by_count_and_bytes() {
         let mut window = OutputWindow::new(2, 1000, 1);
         assert!(window.push(&output(&"x".repeat(2000))).is_ok(), "an empty list takes one");
         assert_eq!(window.push(&output("y")), Err(SendError::Full));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_published_is_refused() {
+    fn invalid_outputs_are_rejected() {
         let mut window = window(&[]);
         for topic in ["", "a/+", "#", "a\0b"] {
             let bad = Output { topic: topic.into(), ..output("a") };
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_over_the_brokers_limit_fails_without_being_sent() {
+    fn oversized_output_fails_unsent() {
         let mut window = window(&["a", &"b".repeat(500), "c"]);
         let now = Instant::now();
         window.restart(Some(200), now);

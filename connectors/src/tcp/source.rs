@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_cut_wherever_they_are_torn() {
+    fn reassembles_lines_across_reads() {
         let text = b"{\"a\":1}\n\r\n{\"b\":2}\r\nlast\n";
         for size in 1..=text.len() {
             let mut cutter = LineCutter::default();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_line_without_an_end_only_so_much_is_kept() {
+    fn truncates_oversized_lines() {
         let mut cutter = LineCutter::default();
         let part = vec![b'x'; MESSAGE_LIMIT_BYTES];
         assert!((0..5).all(|_| cutter.cut(&part).is_empty()));

@@ -6,7 +6,7 @@ use rarog_connectors::error::OpenError;
 use std::fs;
 
 #[test]
-fn a_file_is_given_again_when_it_has_changed() {
+fn reloads_changed_file() {
     let path = format!("{}/table-{}.csv", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let missing = polled("file", &[("path", &path)]).expect("it is polled").open(None, hooks());
     assert!(matches!(missing, Err(OpenError::Read(_))));

@@ -41,7 +41,7 @@ fn response(status: &str, body: &str) -> String {
 }
 
 #[test]
-fn a_key_is_a_parameter_of_the_url() {
+fn key_is_sent_as_query_parameter() {
     let url = serve(|head| response("200 OK", &format!("{{\"head\":{head:?}}}")));
     let head =
         Client::new("http", &[("url", &format!("{url}/a?v=1")), ("token", "t")]).ask("ä &b").expect("it answers");
@@ -51,7 +51,7 @@ fn a_key_is_a_parameter_of_the_url() {
 }
 
 #[test]
-fn only_an_object_is_an_answer() {
+fn response_must_be_json_object() {
     let client = |answer: String| Client::new("http", &[("url", &serve(move |_| answer.clone()))]);
     assert_eq!(client(response("404 No", "{}")).ask("k"), Err(RequestError::NotFound));
     client(response("500 No", "hush")).assert_fails("k", "500");
@@ -61,7 +61,7 @@ fn only_an_object_is_an_answer() {
 }
 
 #[test]
-fn requests_are_under_way_together_over_connections_that_are_kept() {
+fn concurrent_requests_reuse_connections() {
     let together = Barrier::new(4);
     let url = serve(move |_| {
         together.wait();
@@ -72,7 +72,7 @@ fn requests_are_under_way_together_over_connections_that_are_kept() {
 }
 
 #[test]
-fn a_silent_server_does_not_cost_a_timeout_for_each_key() {
+fn unresponsive_server_times_out_queued_requests() {
     let url = serve(|_| String::new());
     let began = Instant::now();
     let answers = Client::within(Duration::from_millis(200), "http", &[("url", &url)]).ask_all(8000);
@@ -81,7 +81,7 @@ fn a_silent_server_does_not_cost_a_timeout_for_each_key() {
 }
 
 #[test]
-fn time_in_the_queue_does_not_count_while_the_server_answers() {
+fn timeout_excludes_queue_time() {
     let url = serve(|head| {
         // So slow that the queue outlasts the timeout.
         thread::sleep(Duration::from_millis(25));
@@ -99,7 +99,7 @@ fn dropping_a_client_cancels_its_requests() {
 }
 
 #[test]
-fn a_table_gets_complete_answers_that_are_new() {
+fn table_skips_partial_and_unchanged_responses() {
     let unchanged = Arc::new(AtomicUsize::new(0));
     let counted = unchanged.clone();
     let url = serve(move |head| {
@@ -123,7 +123,7 @@ fn a_table_gets_complete_answers_that_are_new() {
 }
 
 #[test]
-fn tables_follow_links_to_further_pages() {
+fn tables_follow_pagination() {
     let version = Arc::new(AtomicUsize::new(0));
     let current = version.clone();
     let url = serve(move |head| match (head.contains("page=2"), current.load(SeqCst)) {
@@ -157,7 +157,7 @@ fn serve_unframed(body: Vec<u8>) -> String {
 }
 
 #[test]
-fn bodies_without_a_length_must_look_complete() {
+fn detects_truncated_unframed_bodies() {
     let table = |body: &str| Table::new("http", &[("url", &serve_unframed(body.into()))]);
     for truncated in ["id,limit\n1,20", "{\"id\":1}\n{\"id\":2}", "[{\"id\":1}"] {
         table(truncated).wait_for_failure("may be truncated");

@@ -75,7 +75,7 @@ fn assert_receives(source: &dyn MessageSource, expected: &[&str]) {
 }
 
 #[test]
-fn rows_come_first_and_again_for_each_source_and_session() {
+fn rows_arrive_first_on_every_start() {
     let broker = Broker::start();
     broker.retain(["events", "rows/a"], "1");
     let source = broker.source(&["events"]);
@@ -91,7 +91,7 @@ fn rows_come_first_and_again_for_each_source_and_session() {
 }
 
 #[test]
-fn more_rows_than_the_queue_of_the_broker_holds_are_there_when_it_is_subscribed() {
+fn loads_more_rows_than_broker_queue_limit() {
     let broker = Broker::start();
     broker.retain((0..2000).map(|row| format!("rows/{row}")), "1");
     assert_eq!(broker.source(&[]).receive(usize::MAX).len(), 2000);

@@ -31,7 +31,7 @@ fn client(url: &str, query: &str) -> Client {
 }
 
 #[test]
-fn keys_give_rows() {
+fn key_lookups() {
     let mut server = Postgres::start();
     values_have_their_types(&server);
     keys_are_values_and_never_sql(&server);
@@ -77,7 +77,7 @@ fn a_query_that_nobody_waits_for_is_cancelled(server: &Postgres, url: &str) {
 }
 
 #[test]
-fn tables_and_requests_outlast_a_restart() {
+fn recovers_from_server_restart() {
     let mut server = Postgres::start();
     server.sql("CREATE TABLE \"Rows\" AS SELECT generate_series(1, 2) AS id");
     let broken = Table::new("postgres", &[("url", &server.url()), ("query", "SELECT 1 / (2 - id) FROM \"Rows\"")]);
@@ -134,7 +134,7 @@ fn logins_follow_sslmode() {
 }
 
 #[test]
-fn certificates_without_the_host_name_need_verify_ca_or_pinning() {
+fn hostname_mismatch_needs_verify_ca_or_pinning() {
     let mut server = Postgres::start();
     server.sql("ALTER SYSTEM SET ssl = on");
     let url = server.url();

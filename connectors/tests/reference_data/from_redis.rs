@@ -6,7 +6,7 @@ use crate::reference_data::uses::{Client, TLS, wait_for};
 use rarog_connectors::request::RequestError;
 
 #[test]
-fn hashes_and_json_are_answers_also_after_a_restart() {
+fn reads_hashes_and_json_across_restarts() {
     let mut server = Redis::start();
     server.command(&["HSET", "u:a\r\nb", "age", "007", "name", "\"Ä\"\r\n"]);
     server.command(&["MSET", "u:json", " {\"age\": 7}\n", "u:empty", ""]);
@@ -28,7 +28,7 @@ fn hashes_and_json_are_answers_also_after_a_restart() {
 }
 
 #[test]
-fn the_url_says_user_database_and_tls() {
+fn url_sets_user_database_and_tls() {
     let port = free_port();
     let files = format!("tls-cert-file '{TLS}/server.pem'\ntls-key-file '{TLS}/server.key'");
     let server =
@@ -43,13 +43,13 @@ fn the_url_says_user_database_and_tls() {
 }
 
 #[test]
-fn a_password_that_the_server_repeats_is_not_shown() {
+fn echoed_password_is_redacted() {
     let server = Redis::with_settings("requirepass ''\nrename-command AUTH ''");
     Client::new("redis", &[("url", &server.url())]).assert_fails("k", "unknown command");
 }
 
 #[test]
-fn a_full_server_without_a_password_answers_all_keys() {
+fn lookups_succeed_at_maxclients() {
     let server = Redis::with_settings("requirepass ''\nmaxclients 4");
     let client = Client::new("redis", &[("url", &format!("redis://127.0.0.1:{}", server.port))]);
     assert_eq!(client.ask("k"), Err(RequestError::NotFound));

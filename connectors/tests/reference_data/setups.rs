@@ -18,7 +18,7 @@ fn descriptions_have_no_secrets() {
 }
 
 #[test]
-fn refusals_say_why_and_have_no_secrets() {
+fn config_errors_omit_secrets() {
     for (kind, url, reason) in [
         ("database", "mysql://u:hush@h/d", "PostgreSQL is the only"),
         ("database", "sqlite::memory:", "PostgreSQL is the only"),
@@ -37,14 +37,14 @@ fn refusals_say_why_and_have_no_secrets() {
 }
 
 #[test]
-fn what_cannot_be_fetched_again_is_an_ordinary_source() {
+fn streaming_sources_are_not_polled() {
     assert!(polled("file", &[("path", "-")]).is_none());
     assert!(polled("http", &[("port", "8080"), ("url", "http://h")]).is_none());
     assert!(polled("mqtt", &[("host", "h")]).is_none());
 }
 
 #[test]
-fn a_name_is_called_only_at_addresses_that_the_policy_allows() {
+fn policy_checks_resolved_addresses() {
     let server = TcpListener::bind("127.0.0.1:0").expect("there is a port");
     let port = server.local_addr().expect("it has one").port();
     let policy = AccessPolicy::new(&[], &["127.9.0.0/16".into()], &[]).expect("it is a range");

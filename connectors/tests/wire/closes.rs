@@ -62,7 +62,7 @@ fn failures(outcomes: &Receiver<Outcome>) -> Vec<RefusedOutput> {
 }
 
 #[test]
-fn an_output_that_is_answered_by_closing_fails_and_what_is_behind_it_goes_on() {
+fn poison_output_fails_without_blocking_others() {
     for close in [Answer::Close, Answer::Disconnect(PACKET_TOO_LARGE)] {
         let (listener, config) = listen();
         let got = serve(listener, move |text| if text.starts_with("bad") { close } else { Answer::Acknowledge });
@@ -85,7 +85,7 @@ fn an_output_that_is_answered_by_closing_fails_and_what_is_behind_it_goes_on() {
 }
 
 #[test]
-fn a_broker_that_refuses_and_closes_costs_three_connections_and_no_pauses() {
+fn reject_and_close_is_cached_after_three_attempts() {
     let (listener, config) = listen();
     let answer = |text: &str| if text.starts_with("bad") { Answer::RefuseAndClose } else { Answer::Acknowledge };
     let got = serve(listener, answer);
@@ -100,7 +100,7 @@ fn a_broker_that_refuses_and_closes_costs_three_connections_and_no_pauses() {
 }
 
 #[test]
-fn an_output_is_not_to_blame_for_connections_that_are_closed_without_it() {
+fn unrelated_closes_do_not_fail_output() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     send(&sink, &["a"]);
@@ -123,7 +123,7 @@ fn an_output_is_not_to_blame_for_connections_that_are_closed_without_it() {
 }
 
 #[test]
-fn silent_closes_end_nothing_and_the_reason_says_what_may_be_wrong() {
+fn silent_closes_warn_of_client_id_conflict() {
     let (listener, config) = listen();
     let (sender, states) = channel();
     let hook = Box::new(move |state: &LinkState| _ = sender.send(state.clone()));
@@ -146,7 +146,7 @@ fn silent_closes_end_nothing_and_the_reason_says_what_may_be_wrong() {
 }
 
 #[test]
-fn a_later_process_with_the_same_client_id_ends_a_connection_that_is_closed() {
+fn local_successor_makes_close_fatal() {
     let (listener, config) = listen();
     let process = Arc::new(AtomicU64::new(0));
     let later = process.clone();

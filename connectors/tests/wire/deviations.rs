@@ -50,7 +50,7 @@ fn renumbered_redeliveries_are_deduplicated_with_a_warning() {
 }
 
 #[test]
-fn identical_payloads_after_a_checkpoint_are_not_dropped_when_renumbered() {
+fn renumbering_keeps_identical_payloads_after_checkpoint() {
     let (listener, config) = listen();
     let first = source(config.clone());
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -83,7 +83,7 @@ fn redelivery_after_newer_messages_is_reported() {
 }
 
 #[test]
-fn a_broker_without_mqtt_5_gets_advice_on_the_protocol() {
+fn unsupported_mqtt_5_suggests_311() {
     const UNACCEPTABLE_VERSION_311: &[u8] = &[0, 1];
     const UNSUPPORTED_VERSION: &[u8] = &[0, 0x84, 0];
     for connack in [None, Some(UNACCEPTABLE_VERSION_311), Some(UNSUPPORTED_VERSION)] {
@@ -114,7 +114,7 @@ fn assert_fails_for_sharing(source: &MqttSource) {
 }
 
 #[test]
-fn a_shared_subscription_fails_if_the_broker_announces_none() {
+fn unsupported_shared_subscription_fails() {
     let (listener, config) = listen();
     let source = sharing_source(config);
     let mut wire = answer_connect(&listener, &WITHOUT_SHARING);

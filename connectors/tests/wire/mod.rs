@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 #[test]
-fn acknowledgements_go_out_in_order_of_receipt() {
+fn acks_are_sent_in_arrival_order() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -39,7 +39,7 @@ fn acknowledgements_go_out_in_order_of_receipt() {
 }
 
 #[test]
-fn a_broker_that_falls_silent_may_wait_for_acknowledgements() {
+fn idle_broker_counts_as_waiting_for_acks() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -57,7 +57,7 @@ fn a_broker_that_falls_silent_may_wait_for_acknowledgements() {
 }
 
 #[test]
-fn acknowledgements_of_a_former_connection_are_not_sent_over_the_next() {
+fn stale_acks_are_not_sent_after_reconnect() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -80,7 +80,7 @@ fn acknowledgements_of_a_former_connection_are_not_sent_over_the_next() {
 }
 
 #[test]
-fn a_message_that_is_sent_again_over_the_same_connection_is_received_and_acknowledged_once() {
+fn same_connection_redelivery_is_deduplicated() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -98,7 +98,7 @@ fn a_message_that_is_sent_again_over_the_same_connection_is_received_and_acknowl
 }
 
 #[test]
-fn what_comes_together_with_the_end_of_a_connection_is_delivered() {
+fn messages_before_disconnect_are_delivered() {
     let (listener, config) = listen();
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
@@ -111,7 +111,7 @@ fn what_comes_together_with_the_end_of_a_connection_is_delivered() {
 }
 
 #[test]
-fn the_second_takeover_that_the_broker_tells_of_ends_a_source() {
+fn second_takeover_fails_source() {
     let (listener, config) = listen();
     let source = source(config);
     for _ in 0..2 {
@@ -129,7 +129,7 @@ fn the_second_takeover_that_the_broker_tells_of_ends_a_source() {
 }
 
 #[test]
-fn a_refused_publish_is_tried_again_and_no_subscriber_is_no_refusal() {
+fn retries_only_rejected_publishes() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 10, false);
@@ -150,7 +150,7 @@ fn a_refused_publish_is_tried_again_and_no_subscriber_is_no_refusal() {
 }
 
 #[test]
-fn unconfirmed_outputs_come_again_in_order_over_the_next_connection() {
+fn resends_unconfirmed_outputs_after_reconnect() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 4, false);
@@ -178,7 +178,7 @@ fn unconfirmed_outputs_come_again_in_order_over_the_next_connection() {
 }
 
 #[test]
-fn answers_out_of_order_and_refusals_stall_nothing() {
+fn out_of_order_acks_do_not_stall() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 2, false);
@@ -196,7 +196,7 @@ fn answers_out_of_order_and_refusals_stall_nothing() {
 }
 
 #[test]
-fn an_answer_to_an_unknown_packet_confirms_nothing() {
+fn unknown_puback_confirms_nothing() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 2, false);
@@ -209,14 +209,14 @@ fn an_answer_to_an_unknown_packet_confirms_nothing() {
 }
 
 #[test]
-fn a_broker_that_answers_no_ping_is_left() {
+fn reconnects_after_ping_timeout() {
     let (listener, _source, mut wire) = small_source(false);
     assert_eq!(wire.read().kind, PINGREQ);
     Wire::accept(&listener, true, 10, true);
 }
 
 #[test]
-fn as_many_outputs_are_in_flight_as_the_broker_allows() {
+fn sink_fills_receive_maximum() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 100, false);
@@ -247,7 +247,7 @@ fn watched(hook: impl Fn(&LinkState) + Send + Sync + 'static) -> (TcpListener, M
 }
 
 #[test]
-fn a_callback_can_close_its_own_connection() {
+fn callback_can_close_own_connection() {
     let own = Arc::new(OnceLock::<MqttSource>::new());
     let of_hook = own.clone();
     let (sender, closed) = channel();
@@ -262,7 +262,7 @@ fn a_callback_can_close_its_own_connection() {
 }
 
 #[test]
-fn a_callback_that_panics_ends_its_own_connection_alone() {
+fn callback_panic_is_isolated() {
     let (listener, failing) = watched(|state| panic!("on purpose: {state:?}"));
     let (other_listener, config) = listen();
     let other = source(config);
@@ -291,7 +291,7 @@ fn text(number: u16) -> String {
 }
 
 #[test]
-fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_fetched() {
+fn full_inbox_keeps_pinging_and_refetches() {
     const COUNT: u16 = 30;
     let (listener, source, mut wire) = small_source(false);
     for id in 1..=COUNT {
@@ -322,7 +322,7 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
 }
 
 #[test]
-fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
+fn dropped_qos_0_messages_are_reported() {
     const COUNT: u16 = 30;
     let (_listener, source, mut wire) = small_source(false);
     let (sender, losses) = channel();
@@ -389,7 +389,7 @@ fn assert_closed(wire: &mut Wire) {
 }
 
 #[test]
-fn nobody_connects_before_the_permit_is_granted_and_a_denied_one_ends_it() {
+fn connect_requires_permit() {
     use Permission::{Denied, Unknown};
     let (listener, config) = listen();
     listener.set_nonblocking(true).expect("it is a socket");
@@ -405,7 +405,7 @@ fn nobody_connects_before_the_permit_is_granted_and_a_denied_one_ends_it() {
 }
 
 #[test]
-fn after_connack_nothing_is_sent_before_the_permit_is_granted_again() {
+fn permit_is_rechecked_after_connack() {
     use Permission::{Granted, Unknown};
     for is_source in [true, false] {
         let (listener, config) = listen();
@@ -442,7 +442,7 @@ fn after_connack_nothing_is_sent_before_the_permit_is_granted_again() {
 }
 
 #[test]
-fn an_answer_that_does_not_come_holds_the_connection_only_for_a_while() {
+fn permit_request_times_out() {
     struct Silent;
     impl Permit for Silent {
         fn ask(&self) -> PermissionRequest {
@@ -457,7 +457,7 @@ fn an_answer_that_does_not_come_holds_the_connection_only_for_a_while() {
 }
 
 #[test]
-fn takeovers_are_the_permits_to_judge() {
+fn permit_overrides_takeover_detection() {
     use Permission::{Denied, Granted};
     let (listener, config) = listen();
     // Two grants for each of the three connections, then a denial.

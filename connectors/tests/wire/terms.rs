@@ -33,7 +33,7 @@ fn filters(subscribe: &Packet) -> Vec<String> {
 }
 
 #[test]
-fn outputs_keep_to_the_qos_and_retain_that_the_broker_takes() {
+fn downgrades_unsupported_qos_and_retain() {
     const MAXIMUM_QOS_0_AND_NO_RETAIN: [u8; 4] = [0x24, 0, 0x25, 0];
     let (listener, config) = listen();
     let (config, notices) = noting(config);
@@ -61,7 +61,7 @@ fn outputs_keep_to_the_qos_and_retain_that_the_broker_takes() {
 }
 
 #[test]
-fn many_subscriptions_are_asked_for_in_parts_and_what_is_granted_less_is_said_once() {
+fn batches_subscriptions_and_reports_downgrade_once() {
     const COUNT: usize = 100;
     let (listener, config) = listen();
     let (config, notices) = noting(config);
@@ -91,7 +91,7 @@ fn many_subscriptions_are_asked_for_in_parts_and_what_is_granted_less_is_said_on
 }
 
 #[test]
-fn a_session_that_is_kept_for_less_than_asked_is_said() {
+fn reports_shortened_session_expiry() {
     const SESSION_EXPIRY_5_S: [u8; 5] = [0x11, 0, 0, 0, 5];
     let (listener, config) = listen();
     let (config, notices) = noting(config);
@@ -102,7 +102,7 @@ fn a_session_that_is_kept_for_less_than_asked_is_said() {
 }
 
 #[test]
-fn a_broker_that_wants_no_keep_alive_is_not_pinged_without_pause() {
+fn zero_keep_alive_does_not_flood_pings() {
     const SERVER_KEEP_ALIVE_0: [u8; 3] = [0x13, 0, 0];
     let (listener, config) = listen();
     let source = source(config);
@@ -126,7 +126,7 @@ fn a_broker_that_wants_no_keep_alive_is_not_pinged_without_pause() {
 }
 
 #[test]
-fn a_broker_that_takes_one_connect_a_second_is_connected_to() {
+fn respects_connect_rate_limit() {
     const INTERVAL: Duration = Duration::from_secs(1);
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
@@ -149,7 +149,7 @@ fn a_broker_that_takes_one_connect_a_second_is_connected_to() {
 }
 
 #[test]
-fn a_broker_may_take_its_time_for_the_connack() {
+fn waits_for_slow_connack() {
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
     let (stream, _) = listener.accept().expect("the client connects");

@@ -46,7 +46,7 @@ fn shown(stored: &StoredAssignments) -> String {
 }
 
 #[test]
-fn what_was_stored_comes_back_and_only_what_has_changed_is_written() {
+fn round_trips_and_writes_only_changes() {
     let disk = disk();
     let stored = load(&disk);
     assert_eq!(stored.cluster, Some(Uuid::from_u128(7)));
@@ -60,7 +60,7 @@ fn what_was_stored_comes_back_and_only_what_has_changed_is_written() {
 }
 
 #[test]
-fn a_save_that_is_cut_off_leaves_each_pipeline_as_it_was_or_as_it_was_to_be() {
+fn interrupted_save_is_atomic_per_pipeline() {
     for cut in 0.. {
         let disk = disk();
         disk.fail_at(disk.writes() + cut);
@@ -96,7 +96,7 @@ fn all_in_one() -> (Vec<u8>, StoredAssignments) {
 }
 
 #[test]
-fn what_an_earlier_release_has_stored_is_divided_up_wherever_that_is_cut_off() {
+fn legacy_migration_survives_crashes() {
     let (file, mut expected) = all_in_one();
     // This log entry predates the downgrade to the earlier release.
     expected.newest.admit(&key("c"), 4, |_| true).expect("the key is new");
@@ -118,7 +118,7 @@ fn what_an_earlier_release_has_stored_is_divided_up_wherever_that_is_cut_off() {
 }
 
 #[test]
-fn damage_is_set_aside_and_the_other_pipelines_count() {
+fn corrupt_files_are_quarantined() {
     let whole = load(&disk());
     for name in disk().list().expect("the read succeeds") {
         let bytes = disk().read(&name).expect("the read succeeds").expect("it is listed");
@@ -147,7 +147,7 @@ fn damage_is_set_aside_and_the_other_pipelines_count() {
 }
 
 #[test]
-fn a_line_that_was_cut_off_breaks_no_other() {
+fn torn_line_does_not_corrupt_log() {
     let disk = disk();
     disk.append(EPOCHS, b"\n0123").expect("in-memory writes cannot fail");
     AssignmentStore::new(disk.clone()).save(&changes([gone("b", 9)])).expect("in-memory writes cannot fail");
@@ -155,7 +155,7 @@ fn a_line_that_was_cut_off_breaks_no_other() {
 }
 
 #[test]
-fn the_log_of_epochs_is_shortened_to_the_latest() {
+fn epoch_log_is_compacted() {
     let disk = disk();
     let lines: String = (0..EPOCH_LINES_LIMIT as u64).map(|number| epoch_line(&key(&number.to_string()), 1)).collect();
     disk.replace(EPOCHS, lines.as_bytes()).expect("in-memory writes cannot fail");

@@ -84,7 +84,7 @@ fn tombstone() -> Tombstone {
 }
 
 #[tokio::test]
-async fn older_orders_do_nothing_also_after_a_removal() {
+async fn stale_orders_are_ignored() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 2));
     bench.install(order("p", 1));
@@ -100,7 +100,7 @@ async fn older_orders_do_nothing_also_after_a_removal() {
 }
 
 #[tokio::test]
-async fn an_outdated_order_is_reported_with_the_recovery_command() {
+async fn stale_order_reports_recovery_command() {
     let mut bench = AssignmentsBench::new();
     bench.assignments.frame(ToAgent::Remove { pipeline: key("a"), epoch: 3 }, NOW, 0);
     bench.install(order("a", 1));
@@ -110,7 +110,7 @@ async fn an_outdated_order_is_reported_with_the_recovery_command() {
 }
 
 #[tokio::test]
-async fn a_newer_order_waits_until_the_older_placement_has_ended() {
+async fn newer_order_waits_for_older_placement() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
     bench.install(order("p", 2));
@@ -126,7 +126,7 @@ async fn a_newer_order_waits_until_the_older_placement_has_ended() {
 }
 
 #[tokio::test]
-async fn sessions_are_recorded_before_they_are_made() {
+async fn sessions_are_recorded_before_start() {
     let mut bench = AssignmentsBench::new();
     bench.engine.set_clients(BTreeMap::from([client()]));
     bench.install(order("p", 1));
@@ -142,7 +142,7 @@ async fn sessions_are_recorded_before_they_are_made() {
 }
 
 #[tokio::test]
-async fn unanswered_records_are_sent_again_on_a_new_socket_and_when_it_takes_too_long() {
+async fn record_request_is_resent_on_reconnect_and_timeout() {
     let mut bench = AssignmentsBench::new();
     bench.engine.set_clients(BTreeMap::from([client()]));
     bench.install(order("p", 1));
@@ -154,7 +154,7 @@ async fn unanswered_records_are_sent_again_on_a_new_socket_and_when_it_takes_too
 }
 
 #[tokio::test]
-async fn what_was_known_before_a_restart_runs_only_when_it_is_ordered_again() {
+async fn persisted_assignment_waits_for_new_order() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 5));
     let mut bench = bench.restarted();
@@ -204,7 +204,7 @@ fn let_go() -> (AssignmentsBench, Handover) {
 }
 
 #[tokio::test]
-async fn a_placement_begins_with_the_state_that_was_brought_for_it() {
+async fn placement_starts_with_delivered_state() {
     let mut bench = AssignmentsBench::new();
     bench.assignments.state_arrived(key("p"), 1, Arc::from(vec![7]), NOW).expect("it is kept");
     bench.install(after(1, true, order("p", 2)));
@@ -212,7 +212,7 @@ async fn a_placement_begins_with_the_state_that_was_brought_for_it() {
 }
 
 #[tokio::test]
-async fn a_placement_whose_state_another_worker_keeps_does_not_begin_without_it() {
+async fn placement_fails_without_expected_state() {
     let mut bench = AssignmentsBench::new();
     bench.install(after(1, true, order("p", 2)));
     assert!(bench.runs().is_empty());
@@ -221,7 +221,7 @@ async fn a_placement_whose_state_another_worker_keeps_does_not_begin_without_it(
 }
 
 #[tokio::test]
-async fn a_state_that_is_lost_is_said() {
+async fn lost_state_is_reported() {
     let mut bench = AssignmentsBench::new();
     bench.install(after(1, false, order("p", 2)));
     assert_eq!(bench.engine.states(), [(2, None)]);
@@ -230,7 +230,7 @@ async fn a_state_that_is_lost_is_said() {
 }
 
 #[tokio::test]
-async fn a_released_pipeline_keeps_its_state_until_it_runs_elsewhere() {
+async fn released_state_is_kept_until_successor_runs() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
@@ -244,7 +244,7 @@ async fn a_released_pipeline_keeps_its_state_until_it_runs_elsewhere() {
 }
 
 #[tokio::test]
-async fn one_that_is_to_leave_before_it_runs_leaves_when_it_does() {
+async fn release_before_start_is_deferred() {
     let mut bench = AssignmentsBench::new();
     bench.engine.set_clients(BTreeMap::from([client()]));
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
@@ -258,7 +258,7 @@ async fn one_that_is_to_leave_before_it_runs_leaves_when_it_does() {
 }
 
 #[tokio::test]
-async fn a_state_that_was_removed_with_its_pipeline_is_gone() {
+async fn remove_discards_state() {
     let (mut bench, _) = let_go();
     bench.assignments.frame(ToAgent::Remove { pipeline: key("p"), epoch: 2 }, NOW, 0);
     bench.install(after(1, false, order("p", 3)));
@@ -266,7 +266,7 @@ async fn a_state_that_was_removed_with_its_pipeline_is_gone() {
 }
 
 #[tokio::test]
-async fn one_whose_state_nobody_took_asks_for_a_new_placement() {
+async fn failed_handover_reports_stranded() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Err("nobody is there".into()), 0);
@@ -281,7 +281,7 @@ async fn one_whose_state_nobody_took_asks_for_a_new_placement() {
 }
 
 #[tokio::test]
-async fn one_whose_move_is_given_up_on_the_way_does_not_wait_for_its_end() {
+async fn aborted_migration_strands_immediately() {
     let (mut bench, handover) = let_go();
     reported(&mut bench);
     // A coordinator aborts a migration by repeating the install order.
@@ -293,7 +293,7 @@ async fn one_whose_move_is_given_up_on_the_way_does_not_wait_for_its_end() {
 }
 
 #[tokio::test]
-async fn a_newer_program_gets_the_state_of_the_older_one() {
+async fn updated_program_inherits_state() {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.install(after(1, false, order("p", 2)));
@@ -308,7 +308,7 @@ async fn a_newer_program_gets_the_state_of_the_older_one() {
 }
 
 #[tokio::test]
-async fn a_state_from_memory_is_newer_than_the_checkpoint_before_it() {
+async fn in_memory_state_supersedes_older_checkpoint() {
     let checkpoint = |epoch| Some(CheckpointSource { id: CheckpointId { epoch, chunk: 1 }, copies: Vec::new() });
     for (of_checkpoint, restores) in [(1, false), (2, true)] {
         let mut bench = AssignmentsBench::new();
@@ -321,7 +321,7 @@ async fn a_state_from_memory_is_newer_than_the_checkpoint_before_it() {
 }
 
 #[tokio::test]
-async fn it_is_known_how_long_a_restore_took_until_records_were_taken() {
+async fn restore_duration_is_reported() {
     let mut bench = AssignmentsBench::new();
     let checkpoint = Some(CheckpointSource { id: CheckpointId { epoch: 1, chunk: 1 }, copies: Vec::new() });
     bench.install(InstallOrder { checkpoint, ..after(1, false, order("p", 2)) });
@@ -343,7 +343,7 @@ async fn it_is_known_how_long_a_restore_took_until_records_were_taken() {
 }
 
 #[tokio::test]
-async fn a_state_from_before_others_ran_is_not_used() {
+async fn stale_local_state_is_ignored() {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.install(after(2, false, order("p", 3)));
@@ -352,7 +352,7 @@ async fn a_state_from_before_others_ran_is_not_used() {
 }
 
 #[tokio::test]
-async fn a_state_that_cannot_be_had_now_is_asked_for_again_until_the_time_is_over() {
+async fn refused_release_is_retried_until_timeout() {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.engine.refuse_releases(true);
@@ -380,14 +380,14 @@ async fn a_state_that_cannot_be_had_now_is_asked_for_again_until_the_time_is_ove
 }
 
 #[tokio::test]
-async fn a_state_for_an_older_placement_is_refused() {
+async fn state_with_stale_epoch_is_rejected() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 3));
     assert!(bench.assignments.state_arrived(key("p"), 2, Arc::from(vec![1]), NOW).is_err());
 }
 
 #[tokio::test]
-async fn a_new_coordinator_is_told_what_it_was_not_told_in_the_first_frame() {
+async fn reconnect_reports_changes_since_hello() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
     let said = bench.assignments.held();
@@ -402,7 +402,7 @@ async fn a_new_coordinator_is_told_what_it_was_not_told_in_the_first_frame() {
 }
 
 #[tokio::test]
-async fn sessions_are_not_buried_while_something_may_use_them() {
+async fn session_cleanup_waits_for_stopping_pipelines() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
     bench.assignments.frame(ToAgent::Remove { pipeline: key("p"), epoch: 1 }, NOW, 0);
@@ -417,7 +417,7 @@ async fn sessions_are_not_buried_while_something_may_use_them() {
 }
 
 #[tokio::test]
-async fn one_that_was_superseded_leaves_the_books() {
+async fn superseded_assignment_is_removed() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
     bench.assignments.event(EngineEvent::Stopped { pipeline: key("p"), epoch: 1 }, NOW, 0);
@@ -425,7 +425,7 @@ async fn one_that_was_superseded_leaves_the_books() {
 }
 
 #[tokio::test]
-async fn sessions_are_buried_once_at_a_time() {
+async fn session_cleanups_are_deduplicated() {
     let mut bench = AssignmentsBench::new();
     let bury = || ToAgent::Bury { sessions: BTreeMap::from([("c".to_owned(), tombstone())]) };
     bench.assignments.frame(bury(), NOW, 0);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn all_known_coordinators_are_called_in_turn() {
+    fn coordinators_are_tried_round_robin() {
         let mut coordinators = coordinators();
         coordinators.learn(&["http://b/".into(), "http://c".into(), "http://a".into(), String::new()]);
         let mut called = Vec::new();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_back_when_home_has_been_ready_for_long_enough() {
+    fn returns_home_after_stable_readiness() {
         let mut coordinators = coordinators();
         assert_eq!(coordinators.away_from(), None);
         coordinators.move_on(Duration::ZERO);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_refuses_is_left_alone_and_the_others_are_called() {
+    fn rejecting_coordinator_is_skipped() {
         let mut coordinators = coordinators();
         let s = Duration::from_secs;
         coordinators.refuse("http://b", s(1));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn another_one_is_never_the_present_one_and_each_has_its_turn() {
+    fn alternatives_rotate_and_exclude_current() {
         let mut coordinators = coordinators();
         coordinators.learn(&["http://c".into()]);
         coordinators.is_at("http://b");
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_learned_is_forgotten_when_the_cluster_has_it_no_more() {
+    fn removed_coordinators_are_forgotten() {
         let mut coordinators = coordinators();
         coordinators.learn(&["http://c".into()]);
         coordinators.move_on(Duration::ZERO);

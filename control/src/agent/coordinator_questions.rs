@@ -129,7 +129,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_is_answered_once_or_unknown() {
+    async fn request_completes_once_or_is_unknown() {
         let questions = CoordinatorQuestions::default();
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
         assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "not connected");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_coordinator_that_knows_no_checkpoints_hears_of_none() {
+    async fn commit_is_skipped_without_coordinator_support() {
         let questions = CoordinatorQuestions::default();
         let (sender, mut receiver) = mpsc::channel(8);
         questions.connect(Some(sender), false);

@@ -184,7 +184,7 @@ mod tests {
     use tower::ServiceExt;
 
     #[test]
-    fn keys_survive_a_path() {
+    fn path_encoding_round_trips() {
         let key = PipelineKey { incarnation: 3, ..PipelineKey::new(Uuid::from_u128(5), "a.b-c_d", 2) };
         assert_eq!(decoded(&encoded(&key.to_string())).parse(), Ok(key));
     }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_is_waited_for_with_the_key_alone_and_not_for_ever() {
+    async fn body_read_requires_key_and_times_out() {
         let arrivals = Arc::new(StateReceiver::new(mpsc::channel(1).0, Some(Secret::new("k"))));
         for (key, status) in [("", 401), ("other", 401), ("k", 408)] {
             let endless = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_state_is_taken_whole_with_the_key_and_when_it_is_kept() {
+    async fn handover_checks_key_checksum_and_acceptance() {
         let (agent_loop, mut inbox) = mpsc::channel(1);
         let arrivals = Arc::new(StateReceiver::new(agent_loop, Some(Secret::new("k"))));
         let checksum = crc32fast::hash(b"state").to_string();

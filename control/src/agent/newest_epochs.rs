@@ -52,7 +52,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[test]
-    fn only_the_newest_epoch_counts_and_those_that_are_gone_are_forgotten_first() {
+    fn rejects_stale_epochs_and_evicts_removed_pipelines() {
         let mut epochs = NewestEpochs::default();
         let key = |number: usize| PipelineKey::new(Uuid::nil(), &number.to_string(), 0);
         let is_here = |pipeline: &PipelineKey| *pipeline == key(0);

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_tried_again_with_longer_pauses_and_given_up_in_the_end() {
+    fn retries_with_backoff_then_gives_up() {
         let mut cleanups = SessionCleanups::default();
         let mut now = Duration::ZERO;
         cleanups.add(now, "a".into(), tombstone());
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_in_use_is_left_alone() {
+    fn session_in_use_is_deferred() {
         let mut cleanups = SessionCleanups::default();
         let now = Duration::ZERO;
         cleanups.add(now, "a".into(), tombstone());

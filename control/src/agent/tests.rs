@@ -60,7 +60,7 @@ async fn run_one(coordinator: &Paper) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_home_that_hangs_does_not_hold_up_the_socket() {
+async fn hanging_home_does_not_block_connection() {
     let pipes = Pipes::new();
     let _home = pipes.hanging(A);
     let away = pipes.coordinator(B);
@@ -75,7 +75,7 @@ async fn a_home_that_hangs_does_not_hold_up_the_socket() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_coordinator_is_given_up_also_while_home_hangs() {
+async fn fails_over_from_silent_coordinator_while_home_hangs() {
     let pipes = Pipes::new();
     let _home = pipes.hanging(A);
     let away = pipes.coordinator(B);
@@ -89,7 +89,7 @@ async fn a_silent_coordinator_is_given_up_also_while_home_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_starved_coordinator_that_is_alone_keeps_its_socket() {
+async fn stays_connected_to_sole_starved_coordinator() {
     let pipes = Pipes::new();
     let alone = pipes.coordinator(A);
     let (_agent, _) = start(&pipes, &[A]);
@@ -107,7 +107,7 @@ async fn a_starved_coordinator_that_is_alone_keeps_its_socket() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_goes_home_with_the_new_socket_first() {
+async fn connects_to_home_before_leaving_fallback() {
     let pipes = Pipes::new();
     let away = pipes.coordinator(B);
     let (agent, _) = start(&pipes, &[A, B]);
@@ -124,7 +124,7 @@ async fn it_goes_home_with_the_new_socket_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_leaves_one_without_a_majority_and_does_not_run_about_when_all_are() {
+async fn switches_on_quorum_loss_without_flapping() {
     let pipes = Pipes::new();
     let first = pipes.coordinator(A);
     let second = pipes.coordinator(B);
@@ -144,7 +144,7 @@ async fn it_leaves_one_without_a_majority_and_does_not_run_about_when_all_are() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_changes_while_a_socket_opens_is_reported() {
+async fn changes_during_handshake_are_reported() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let (_agent, engine) = start(&pipes, &[A]);
@@ -162,7 +162,7 @@ async fn what_changes_while_a_socket_opens_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pipelines_go_on_without_coordinators_and_questions_stay_open() {
+async fn pipelines_keep_running_without_coordinators() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let (_agent, engine) = start(&pipes, &[A]);
@@ -174,7 +174,7 @@ async fn pipelines_go_on_without_coordinators_and_questions_stay_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_ends_pipelines_takes_leave_and_does_not_wait_for_its_deadline() {
+async fn shutdown_stops_pipelines_and_disconnects_promptly() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let (agent, engine) = start(&pipes, &[A]);
@@ -187,7 +187,7 @@ async fn a_stop_ends_pipelines_takes_leave_and_does_not_wait_for_its_deadline() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_until_others_run_what_ran_here_or_nobody_can() {
+async fn shutdown_waits_for_handover() {
     for alone in [false, true] {
         let pipes = Pipes::new();
         let coordinator = pipes.coordinator(A);
@@ -207,7 +207,7 @@ async fn a_stop_waits_until_others_run_what_ran_here_or_nobody_can() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_superseded_process_stops_everything() {
+async fn superseded_worker_stops_all_pipelines() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let (agent, engine) = start(&pipes, &[A]);
@@ -218,7 +218,7 @@ async fn a_superseded_process_stops_everything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_cluster_ends_only_a_worker_that_runs_nothing() {
+async fn foreign_cluster_stops_only_idle_worker() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let (agent, engine) = start(&pipes, &[A]);
@@ -233,7 +233,7 @@ async fn another_cluster_ends_only_a_worker_that_runs_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_refuses_does_not_delay_the_way_back_to_another() {
+async fn rejecting_coordinator_does_not_delay_reconnect() {
     let pipes = Pipes::new();
     let home = pipes.coordinator(A);
     let foreign = pipes.coordinator(B);
@@ -252,7 +252,7 @@ async fn one_that_refuses_does_not_delay_the_way_back_to_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_home_that_refuses_is_not_asked_all_the_time() {
+async fn rejecting_home_is_retried_after_cooldown() {
     let pipes = Pipes::new();
     let away = pipes.coordinator(B);
     let (_agent, _) = start(&pipes, &[A, B]);
@@ -264,7 +264,7 @@ async fn a_home_that_refuses_is_not_asked_all_the_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_websockets_it_is_seen_by_heartbeats() {
+async fn falls_back_to_rest_heartbeats() {
     let pipes = Pipes::new();
     let proxy = pipes.without_websockets(A);
     let (_agent, _) = start(&pipes, &[A]);

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_that_is_not_older_than_the_last_run_is_found_again_and_again() {
+    fn newest_returns_and_pins_latest_valid_state() {
         let mut states = WaitingStates::default();
         states.keep(key("a"), 1, state(1));
         states.bring(NOW, key("a"), 3, state(3)).expect("there is room");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_bring_is_bounded() {
+    fn received_states_are_bounded() {
         let mut states = WaitingStates { limit: 1000, ..WaitingStates::default() };
         let large: Arc<[u8]> = vec![0; 1000].into();
         states.bring(NOW, key("large"), 1, Arc::clone(&large)).expect("it just fits");

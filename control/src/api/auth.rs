@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_have_other_names() {
+    fn role_aliases_are_accepted() {
         let names = |role| match role {
             Role::Viewer => ["viewer", "read", "readonly", "user"].as_slice(),
             Role::Operator => &["operator", "write", "deploy"],
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_files_are_refused() {
+    fn invalid_key_files_are_rejected() {
         for wrong in ["", "{}", r#"{"keys":[{"key":"k","role":"king"}]}"#, r#"{"keys":[]}"#, "[]"] {
             assert!(ApiKeys::none().with_json(wrong).is_err(), "{wrong}");
         }
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn other_machines_reach_all_but_loopback() {
+    fn detects_loopback_addresses() {
         for (address, expected) in
             [("127.0.0.1:9", true), ("[::1]:9", true), ("0.0.0.0:9", false), ("[::]:9", false), ("10.0.0.7:9", false)]
         {
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_of_equal_keys_counts() {
+    fn duplicate_key_gets_highest_role() {
         let text = r#"{"keys":[{"key":"k","role":"viewer"},{"key":"k","role":"admin"},{"key":"l","role":"viewer"}]}"#;
         let keys = ApiKeys::none().with_json(text).expect("the input is valid");
         assert_eq!(keys.role_of(Some("k")), Some(Role::Admin));

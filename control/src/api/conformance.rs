@@ -89,7 +89,7 @@ fn object(document: &Value, schema: &Value, members: &Map<String, Value>) -> Res
 }
 
 #[test]
-fn answers_are_held_to_every_word() {
+fn nonconforming_responses_are_rejected() {
     use super::auth::Role;
     use super::types::WorkerView;
     use super::{get, openapi};

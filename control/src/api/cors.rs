@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_change_something_only_if_they_are_named_or_came_from_here() {
+    fn writes_require_same_or_allowed_origin() {
         let named = |allowed: &str| PageOrigins { allowed: vec![allowed.into()], ..PageOrigins::default() };
         let advertised = PageOrigins { advertised: Some("http://Plant.example:9100".into()), ..PageOrigins::default() };
         let changes = [("POST", false), ("PUT", false), ("DELETE", false), ("PATCH", false), ("GET", true)];
@@ -188,7 +188,7 @@ mod tests {
         }
     }
     #[test]
-    fn without_keys_pages_read_only_by_names_that_nobody_else_can_bind() {
+    fn keyless_server_blocks_dns_rebinding() {
         let browsers = [
             &[("origin", "http://evil.example:9100")][..],
             &[("sec-fetch-site", "same-origin"), ("sec-fetch-mode", "cors")],

@@ -151,7 +151,7 @@ mod tests {
     use crate::api::{get, post};
 
     #[test]
-    fn a_document_says_who_may_call_and_what_comes_back() {
+    fn document_lists_roles_parameters_and_responses() {
         let handler = async || ();
         let routes = [
             get::<_, _, ()>("/things/{id}", Role::Viewer, handler)

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_fills_again() {
+    fn bucket_refills() {
         let limit = RateLimit::new(2);
         let start = Instant::now();
         assert!((0..4).all(|_| limit.take("a", start).is_ok()));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_forgotten() {
+    fn tracked_addresses_are_bounded() {
         let limit = RateLimit::new(1);
         let start = Instant::now();
         for address in 0..RATED_ADDRESSES + 5 {

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_how_much_there_is() {
+    fn page_reports_total_and_has_more() {
         let all = page(None, None).expect("no limit is right");
         let pagination = json!({"total": 5, "limit": 50, "offset": 0, "has_more": false});
         assert_eq!(all, json!({"numbers": [0, 10, 20, 30, 40], "total": 5, "pagination": pagination}));

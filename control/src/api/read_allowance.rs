@@ -100,7 +100,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     #[tokio::test]
-    async fn a_stranger_is_read_up_to_the_allowance_and_others_to_the_end() {
+    async fn reads_are_limited_until_lifted() {
         let sent = [7; 100];
         for (limit, lifted_after, expected) in [
             (None, None, Ok(100)),

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_never_reads_its_answer_is_let_go() {
+    async fn stalled_reader_is_disconnected() {
         let (mut client, server) = duplex(4096);
         let router = Router::new().route("/", get(|| async { "x".repeat(1 << 20) }));
         let (_running, stop) = watch::channel(false);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_reads_nothing_or_next_to_nothing_is_cut_off() {
+    async fn stalled_reader_times_out() {
         for bytes_per_second in [0, 1] {
             let (written, took) = write_to(bytes_per_second).await;
             assert_eq!(written.expect_err("it is cut off").kind(), io::ErrorKind::TimedOut);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_slow_and_reads_is_served() {
+    async fn slow_reader_is_served() {
         let (written, took) = write_to(50).await;
         written.expect("the write completes");
         assert!(took > Duration::from_secs(15) && took < LIMIT, "{took:?}");

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn details_of_many_pipelines_come_once_a_second() {
+    fn details_are_throttled_for_many_pipelines() {
         for (pipelines, expected) in
             [(FEW_PIPELINES, vec![0, 1, 2, 3, 4, 5, 6, 7, 8]), (FEW_PIPELINES + 1, vec![0, 4, 8])]
         {

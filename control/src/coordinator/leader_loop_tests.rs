@@ -78,7 +78,7 @@ impl LeaderBench {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_ran_on_a_worker_that_is_gone_runs_elsewhere() {
+async fn lost_worker_fails_over() {
     let mut bench = LeaderBench::new().await;
     bench.pass(2_000, &["v", "w"], 1).await;
     assert_eq!(bench.placed(), Some(("w".into(), 3)));
@@ -91,7 +91,7 @@ async fn what_ran_on_a_worker_that_is_gone_runs_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_decided_by_one_that_does_not_lead() {
+async fn follower_submits_nothing() {
     let mut bench = LeaderBench::new().await;
     bench.pass(500, &["v", "w"], 1).await;
     bench.consensus.set_term(2, false);
@@ -103,7 +103,7 @@ async fn nothing_is_decided_by_one_that_does_not_lead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_term_begins_with_a_deadline_for_everybody() {
+async fn new_term_grants_grace_period() {
     let mut bench = LeaderBench::new().await;
     bench.pass(500, &["v", "w"], 1).await;
     bench.consensus.set_term(2, false);
@@ -116,7 +116,7 @@ async fn a_new_term_begins_with_a_deadline_for_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_a_leader_decides_nothing_and_goes_on_when_there_is_one() {
+async fn leader_waits_for_quorum() {
     let mut bench = LeaderBench::new().await;
     bench.pass(500, &["v", "w"], 1).await;
     bench.consensus.set_leader(false);

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_named_with_its_limit() {
+    fn errors_name_the_exceeded_limit() {
         assert_eq!(group(|_| ()), Ok(()));
         type Change = fn(&mut GroupSpec);
         let cases: [(Change, &str); 9] = [

@@ -75,7 +75,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[test]
-    fn rates_follow_counters_and_start_anew_with_placements() {
+    fn rates_track_counters_and_reset_per_placement() {
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
         let metrics = |events_in| {
             [PipelineMetrics {

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tick_at_the_expiry_finds_the_silence() {
+    fn tick_at_expiry_detects_silence() {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert!((1..=4).all(|quarter| !liveness.tick(start + DEADLINE * quarter / 4)));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silence_begins_once_and_after_the_deadline() {
+    fn silence_is_reported_once_after_deadline() {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert_eq!(ticks(&mut liveness, start, 0..3000), [1050]);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_puts_it_off_and_ends_it() {
+    fn activity_resets_deadline() {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert_eq!(ticks(&mut liveness, start, 0..700), [0u64; 0]);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_this_process_is_not_a_silence_of_the_worker() {
+    fn local_pause_is_not_worker_silence() {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert_eq!(ticks(&mut liveness, start, 0..500), [0u64; 0]);

@@ -80,7 +80,7 @@ async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_alone_keeps_what_it_was_told() {
+async fn single_node_persists_across_restart() {
     let folder = Folder::new();
     let config = CoordinatorConfig::alone("127.0.0.1:0");
     let coordinator = start(&config, &folder).await;
@@ -104,7 +104,7 @@ async fn one_alone_keeps_what_it_was_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_whose_disk_fails_gives_up_and_says_so() {
+async fn disk_failure_is_fatal_and_reported() {
     let folder = Folder::new();
     let disk = Arc::new(MemoryDisk::new());
     let seams = Seams { disk: disk.clone(), ..seams(&folder.0).expect("it is new") };
@@ -121,7 +121,7 @@ async fn one_whose_disk_fails_gives_up_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_one_of_three_does_everything() {
+async fn any_node_serves_reads_and_writes() {
     let mut ports = Vec::new();
     for _ in 0..3 {
         ports.push(TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("it is bound"));
@@ -173,7 +173,7 @@ async fn every_one_of_three_does_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_http_harms_nobody() {
+async fn non_http_input_is_rejected() {
     let folder = Folder::new();
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let silent = TcpStream::connect(coordinator.address()).await.expect("it listens");
@@ -194,7 +194,7 @@ async fn what_is_no_http_harms_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_body_is_waited_for_without_the_key() {
+async fn key_is_checked_before_body_is_read() {
     let folder = Folder::new();
     let keys = ApiKeys::none().with_admin("a").expect("a valid key");
     let coordinator = start(&CoordinatorConfig { keys, ..CoordinatorConfig::alone("127.0.0.1:0") }, &folder).await;
@@ -220,7 +220,7 @@ async fn no_body_is_waited_for_without_the_key() {
 }
 
 #[tokio::test]
-async fn what_cannot_work_is_refused_at_the_start() {
+async fn invalid_config_fails_at_start() {
     let viewer = ApiKeys::none().with_json(r#"{"keys":[{"key":"k","role":"viewer"}]}"#).expect("the input is valid");
     let alone = || CoordinatorConfig::alone("127.0.0.1:0");
     let taken = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -269,7 +269,7 @@ async fn health_does_not_wait_for_a_compiler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn web_pages_do_not_get_the_sockets_of_workers() {
+async fn worker_sockets_reject_cross_origin_upgrades() {
     let folder = Folder::new();
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let address = coordinator.address().to_owned();

@@ -79,7 +79,7 @@ impl LivenessBench {
 }
 
 #[test]
-fn a_new_leader_gives_everybody_one_deadline() {
+fn new_leader_grants_one_deadline() {
     let mut bench = LivenessBench::new();
     bench.pass(1000);
     assert_eq!(bench.verdict("w"), Liveness::Unknown);
@@ -93,7 +93,7 @@ fn a_new_leader_gives_everybody_one_deadline() {
 }
 
 #[test]
-fn one_that_is_heard_lives() {
+fn reported_worker_is_alive() {
     let mut bench = LivenessBench::new();
     for _ in 0..10 {
         bench.report(1, 1, &[contact("w", 1, ContactKind::Agent)]);
@@ -103,7 +103,7 @@ fn one_that_is_heard_lives() {
 }
 
 #[test]
-fn a_socket_that_ends_means_gone_at_once() {
+fn closed_socket_means_dead_immediately() {
     let mut bench = LivenessBench::new();
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent), contact("old", 1, ContactKind::Frames)]);
     bench.report(2, 1, &[]);
@@ -114,7 +114,7 @@ fn a_socket_that_ends_means_gone_at_once() {
 }
 
 #[test]
-fn a_socket_that_ends_while_another_is_live_means_nothing() {
+fn closed_socket_is_ignored_while_another_is_open() {
     let mut bench = LivenessBench::new();
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent)]);
     bench.report(1, 1, &[contact("w", 1, ContactKind::Agent)]);
@@ -125,7 +125,7 @@ fn a_socket_that_ends_while_another_is_live_means_nothing() {
 }
 
 #[test]
-fn the_socket_of_an_older_process_says_nothing_of_the_newer() {
+fn socket_of_other_instance_is_ignored() {
     let mut bench = LivenessBench::new();
     bench.report(2, 1, &[contact("w", 7, ContactKind::Agent)]);
     assert_eq!(bench.verdict("w"), Liveness::Unknown);
@@ -136,7 +136,7 @@ fn the_socket_of_an_older_process_says_nothing_of_the_newer() {
 }
 
 #[test]
-fn silence_is_what_its_holder_finds() {
+fn silence_is_reported_by_socket_holder() {
     let mut bench = LivenessBench::new();
     let mut silent = contact("w", 1, ContactKind::Agent);
     silent.silent = true;
@@ -148,7 +148,7 @@ fn silence_is_what_its_holder_finds() {
 }
 
 #[test]
-fn workers_of_a_lost_coordinator_have_two_deadlines() {
+fn lost_coordinator_grants_two_deadlines() {
     let mut bench = LivenessBench::new();
     bench.pass(5000);
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent)]);
@@ -163,7 +163,7 @@ fn workers_of_a_lost_coordinator_have_two_deadlines() {
 }
 
 #[test]
-fn a_coordinator_that_started_anew_has_not_lost_its_workers() {
+fn restarted_coordinator_grants_two_deadlines() {
     let mut bench = LivenessBench::new();
     bench.pass(5000);
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent)]);
@@ -177,7 +177,7 @@ fn a_coordinator_that_started_anew_has_not_lost_its_workers() {
 }
 
 #[test]
-fn a_pause_of_the_leader_gives_everybody_one_deadline() {
+fn leader_pause_restarts_deadlines() {
     let mut bench = LivenessBench::new();
     bench.pass(5000);
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent)]);
@@ -191,7 +191,7 @@ fn a_pause_of_the_leader_gives_everybody_one_deadline() {
 }
 
 #[test]
-fn a_newly_registered_process_has_one_deadline_to_be_heard() {
+fn new_instance_gets_one_deadline() {
     let mut bench = LivenessBench::new();
     bench.pass(5000);
     assert!(bench.gone("w"));
@@ -204,7 +204,7 @@ fn a_newly_registered_process_has_one_deadline_to_be_heard() {
 }
 
 #[test]
-fn heartbeats_without_an_instance_count_for_the_registered_one() {
+fn heartbeat_defaults_to_registered_instance() {
     let mut bench = LivenessBench::new();
     let mut beat = contact("old", 1, ContactKind::Rest);
     beat.instance = None;
@@ -215,7 +215,7 @@ fn heartbeats_without_an_instance_count_for_the_registered_one() {
 }
 
 #[test]
-fn what_came_over_rest_before_a_socket_does_not_outlive_it() {
+fn old_rest_contact_does_not_mask_closed_socket() {
     let mut bench = LivenessBench::new();
     let mut registration = contact("old", 1, ContactKind::Rest);
     registration.instance = None;
@@ -239,7 +239,7 @@ fn what_came_over_rest_before_a_socket_does_not_outlive_it() {
 }
 
 #[test]
-fn a_report_that_comes_late_is_dropped() {
+fn out_of_order_report_is_dropped() {
     let mut bench = LivenessBench::new();
     let report = |number, contacts: &[WorkerContact]| LivenessReport {
         node: 2,
@@ -254,7 +254,7 @@ fn a_report_that_comes_late_is_dropped() {
 }
 
 #[test]
-fn the_view_shows_each_worker_where_it_was_heard_last() {
+fn health_shows_most_recent_coordinator() {
     let mut bench = LivenessBench::new();
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent)]);
     bench.pass(100);
@@ -265,7 +265,7 @@ fn the_view_shows_each_worker_where_it_was_heard_last() {
 }
 
 #[test]
-fn a_silent_worker_is_connected_until_its_socket_ends() {
+fn silent_worker_is_connected_until_socket_closes() {
     let mut bench = LivenessBench::new();
     let held = WorkerContact { silent: true, age_ms: 2500, ..contact("w", 1, ContactKind::Agent) };
     let beats = WorkerContact { instance: None, ..contact("w", 1, ContactKind::Rest) };

@@ -124,7 +124,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn settings_stand_among_the_fields_of_a_pipeline() {
+    fn settings_are_flattened_into_pipeline() {
         let text = json!({"name": "g", "pipelines": [
             {"name": "a", "source": "", "replicas": 2, "state": "memory", "checkpoint_interval": "5s"},
             {"name": "b", "source": ""},

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_pipelines_are_texts_in_json() {
+    fn pipeline_key_serializes_as_string() {
         let key = PipelineKey { incarnation: 3, ..PipelineKey::new(Uuid::from_u128(7), "a.b-c_d", 2) };
         let json = serde_json::to_string(&key).expect("a text can be written");
         assert_eq!(json, "\"00000000-0000-0000-0000-000000000007/a.b-c_d@3#2\"");

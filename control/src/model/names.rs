@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_what_they_are() {
+    fn ids_are_stable() {
         let key = PipelineKey::new(Uuid::from_u128(2), "alerts", 0);
         let id = pipeline_id(Uuid::from_u128(1), &key);
         assert_eq!(id.to_string(), "53ce5133-4e08-8004-a0ef-58429bd1535e");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn client_ids_fit() {
+    fn client_ids_are_sanitized_and_truncated() {
         let id = client_id(Uuid::nil(), u64::MAX, &"c".repeat(1000), PipelineEnd::Sink, Some(&"ä-Z9".repeat(100)));
         assert_eq!(id.len(), CLIENT_ID_LIMIT_CHARS);
         assert!(id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'), "{id}");

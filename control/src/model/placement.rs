@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_spread_and_the_rest_goes_where_least_is() {
+    fn spreads_replicas_then_picks_least_loaded() {
         let mut fixture = Fixture::with_workers(3);
         fixture.deploy(1, group("x", vec![pipeline("x")]));
         let replicated = PipelineSpec { replicas: 4, partition_key: Some("k".into()), ..pipeline("a") };
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn affinity_counts_where_it_can() {
+    fn affinity_applies_if_worker_is_eligible() {
         let mut fixture = Fixture::with_workers(3);
         let to = |name: &str, worker: &str| PipelineSpec { worker_affinity: Some(worker.into()), ..pipeline(name) };
         let all = vec![to("a", "worker-3"), to("b", "worker-3"), to("c", "nobody"), to("d", "worker-2")];
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn load_is_per_processor_and_ends_at_the_limit() {
+    fn load_is_per_core_and_capped() {
         let mut fixture = Fixture::with_workers(2);
         let capacity = &mut fixture.state.workers.get_mut(&worker(1)).expect("the entry exists").capacity;
         (capacity.cpu_cores, capacity.max_pipelines) = (12, 4);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_workers_that_can_run_it_are_targets() {
+    fn only_eligible_workers_are_targets() {
         let mut fixture = Fixture::with_workers(4);
         fixture.deploy(9, group("g", vec![]));
         fixture.set_status(1, WorkerStatus::Unhealthy);

@@ -383,7 +383,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn commands_keep_the_invariants(steps in vec(any::<RandomStep>(), 1..120)) {
+    fn commands_preserve_invariants(steps in vec(any::<RandomStep>(), 1..120)) {
         let history = CommandHistory::after(&steps);
         let mut again = ClusterState::default();
         for command in &history.commands {
@@ -393,7 +393,7 @@ proptest! {
     }
 
     #[test]
-    fn the_state_can_be_written_and_read(steps in vec(any::<RandomStep>(), 1..80)) {
+    fn state_and_commands_round_trip(steps in vec(any::<RandomStep>(), 1..80)) {
         let history = CommandHistory::after(&steps);
         let bytes = postcard::to_stdvec(&history.state).expect("it can be written");
         prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&bytes).expect("it was just written"), &history.state);
@@ -406,7 +406,7 @@ proptest! {
     }
 
     #[test]
-    fn the_leader_does_what_is_to_be_done_in_one_pass(steps in vec(any::<RandomStep>(), 1..100), seen in vec(any::<u8>(), 1..6)) {
+    fn reconcile_completes_in_one_pass(steps in vec(any::<RandomStep>(), 1..100), seen in vec(any::<u8>(), 1..6)) {
         let mut history = CommandHistory::after(&steps);
         for seen in seen {
             let observed = observed(&history.state, seen);
@@ -415,7 +415,7 @@ proptest! {
     }
 
     #[test]
-    fn the_leader_comes_to_rest_with_everything_placed(steps in vec(any::<RandomStep>(), 1..100), seen in any::<u8>()) {
+    fn reconcile_converges_with_everything_placed(steps in vec(any::<RandomStep>(), 1..100), seen in any::<u8>()) {
         let mut history = CommandHistory::after(&steps);
         let mut now_ms = 1_000 + 10 * history.commands.len() as u64;
         let mut last = 0;

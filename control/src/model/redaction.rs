@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_show_neither_users_nor_paths() {
+    fn redacts_url_credentials_and_paths() {
         for (text, without_password, server) in [
             ("no URL: a@b", "no URL: a@b", "no URL: a@b"),
             ("mqtt://h:1883", "mqtt://h:1883", "mqtt://h:1883"),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_show_no_secrets() {
+    fn redacts_program_secrets() {
         for (written, shown) in [
             (r#"mqtt(host: "h", password: "S", port: 1)"#, r#"mqtt(host: "h", password: "***", port: 1)"#),
             ("http(url: 'http://h/S?x=S', token: 'S')", "http(url: 'http://h/***', token: '***')"),

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_replicas_keep_their_routing_until_they_are_rescaled() {
+    fn routing_mode_changes_only_on_rescale() {
         let mut fixture = Fixture::with_workers(1);
         fixture.deploy(1, keyed(&[("old", 2)]));
         let routed = |fixture: &Fixture| -> Vec<String> {
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn record_routing_avoids_workers_of_earlier_versions() {
+    fn record_routing_avoids_old_workers() {
         let mut fixture = Fixture::with_workers(2);
         fixture.state.workers.get_mut(&worker(2)).expect("it is registered").protocol = RECORD_ROUTING_PROTOCOL;
         assert_eq!(fixture.state.worker_without_record_routing(), Some(&worker(1)));

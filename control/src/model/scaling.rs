@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_constant_load_never_reverses_a_step() {
+    fn constant_load_does_not_oscillate() {
         let policy = ScalingPolicy::default();
         let is_monotonic = |steps: &[usize]| steps.is_sorted() || steps.iter().rev().is_sorted();
         for (start, pipelines, tenths) in
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn spikes_change_nothing() {
+    fn spikes_are_ignored() {
         let mut stabilizer = ScalingStabilizer::default();
         let mut target = |second: u64, wanted| stabilizer.target(second * 1000, 3, wanted, Duration::from_secs(60));
         assert!((0..1000).all(|second| target(second, if second % 100 < 59 { 9 } else { 1 }) == 3));

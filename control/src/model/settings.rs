@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_are_durations_within_bounds() {
+    fn parses_bounded_intervals() {
         let read = |text: &str| serde_json::from_value::<CheckpointInterval>(text.into());
         for (text, ms) in [("5s", 5_000), ("100ms", 100), ("10m", 600_000)] {
             let interval = read(text).expect(text);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_stored_by_name_and_defaults_are_not() {
+    fn stored_settings_round_trip_and_omit_defaults() {
         assert_eq!(PipelineSettings::default().stored(), []);
         for state in [StateSetting::Checkpointed, StateSetting::Memory, StateSetting::Required] {
             for checkpoint_interval in [None, Some(Duration::from_secs(5))] {

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_get_the_way_out_that_fits() {
+    fn errors_map_to_remedies() {
         for (error, way) in [
             ("I/O: Connection refused (os error 111)", "nothing listens"),
             ("the broker refused the connection: NotAuthorized", "denied access"),

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_about_what_its_first_comment_says() {
+    fn description_comes_from_leading_comment() {
         for (source, expected) in [
             ("# Hot\n# sensors.\n#\n# More\nstream A = B", "Hot sensors."),
             ("\u{feff}\r\n// ====\r\n// Hot\r\n// ====\r\n", "Hot"),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn many_ends_are_counted() {
+    fn long_endpoint_lists_are_abbreviated() {
         assert_eq!(few(["a", "b", "a"].map(String::from).into_iter()), ["a", "b"]);
         assert_eq!(few((0..9).map(|end| end.to_string())), ["0", "1", "2", "3", "4", "and 4 more"]);
     }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_grow_and_keep_their_times_until_they_are_an_hour_old() {
+    fn steps_coarsen_and_expire_after_an_hour() {
         let mut series = Series::new(START_MS);
         for second in 0..3 * 3600 {
             let now_ms = START_MS + second * 1000;
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_a_gap_and_clocks_may_leap() {
+    fn handles_gaps_and_clock_jumps() {
         let mut series = Series::new(START_MS);
         series.add(START_MS, Some(&doing(1.0)), 0);
         series.add(START_MS + 2000, None, 0);

@@ -169,7 +169,7 @@ fn of(number: u128) -> String {
 }
 
 #[tokio::test]
-async fn rates_go_by_the_clock_of_who_counts_and_end_when_nothing_is_heard() {
+async fn rates_use_worker_clock_and_expire() {
     let watched = Watched::new(2);
     assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
     for ms in [700, 1300, 0, 2000, 1000] {
@@ -205,7 +205,7 @@ async fn rates_go_by_the_clock_of_who_counts_and_end_when_nothing_is_heard() {
 }
 
 #[tokio::test]
-async fn dead_letters_add_up_over_placements_and_rates_do_not_span_them() {
+async fn new_placement_keeps_dead_letters_and_resets_rates() {
     let watched = Watched::new(1);
     watched.second(|observation| {
         work(observation, 1000);
@@ -230,7 +230,7 @@ async fn dead_letters_add_up_over_placements_and_rates_do_not_span_them() {
 }
 
 #[tokio::test]
-async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_none() {
+async fn timeline_merges_events_and_skips_transient_problems() {
     let watched = Watched::new(30);
     watched.second(|observation| observation.problems = vec![Problem::no_leader()]);
     assert_eq!(watched.get("").await["problem_count"], 0);
@@ -290,7 +290,7 @@ async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_
 }
 
 #[tokio::test]
-async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
+async fn lists_put_problems_first_and_link_to_details() {
     let watched = Watched::new(3);
     watched.second(|observation| {
         work(observation, 1000);
@@ -330,7 +330,7 @@ async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
 }
 
 #[tokio::test]
-async fn requests_that_fail_are_one_problem_however_many_pipelines_make_them() {
+async fn failing_requests_are_one_problem_per_connector() {
     let watched = Watched::new(2);
     let fail = |observation: &mut Observation| {
         for place in [0, 1] {
@@ -351,7 +351,7 @@ async fn requests_that_fail_are_one_problem_however_many_pipelines_make_them() {
 }
 
 #[tokio::test]
-async fn what_was_counted_before_a_coordinator_knew_the_cluster_is_not_new() {
+async fn dead_letters_before_coordinator_start_are_not_counted() {
     let staged = Arc::new(Staged(Mutex::new((
         Observation { kind: ServerKind::Coordinator, ..Observation::default() },
         START_MS,

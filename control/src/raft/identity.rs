@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_blank_node_is_bound_and_bound_anew_until_it_has_let_a_vote_through() {
+    async fn blank_node_can_rebind_until_it_votes() {
         let disk = Arc::new(MemoryDisk::new());
         let (identity, _) = open(&disk);
         assert!(matches!(call(&identity, OURS, CallKind::Vote), Err(MemberReply::NotReady)));
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_admitted_node_votes_after_it_has_heard_from_a_leader() {
+    async fn admitted_node_votes_only_after_leader_contact() {
         let disk = Arc::new(MemoryDisk::new());
         let (identity, mut log) = open(&disk);
         assert!(identity.admit(Lineage { cluster: OURS, recoveries: 0 }).expect("the disk works"));
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_for_others_are_told_so() {
+    async fn misaddressed_calls_are_rejected() {
         let disk = Arc::new(MemoryDisk::new());
         let (identity, _) = open(&disk);
         identity.bind(&found(OURS)).expect("the disk works");
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_does_not_fit_is_refused() {
+    async fn foreign_or_damaged_directory_is_rejected() {
         let disk = Arc::new(MemoryDisk::new());
         let (_, mut log) = open(&disk);
         let refused = |node| NodeIdentity::open(disk.clone(), log.clone(), node).err().map(|error| error.to_string());
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_digit_in_the_file_is_noticed() {
+    async fn checksum_detects_modified_file() {
         let disk = Arc::new(MemoryDisk::new());
         let (identity, _) = open(&disk);
         identity.bind(&found(OURS)).expect("the disk works");

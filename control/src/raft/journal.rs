@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn records_round_trip() {
         for flush in [Flush::Thread, Flush::Inline] {
             let disk = Arc::new(MemoryDisk::new());
             assert!(payloads(&disk).is_empty());
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_write_is_cut_off_at_every_byte() {
+    fn torn_write_is_truncated_at_any_offset() {
         let disk = Arc::new(MemoryDisk::new());
         payloads(&disk);
         write(&disk, Flush::Inline, &[b"kept", b"interrupted"]);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_in_the_middle_is_refused_and_named() {
+    fn mid_file_corruption_reports_offset() {
         let disk = Arc::new(MemoryDisk::new());
         payloads(&disk);
         write(&disk, Flush::Inline, &[b"first", b"second", b"third"]);
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_error_nothing_is_reported_as_durable() {
+    fn writes_fail_after_first_error() {
         let disk = Arc::new(MemoryDisk::new());
         payloads(&disk);
         let writer = JournalWriter::new(disk.clone(), NAME, Flush::Inline).expect("no thread is made");

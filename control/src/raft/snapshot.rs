@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_is_loaded() {
+    fn snapshot_round_trips() {
         let (disk, meta, state) = stored();
         let (found, bytes) = load(&disk).expect("it is whole").expect("it was stored");
         assert_eq!(found, meta);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn states_of_earlier_versions_are_read() {
+    fn decodes_older_versions() {
         let state = Fixture::with_workers(3).state;
         let bytes = encode(&state).expect("it is small");
         for missing in 0..=NO_ENTRIES.len() {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named_wherever_it_is() {
+    fn detects_corruption_at_any_offset() {
         let (disk, ..) = stored();
         let whole = disk.read(SNAPSHOT).expect("it is in memory").expect("it was stored");
         for at in 0..whole.len() {

@@ -42,7 +42,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn every_address_of_a_name_is_tried() {
+    async fn tries_every_address() {
         let living = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let living_address = living.local_addr().expect("it is bound");
         let silent = SilentPort::new();

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_keeps_what_was_written() {
+    fn writes_survive_reopen() {
         let folder = Folder::new("disk");
         let disk = FolderDisk::open(&folder.0).expect("a free folder");
         assert_eq!(disk.read("log").expect("readable"), None);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn several_files_are_replaced_and_removed_at_once() {
+    fn replace_all_replaces_and_removes_files() {
         let folder = Folder::new("several");
         let disk = FolderDisk::open(&folder.0).expect("a free folder");
         let files = |content: fn(usize) -> Option<Vec<u8>>| (0..9).map(|at| (at.to_string(), content(at))).collect();
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_several_write_at_once_is_one_of_theirs_whole() {
+    fn concurrent_replaces_are_atomic() {
         let folder = Folder::new("at-once");
         let disk = FolderDisk::open(&folder.0).expect("a free folder");
         thread::scope(|scope| {
@@ -362,7 +362,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn files_are_for_their_owner_alone() {
+    fn files_are_owner_only() {
         use std::os::unix::fs::PermissionsExt;
         let folder = Folder::new("private");
         let disk = FolderDisk::open(&folder.0).expect("a free folder");
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_has_one_owner_and_forgets_unfinished_files() {
+    fn open_locks_directory_and_removes_temp_files() {
         let folder = Folder::new("owner");
         let disk = FolderDisk::open(&folder.0).expect("a free folder");
         let refused = FolderDisk::open(&folder.0).err().expect("it is taken");

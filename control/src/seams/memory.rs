@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_a_beginning_of_the_rest() {
+    fn crash_keeps_synced_data_and_unsynced_prefix() {
         let mut lost = 0;
         let mut torn = 0;
         for seed in 0..200 {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_disk_stays_failed_until_it_crashes() {
+    fn injected_failure_persists_until_crash() {
         let disk = MemoryDisk::new();
         disk.replace("meta", b"1").expect("works");
         disk.fail_at(disk.writes());

@@ -108,7 +108,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn who_is_called_has_to_acknowledge_soon_and_who_calls_may_read_slowly() {
+    async fn user_timeout_applies_only_to_outbound_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
         let (called, calling) = tokio::join!(connect(&address), accept(&listener));

@@ -204,7 +204,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn graphs_of_earlier_workers_lose_their_secrets() {
+    fn legacy_graphs_are_redacted() {
         let said = |secret: &str| {
             let alert = format!(".alert(https://h/{secret}, \"hot\")");
             let to = format!(".to(c, token: \"{secret}\")");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_have_the_numbers_of_their_operators() {
+    fn stream_metrics_aggregate_operator_counters() {
         let text = "stream Hot = Reading\n    .where(t > 50)\n    .where(t < 90)\n    .emit(t)\n";
         let plan = rarog_lang::compile::compile(text, &Default::default()).plan.expect("it compiles");
         let mut left = 100;

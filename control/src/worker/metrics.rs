@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_counted_together_and_one_that_is_cut_off_shows() {
+    fn replicas_sum_counters_and_report_worst_health() {
         let pipelines = [replica(0, true), replica(1, false), replica(2, true)].into();
         let text = of_pipelines(
             &WorkerMetrics { events_processed: 6, pipelines_running: 3, pipelines, ..WorkerMetrics::default() },

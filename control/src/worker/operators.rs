@@ -165,7 +165,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn streams_and_operators_have_the_numbers_of_the_graph() {
+    fn metrics_match_operator_counters() {
         let text = "stream Pair = A as a -> B as b\n    .within(1m)\n    .emit(x: a.x)\nstream Big = A\n    .where(x > 1)\n    .where(y > 1)\n";
         let plan = rarog_lang::compile::compile(text, &Default::default()).plan.expect("it compiles");
         let of = OperatorFlow {

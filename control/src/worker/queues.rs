@@ -63,7 +63,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[test]
-    fn each_pipeline_has_room_until_its_events_are_through() {
+    fn capacity_is_per_pipeline_and_released_on_drop() {
         let queues = Queues::new(3);
         let keys = ["a", "b"].map(|name| PipelineKey::new(Uuid::nil(), name, 0));
         let two = queues.enter(&keys[0], 2).expect("there is room");

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_disk_refuses_does_not_run() {
+    async fn deploy_has_no_effect_if_disk_write_fails() {
         let disk = Arc::new(MemoryDisk::new());
         let open = || {
             let engine = Arc::new(FakeEngine::default());

@@ -116,7 +116,7 @@ mod tests {
         "00000000-0000-0002-0000-000000000002":{"name":"b","source":"y","since_ms":6,"epoch":1}}"#;
 
     #[test]
-    fn a_folder_of_version_1_is_converted_wherever_that_is_interrupted() {
+    fn v1_migration_survives_interruption() {
         let expected: BTreeMap<Uuid, StandalonePipeline> = serde_json::from_str(OLD).expect("it is JSON");
         for writes in 0..8 {
             let disk = MemoryDisk::new();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_set_aside_and_the_others_count() {
+    fn damaged_file_is_renamed_and_skipped() {
         let all: BTreeMap<Uuid, StandalonePipeline> = serde_json::from_str(OLD).expect("it is JSON");
         let first = Uuid::from_u64_pair(1, 1);
         let second = Uuid::from_u64_pair(2, 2);

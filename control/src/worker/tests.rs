@@ -207,7 +207,7 @@ async fn post(router: &Router, path: &str, body: Value) -> (u16, Value) {
 }
 
 #[tokio::test]
-async fn a_pipeline_is_deployed_changed_kept_and_deleted() {
+async fn standalone_pipeline_lifecycle() {
     let disk = Arc::new(MemoryDisk::new());
     let router = worker(disk.clone(), ApiKeys::none(), 0);
     let (status, made) = post(&router, "/api/v1/pipelines", json!({"name": "a", "source": PROGRAM})).await;
@@ -231,7 +231,7 @@ async fn a_pipeline_is_deployed_changed_kept_and_deleted() {
 }
 
 #[tokio::test]
-async fn everything_wrong_is_said_in_one_shape() {
+async fn errors_share_one_format() {
     let router = open();
     let cluster = format!("/api/v1/pipelines/{}", placed().id);
     let too_many = json!({"events": vec![json!({"event_type": "E"}); 4]}).to_string();
@@ -260,7 +260,7 @@ async fn everything_wrong_is_said_in_one_shape() {
 }
 
 #[tokio::test]
-async fn dead_letters_are_sent_again_once_and_kept_if_they_cannot_be() {
+async fn replay_clears_only_replayed_dead_letters() {
     let kept = Arc::new(Kept::default());
     for (reason, raw) in [("bad_field", "good"), ("late", "late"), ("bad_field", "bad"), ("bad_json", "good")] {
         kept.add(reason, raw);
@@ -283,7 +283,7 @@ async fn dead_letters_are_sent_again_once_and_kept_if_they_cannot_be() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_can_be_put_back_as_it_was_given() {
+async fn exported_checkpoint_can_be_restored() {
     let router = open();
     let path = format!("/api/v1/pipelines/{}", placed().id);
     let (status, taken) = post(&router, &format!("{path}/checkpoint"), json!({})).await;
@@ -301,7 +301,7 @@ async fn a_checkpoint_can_be_put_back_as_it_was_given() {
 }
 
 #[tokio::test]
-async fn pipelines_of_one_name_make_one_series_of_each_metric() {
+async fn same_name_pipelines_share_metric_series() {
     let router = open();
     for _ in 0..2 {
         assert_eq!(post(&router, "/api/v1/pipelines", json!({"name": "a", "source": PROGRAM})).await.0, 201);
@@ -317,7 +317,7 @@ async fn pipelines_of_one_name_make_one_series_of_each_metric() {
 }
 
 #[test]
-fn an_id_names_the_running_incarnation_during_a_rescale() {
+fn id_resolves_to_running_incarnation_during_rescale() {
     let failed = || Phase::Failed { reason: String::new() };
     for (phases, expected) in [
         ([Phase::Running, Phase::Standby], 0),
@@ -338,7 +338,7 @@ fn an_id_names_the_running_incarnation_during_a_rescale() {
 }
 
 #[tokio::test]
-async fn outputs_are_shown_as_they_come() {
+async fn outputs_stream_as_sse() {
     let router = open();
     let request = |id: Uuid| Request::get(format!("/api/v1/pipelines/{id}/logs")).body(Body::empty());
     let response = router.clone().oneshot(request(placed().id).expect("it is a request")).await.expect("it answers");
@@ -354,7 +354,7 @@ async fn outputs_are_shown_as_they_come() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_limits_and_quotas_hold() {
+async fn enforces_keys_rate_limits_and_quotas() {
     let locked =
         worker(Arc::default(), ApiKeys::none().with_admin("hush").expect("it is a key").with_anonymous_viewers(), 0);
     let body = || json!({"name": "a", "source": PROGRAM}).to_string();
@@ -382,7 +382,7 @@ async fn keys_limits_and_quotas_hold() {
 }
 
 #[tokio::test]
-async fn pages_of_others_change_nothing_and_read_nothing_that_only_lacks_a_key() {
+async fn rejects_cross_origin_writes_and_dns_rebinding() {
     let router = open();
     for (method, path, host, status) in [
         ("POST", "/api/v1/pipelines", "127.0.0.1:9000", 403),
@@ -399,7 +399,7 @@ async fn pages_of_others_change_nothing_and_read_nothing_that_only_lacks_a_key()
 }
 
 #[tokio::test]
-async fn viewers_see_the_servers_of_webhooks_and_not_their_paths() {
+async fn webhook_paths_are_redacted_for_viewers() {
     let kept = Arc::new(Kept::default());
     let detail = "to https://hooks.example/T0/SECRET: it answered 410".to_owned();
     kept.0.lock().push(Letter { id: 1, reason: "undeliverable".into(), detail, ..Letter::default() });

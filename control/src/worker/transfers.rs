@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn uploads_take_parts_in_order_and_again() {
+    async fn upload_parts_are_ordered_and_retryable() {
         let transfers = Transfers::default();
         let id = Uuid::nil();
         for (number, part) in [(0, "a"), (1, "x"), (1, "b"), (2, "c")] {

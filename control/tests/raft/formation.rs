@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_cluster_forms_without_an_absent_peer_after_a_while_and_takes_it_in_later() {
+fn forms_without_absent_peer_and_admits_it_later() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.timings.absent_ms = 1_000;
     // The absent node has the lowest id.
@@ -27,7 +27,7 @@ fn a_cluster_forms_without_an_absent_peer_after_a_while_and_takes_it_in_later() 
 }
 
 #[test]
-fn a_minority_never_forms_a_cluster() {
+fn minority_never_forms_cluster() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.timings.absent_ms = 100;
     nodes.start(1);
@@ -39,7 +39,7 @@ fn a_minority_never_forms_a_cluster() {
 }
 
 #[test]
-fn nodes_that_start_together_form_one_cluster_many_times() {
+fn concurrent_start_forms_one_cluster() {
     for _ in 0..3 {
         let mut nodes = Nodes::new([1, 2, 3, 4, 5]);
         nodes.start_all();
@@ -51,7 +51,7 @@ fn nodes_that_start_together_form_one_cluster_many_times() {
 }
 
 #[test]
-fn a_node_that_lost_its_disk_learns_before_it_votes_again() {
+fn wiped_node_catches_up_before_voting() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     nodes.put(1, "a");
@@ -72,7 +72,7 @@ fn a_node_that_lost_its_disk_learns_before_it_votes_again() {
 }
 
 #[test]
-fn two_nodes_that_lost_their_disks_do_not_make_a_majority() {
+fn wiped_nodes_do_not_form_majority() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.timings.absent_ms = 200;
     nodes.start_all();
@@ -101,7 +101,7 @@ fn two_nodes_that_lost_their_disks_do_not_make_a_majority() {
 }
 
 #[test]
-fn a_node_left_behind_by_a_recovery_is_refused() {
+fn forced_recovery_fences_old_members() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     nodes.put(1, "a");
@@ -130,7 +130,7 @@ fn a_node_left_behind_by_a_recovery_is_refused() {
 }
 
 #[test]
-fn a_node_of_another_cluster_is_refused_and_both_are_named() {
+fn foreign_node_error_names_both_clusters() {
     let mut other = Nodes::new([3]);
     other.start(3);
     other.put(3, "theirs");
@@ -158,7 +158,7 @@ fn a_node_of_another_cluster_is_refused_and_both_are_named() {
 }
 
 #[test]
-fn a_folder_belongs_to_one_node() {
+fn rejects_directory_of_another_node() {
     let mut nodes = Nodes::new([1, 2]);
     let mut config = nodes.config(1);
     config.peers.remove(&2);
@@ -174,7 +174,7 @@ fn a_folder_belongs_to_one_node() {
 }
 
 #[test]
-fn a_node_has_to_be_among_its_peers() {
+fn node_must_be_in_peer_list() {
     let mut nodes = Nodes::new([1, 2]);
     let mut config = nodes.config(1);
     config.peers.remove(&1);
@@ -182,7 +182,7 @@ fn a_node_has_to_be_among_its_peers() {
 }
 
 #[test]
-fn nodes_without_the_key_are_kept_out() {
+fn wrong_cluster_key_is_rejected() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.timings.absent_ms = 200;
     nodes.key = Some(Secret::new("right"));
@@ -199,7 +199,7 @@ fn nodes_without_the_key_are_kept_out() {
 }
 
 #[test]
-fn a_single_node_grows_into_a_cluster() {
+fn single_node_grows_into_cluster() {
     let mut nodes = Nodes::new([1, 2, 3]);
     let mut config = nodes.config(1);
     config.peers.retain(|node, _| *node == 1);

@@ -32,7 +32,7 @@ fn members_are_added_and_removed_from_any_node() {
 }
 
 #[test]
-fn the_only_member_stays() {
+fn last_member_cannot_be_removed() {
     let mut nodes = Nodes::new([1]);
     nodes.start(1);
     nodes.put(1, "a");

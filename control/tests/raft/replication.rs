@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_single_node_decides_at_once_and_remembers() {
+fn single_node_commits_and_persists() {
     let mut nodes = Nodes::new([1]);
     nodes.start(1);
     nodes.put(1, "a");
@@ -28,7 +28,7 @@ fn a_single_node_decides_at_once_and_remembers() {
 }
 
 #[test]
-fn every_node_takes_commands_and_reads_what_was_decided() {
+fn any_node_serves_writes_and_reads() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     nodes.leader();
@@ -59,7 +59,7 @@ fn every_node_takes_commands_and_reads_what_was_decided() {
 }
 
 #[test]
-fn a_killed_leader_is_replaced_and_catches_up_when_it_is_back() {
+fn killed_leader_is_replaced_and_catches_up() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     nodes.put(nodes.leader(), "before");
@@ -84,7 +84,7 @@ fn a_killed_leader_is_replaced_and_catches_up_when_it_is_back() {
 }
 
 #[test]
-fn nobody_waits_for_silence_where_the_leaders_process_is_gone() {
+fn leader_exit_triggers_early_election() {
     let mut nodes = Nodes::new([1, 2, 3]);
     // The election timeout exceeds the test timeout, so only the failure detector can trigger an election.
     let forever = u64::try_from(PATIENCE.as_millis()).expect("it is short");
@@ -101,7 +101,7 @@ fn nobody_waits_for_silence_where_the_leaders_process_is_gone() {
 }
 
 #[test]
-fn all_nodes_killed_come_back_with_everything() {
+fn state_survives_full_cluster_restart() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     for number in 0..20 {
@@ -118,7 +118,7 @@ fn all_nodes_killed_come_back_with_everything() {
 }
 
 #[test]
-fn a_node_that_is_far_behind_gets_a_snapshot() {
+fn lagging_node_receives_snapshot() {
     let mut nodes = Nodes::new([1, 2, 3]);
     (nodes.timings.snapshot_every, nodes.timings.keep_entries) = (20, 5);
     nodes.start_all();
@@ -143,7 +143,7 @@ fn a_node_that_is_far_behind_gets_a_snapshot() {
 }
 
 #[test]
-fn without_a_majority_nothing_is_decided_or_read() {
+fn writes_and_reads_fail_without_quorum() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     nodes.put(1, "a");
@@ -165,7 +165,7 @@ fn without_a_majority_nothing_is_decided_or_read() {
 }
 
 #[test]
-fn a_leader_that_is_shut_down_hands_over_at_once() {
+fn shutdown_transfers_leadership() {
     let mut nodes = Nodes::new([1, 2, 3]);
     nodes.start_all();
     let leader = nodes.leader();
@@ -184,7 +184,7 @@ fn a_leader_that_is_shut_down_hands_over_at_once() {
 }
 
 #[test]
-fn a_node_whose_disk_fails_takes_part_no_more_and_says_so() {
+fn disk_failure_stops_node_and_is_reported() {
     let runtime = tokio::runtime::Runtime::new().expect("threads can be made");
     let disk = Arc::new(MemoryDisk::new());
     let seams = Seams {

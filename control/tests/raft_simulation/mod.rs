@@ -17,14 +17,14 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
-fn nothing_that_was_decided_is_lost() {
+fn committed_writes_are_never_lost() {
     for seed in seeds() {
         Run::new(seed).play();
     }
 }
 
 #[test]
-fn a_crashed_leader_is_replaced_in_time() {
+fn crashed_leader_is_replaced_in_time() {
     let gone = Run::new(7).failovers(6);
     println!("nobody led for {gone:?} ms");
     // The old leader's lease plus the maximum election timeout is 600 ms. The election adds at least two round trips of

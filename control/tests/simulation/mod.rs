@@ -36,7 +36,7 @@ const STORE_SEEDS: u64 = 2;
 /// By default, only defects that are detected within this many seeds are planted.
 const QUICK: u64 = 10;
 
-const SCENARIO: &str = "simulation::every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held";
+const SCENARIO: &str = "simulation::pipelines_keep_one_live_owner_under_faults";
 const FAULTS: &str = "simulation::no_acknowledged_input_is_lost_whatever_fails";
 const MEMBER_FAULTS: &str = "simulation::no_acknowledged_input_is_lost_on_several_workers";
 const STORE_FAULTS: &str = "simulation::no_acknowledged_input_is_lost_with_an_object_store";
@@ -54,7 +54,7 @@ fn seeds(name: &str, usual: u64) -> Vec<u64> {
 }
 
 #[test]
-fn every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held() {
+fn pipelines_keep_one_live_owner_under_faults() {
     match seed_of_process() {
         Some(seed) => play(seed, scenario::play),
         None => play_all(SCENARIO, &seeds("RAROG_SEEDS", SEEDS)),
@@ -86,7 +86,7 @@ fn no_acknowledged_input_is_lost_on_several_workers() {
 }
 
 #[test]
-fn planted_defects_are_found_within_so_many_seeds() {
+fn planted_defects_are_detected() {
     let limit = number("RAROG_DEFECTS").unwrap_or(QUICK);
     let planted: Vec<Defect> = Defect::ALL.into_iter().filter(|defect| defect.within() <= limit).collect();
     assert!(!planted.is_empty(), "no defect is found within {limit} seeds");
@@ -102,7 +102,7 @@ fn planted_defects_are_found_within_so_many_seeds() {
 }
 
 #[test]
-fn a_seed_gives_the_same_run_every_time() {
+fn same_seed_reproduces_run() {
     let run = Run { test: FAULTS, seed: seeds("RAROG_FAULT_SEEDS", FAULT_SEEDS)[0], defect: None };
     let first = run.record("first");
     let second = run.record("second");

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_as_what_they_look_like() {
+    fn value_types_are_inferred() {
         for (fields, expected) in [
             ("", "{}"),
             ("a: 1, b: -2.50, c: 1e3", r#"{"a":1,"b":-2.50,"c":1e3}"#),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_of_events() {
+    fn event_syntax_variants() {
         let a1 = Some(r#"{"event_type":"A","data":{"i":1}}"#.to_string());
         for line in [
             "A { i: 1 }",
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_refused() {
+    fn malformed_lines_are_rejected() {
         for line in [
             "A",
             "A B { }",
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_begin_like_arrays_are_read_once() {
+    fn unclosed_arrays_are_parsed_once() {
         // Each bracket could open an array that contains the rest, until the line ends without closing it.
         let line = |count: usize| format!("E({}[1, 2", "[x}, ".repeat(count));
         let texts: String = (0..40).map(|number| format!(r#""field_{number}":"[x}}","#)).collect();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_stand_on_the_line_or_above_it() {
+    fn offsets_come_from_prefix_or_batch() {
         let text = "A {}\n@7 A {}\n@0 A {}\n\n# x\n// y\nBATCH 1500\nA {}\n@2s A {}\n@1m A {}\nBATCH 0\nA {}\n";
         let to = translate(text, 3 * NS_PER_MS, |_| false, |_| false);
         let offsets: Vec<Option<i64>> = to.lines.iter().map(|line| Some(line.offset? / NS_PER_MS)).collect();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_offset_behind_lines_is_that_of_the_last_batch() {
+    fn batch_offset_uses_last_batch_line() {
         for (text, expected) in [
             ("", 9),
             ("A { }\n", 9),

@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn beyond_all_floats() {
+    fn float_overflow_and_underflow() {
         assert_eq!(read("1e400").map(|n| n.0), Some(Number::Beyond));
         assert_eq!(read(&"9".repeat(400)).map(|n| n.0), Some(Number::Beyond));
         assert_eq!(read("1e-400").map(|n| n.0), Some(Number::Float(0.0)));
     }
 
     #[test]
-    fn the_grammar_is_jsons() {
+    fn rejects_invalid_syntax() {
         for text in ["", "-", "01", "-01", "1.", ".5", "1e", "1e+", "+1", "-x", "00"] {
             assert_eq!(read(text), None, "{text}");
         }

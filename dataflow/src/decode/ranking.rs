@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_tries_has_a_bound_and_every_template_has_its_turn() {
+    fn tries_are_bounded_and_reach_every_template() {
         for count in 0..=32 {
             let mut order = of(count);
             assert!(order.tries().count() <= FRONT + 1);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_followed_stays_in_front() {
+    fn matching_template_stays_in_front() {
         let mut order = of(20);
         assert!(finds(&mut order, 17));
         for _ in 0..10 {

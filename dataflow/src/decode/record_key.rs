@@ -108,7 +108,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn keys_are_what_records_have() {
+    fn keys_match_decoded_values() {
         let text = |text: &str| Value::Str(text.into());
         for (payload, any, string, int) in [
             (r#"{"event_type":"A","k":"x"}"#, text("x"), text("x"), Value::Null),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn packed_messages_and_topics_have_the_same_keys() {
+    fn extracts_keys_from_gzip_and_topics() {
         let key = RecordKey::new("k", Type::Int);
         let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
         packed.write_all(br#"{"k":12}"#).expect("it is in memory");

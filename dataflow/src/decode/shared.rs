@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_the_text() {
+    fn copy_equals_original() {
         for length in [0, 1, PIECE - 1, PIECE, PIECE + 1, 5 * PIECE + 7] {
             let text: String = "aé€".chars().cycle().take(length).collect();
             assert_eq!(*shared(&text), *text);

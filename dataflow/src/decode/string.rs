@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_strings_are_refused() {
+    fn invalid_strings_are_rejected() {
         for bad in ["a\nb", "\u{1f}", r"\x", r"\u12", r"\u12g4", r"\ud800", r"\ud800\u0041", r"\udc00", r"\u+123"] {
             assert_eq!(read(bad), None, "{bad:?}");
         }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_that_ends_a_run_is_found_wherever_it_stands() {
+    fn special_bytes_are_found_at_any_offset() {
         for length in 0..40 {
             for byte in (0..0x20).chain([b'"']) {
                 let mut text = vec![b'\x7F'; 40];

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_go_from_chunk_to_chunk_whoever_decodes_first() {
+    fn carry_is_independent_of_decode_order() {
         let mut carry_chain = TimeCarryChain::default();
         let carries: Vec<(i64, TimeCarry)> = (0..4).map(|index| (index, carry_chain.carry())).collect();
         let threads: Vec<_> = carries
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_baton_lets_the_next_chunk_go() {
+    fn dropped_carry_unblocks_next_chunk() {
         let mut carry_chain = TimeCarryChain::default();
         drop(carry_chain.carry());
         assert_eq!(carry_chain.carry().time_before(), 0);

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_are_those_of_json() {
+    fn accepts_only_valid_json() {
         for text in [
             "1",
             " true ",
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_has_a_limit() {
+    fn nesting_limit() {
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         assert!(is_document(&nested(64)));
         assert!(!is_document(&nested(65)));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_break_ends_a_record_in_lines() {
+    fn newline_ends_record_in_line_mode() {
         assert_eq!(document::<true>(b"[1,\n2]"), None);
         assert_eq!(document::<true>(b"[1]\n[2]"), Some(&b"\n[2]"[..]));
     }

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_found_in_what_they_came_in() {
+    fn decodes_compression_and_encodings() {
         let text = br#"{"value":"\u00e9"}"#;
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.iter().flat_map(|byte| unit(u16::from(*byte))).collect::<Vec<u8>>();
         for (payload, name) in [
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_packed_whole_stays_as_it_came() {
+    fn corrupt_compression_passes_through() {
         let packed = zlib(b"{1}");
         let mut wrong = packed.clone();
         *wrong.last_mut().expect("it has a checksum") ^= 1;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn little_that_becomes_much_is_refused() {
+    fn decompression_bomb_is_rejected() {
         let error = unpacked(&gzip(&vec![b' '; MESSAGE_BYTES + 1])).expect_err("it is over the limit");
         assert!(error.contains("after decompression"), "{error}");
         assert!(unpacked(&gzip(&vec![b' '; MESSAGE_BYTES])).is_ok());

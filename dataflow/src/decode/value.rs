@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_value_is_read() {
+    fn reads_all_value_kinds() {
         let text =
             r#" { "a" : [ 1 , 2.0, -0.5e1, null,true , false], "b": "x\ny", "a\u0062": {}, "c": 1e999, "b": [] } "#;
         let map = read_fields(text, None, false);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn declared_types_read_what_is_written_in_another_way() {
+    fn declared_types_coerce_values() {
         let by = Type::Map(Type::Str.into(), Type::Float.into());
         let fields = vec![
             ("n".into(), Type::Int),

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_stay_texts() {
+    fn cells_are_quoted_and_formulas_escaped() {
         for (json, expected) in [
             ("\"dry\"", "dry"),
             ("\"a, b\"", "\"a, b\""),

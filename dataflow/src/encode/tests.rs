@@ -45,7 +45,7 @@ fn forms_of(rows: &Rows, layout: &Layout, row: usize) -> [String; 3] {
 }
 
 #[test]
-fn columns_are_shown_in_order_without_nulls() {
+fn columns_keep_order_and_omit_nulls() {
     let (rows, layout) = rows(vec![
         ("a", false, false, Value::Float(60.0)),
         ("b", false, false, Value::Null),
@@ -63,7 +63,7 @@ fn columns_are_shown_in_order_without_nulls() {
 }
 
 #[test]
-fn an_empty_record_is_an_empty_object() {
+fn empty_record_is_empty_object() {
     let (rows, layout) = rows(vec![("a", false, false, Value::Null)]);
     let [line, flat, record] = forms(&rows, &layout);
     assert_eq!(line, "{\"event_type\":\"S\",\"timestamp\":\"1970-01-01T00:00:05Z\",\"data\":{}}\n");
@@ -72,7 +72,7 @@ fn an_empty_record_is_an_empty_object() {
 }
 
 #[test]
-fn fields_take_the_place_of_the_envelope() {
+fn fields_override_envelope() {
     let (rows, layout) = rows(vec![
         ("timestamp", false, false, Value::Int(7)),
         ("event_type", false, false, text("T")),
@@ -86,7 +86,7 @@ fn fields_take_the_place_of_the_envelope() {
 }
 
 #[test]
-fn of_two_columns_with_one_name_the_last_that_shows_counts() {
+fn last_non_null_duplicate_column_wins() {
     let (rows, layout) = rows(vec![("a", false, false, Value::Int(1)), ("a", false, false, Value::Int(2))]);
     assert_eq!(forms(&rows, &layout)[2], r#"{"a":2}"#);
     let (rows, layout) = self::rows(vec![("a", false, false, Value::Int(1)), ("a", false, false, Value::Null)]);
@@ -94,7 +94,7 @@ fn of_two_columns_with_one_name_the_last_that_shows_counts() {
 }
 
 #[test]
-fn whole_records_show_all_their_fields() {
+fn whole_records_include_all_fields() {
     let (mut rows, layout) = rows(vec![("a", false, false, Value::Int(1))]);
     let map = Map::from_iter([("a".into(), Value::Int(1)), ("n".into(), Value::Null), ("timestamp".into(), text("x"))]);
     rows.whole = Some(Whole::Values(Arc::new(vec![Value::Map(Arc::new(map))])));
@@ -104,7 +104,7 @@ fn whole_records_show_all_their_fields() {
 }
 
 #[test]
-fn raw_records_are_written_as_their_values_are() {
+fn raw_and_materialized_records_match() {
     let objects = [
         r#"{"type":"A","t":60,"z":{"k": [1.50, 1e3, "\u00e9"]},"s":"a\tb","n":null,"b":true,"i":12345678901234567890}"#,
         r#"{"t":61.5,"at":1705312859500,"d":"5000ms","type":1,"k":3.0,"more":"plain é"}"#,

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indices_are_where_flags_are() {
+    fn indices_match_set_flags() {
         let mut state = 1u64;
         for len in (0..40).chain([1000, 4096]) {
             for density in [0, 1, 8, 128, 1000, 1024] {

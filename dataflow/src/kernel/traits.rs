@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn loops_and_circles_can_hit_and_so_can_what_calls_them() {
+    fn loops_and_recursion_propagate_to_callers() {
         let endless = function(vec![Stmt::While(Expr::Const(Value::Bool(true)), vec![])]);
         let functions = [calls(&[]), endless, calls(&[1]), calls(&[4]), calls(&[3]), calls(&[0, 0]), calls(&[0, 3])];
         let traits = Traits::new(&functions);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_of_calls_can_hit_where_the_interpreter_does() {
+    fn call_depth_limit_matches_interpreter() {
         let functions: Vec<Function> =
             [calls(&[])].into_iter().chain((0..140).map(|callee| calls(&[callee]))).collect();
         let traits = Traits::new(&functions);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_builds_collections_is_passed_on_by_untyped_functions() {
+    fn collection_building_propagates_through_untyped_calls() {
         let array = || Expr::Array(vec![]);
         let mut typed = calls(&[0]);
         typed.ret = Type::Int;

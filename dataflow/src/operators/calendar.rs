@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_those_of_the_place() {
+    fn days_follow_local_time() {
         let day = calendar(every(DAY), 0, "Europe/Berlin");
         assert_eq!(hours(&day, "2026-03-28T12:00:00Z", 3), [24.0, 23.0, 24.0]);
         assert_eq!(hours(&day, "2026-10-24T12:00:00Z", 3), [24.0, 25.0, 24.0]);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn short_slots_come_again_with_the_hour() {
+    fn short_slots_across_dst_transitions() {
         let berlin = |hours| calendar(every(HOUR * hours), 0, "Europe/Berlin");
         assert_eq!(hours(&berlin(1), "2026-10-24T23:30:00Z", 4), [1.0; 4]);
         assert_eq!(hours(&berlin(2), "2026-10-24T22:30:00Z", 3), [2.0, 3.0, 2.0]);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn months_and_years_have_their_lengths() {
+    fn week_month_and_year_lengths() {
         let month = calendar(Period::Month, 6 * HOUR, "Europe/Berlin");
         assert_eq!(hours(&month, "2024-01-15T00:00:00Z", 4), [744.0, 696.0, 743.0, 720.0]);
         assert_eq!(hours(&calendar(Period::Year, 0, "Asia/Kolkata"), "2027-06-01T00:00:00Z", 2), [8760.0, 8784.0]);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_follow_each_other_through_all_times() {
+    fn slots_are_contiguous() {
         let periods =
             [every(1), every(7 * HOUR), every(DAY), every(i64::MAX), Period::Week, Period::Month, Period::Year];
         for zone in ["Europe/Berlin", "Australia/Lord_Howe", "America/Juneau", "Pacific/Apia", "Asia/Manila"] {

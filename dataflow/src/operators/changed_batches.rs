@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_written_when_they_are_new_and_then_in_turn() {
+    fn writes_new_batches_then_round_robin() {
         let mut written: Vec<Option<u64>> = vec![None; 3];
         let take = |snapshot: u64, written: &mut Vec<Option<u64>>| {
             let mut into = SnapshotWriter::of_changes(1, snapshot);

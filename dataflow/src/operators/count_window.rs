@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_with_one_record_takes_little_room() {
+    fn single_record_key_is_small() {
         let mut key = KeyPanes::default();
         key.pane(10, 0, || Vec::new().into(), None);
         assert_eq!(key.panes.capacity(), 1);

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_lie_on_the_epoch_grid() {
+    fn windows_are_epoch_aligned() {
         let grid = Grid::new(10, 4);
         assert_eq!(grid.pane, 2);
         assert_eq!(grid.last_end(9), 18);

@@ -547,7 +547,7 @@ mod tests {
 
     /// Bins, saved state and window result ids depend on these hashes, so a change requires a new checkpoint version.
     #[test]
-    fn hashes_of_keys_stay_what_they_are() {
+    fn key_hashes_are_stable() {
         assert_eq!(hash_check(), 11_702_423_170_176_585_791);
         let values = vec![Value::Str("a".into()), Value::Null, Value::Int(3), Value::Float(3.0)];
         let columns = KeyColumns::new(vec![from_values(values.clone())], 4);
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn short_keys_match_only_if_they_are_equal() {
+    fn short_keys_match_only_when_equal() {
         let mut keys = vec![Value::Int(0), Value::Int(-1), Value::Null];
         for length in 0..18 {
             keys.push(Value::Str("\0".repeat(length).into()));
@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_removed_keys_are_used_again() {
+    fn freed_slots_are_reused() {
         let text = |text: &str| Value::Str(text.into());
         let values = vec![text("a"), text("b"), Value::Int(1), Value::Float(1.0), Value::Null, text("a")];
         let columns = KeyColumns::new(vec![from_values(values)], 6);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_of_parts_are_those_of_the_whole() {
+    fn merged_moments_match_single_pass() {
         let numbers = [3.5, -2.0, 8.0, 8.0, 1e3, 0.25];
         let of = |part: &[f64]| {
             let mut moments = Moments::default();
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_beyond_all_floats_is_null() {
+    fn overflow_yields_null() {
         let mut moments = Moments::default();
         for number in &[1e200, -1e200, 1.0] {
             moments.add(*number);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn small_differences_of_large_numbers_are_kept() {
+    fn variance_is_numerically_stable() {
         let far = [1e9 + 1.0, 1e9 + 2.0, 1e9 + 4.0];
         for cut in 0..=far.len() {
             let mut parts = Moments::default();

@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_never_comes_again_is_freed_when_its_last_window_is_closed() {
+    fn idle_key_is_freed_after_last_window() {
         for (lateness, freed) in [(0, 20), (7, 27)] {
             let mut panes = Panes::new(Grid::new(10, 5), lateness);
             let mut gone = 0;
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_a_flood_of_keys_are_given_back() {
+    fn slots_are_compacted_after_key_burst() {
         let mut panes = Panes::new(Grid::new(10, 5), 0);
         let mut gone = 0;
         for key in 0..9_000 {
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_behind_w_is_kept_for_the_corrections_that_are_still_allowed() {
+    fn late_record_is_kept_for_allowed_lateness() {
         let mut panes = Panes::new(Grid::new(10, 5), 4);
         let mut gone = 0;
         add(&mut panes, 1, 2, 11);

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn estimate_is_exact_for_small_sets_and_within_three_percent_beyond() {
+    fn estimate_error_is_bounded() {
         assert_eq!(sketch((0..4096).map(|int| Value::Int(int % 2048))).estimate(), 2048);
         for count in [2049, 5_000, 16_000, 40_000, 100_000, 400_000] {
             for value in [Value::Int, |int| Value::Str(format!("user-{int}").into())] {

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_moved_when_few_have_been_used_for_long() {
+    fn compacts_after_sustained_low_occupancy() {
         let mut sparse = Sparse::default();
         let mut waits = |used, slots| (1..).take(1000).find(|_| sparse.is_due(used, slots, 1000));
         assert_eq!(waits(10, LEAST_SLOTS - 1), None);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_keeps_its_order() {
+    fn compaction_preserves_order() {
         let moved = Moved::without(5, [0, 3]);
         assert_eq!(
             (0..6).map(|slot| moved.to(slot)).collect::<Vec<_>>(),

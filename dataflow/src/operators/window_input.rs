@@ -52,7 +52,7 @@ mod tests {
     use super::times_within;
 
     #[test]
-    fn a_run_ends_with_the_first_time_outside() {
+    fn run_ends_at_first_time_outside_span() {
         let times: Vec<i64> = (0..100).collect();
         for end in 0..100 {
             assert_eq!(times_within(&times, 0, end), end as usize + 1);

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_leave_in_order_and_only_when_complete() {
+    fn complete_chunks_pop_in_order() {
         let mut align = ChunkAligner::new(1, 2, true, 0);
         for seq in [1, 1, 0] {
             align.push(envelope(seq)).unwrap();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn without_order_a_complete_chunk_leaves_at_once() {
+    fn unordered_aligner_pops_immediately() {
         let mut align = ChunkAligner::new(1, 1, false, 0);
         align.push(envelope(7)).unwrap();
         assert_eq!(align.pop().map(|a| a.chunk.seq), Some(7));

@@ -246,7 +246,7 @@ fn expected(readings: &[Reading], out_of_order: i64) -> (Vec<String>, u64) {
 }
 
 #[test]
-fn results_are_the_same_however_the_input_is_cut_and_shared() {
+fn results_are_independent_of_chunking_and_workers() {
     let readings = readings();
     for out_of_order in [0, 3 * SECOND] {
         let (lines, late) = expected(&readings, out_of_order);
@@ -273,7 +273,7 @@ fn poisoned(seq: u64) -> DecodedChunk {
 }
 
 #[test]
-fn a_pipeline_that_fails_leaves_its_neighbours_alone() {
+fn pipeline_failures_are_isolated() {
     std::panic::set_hook(Box::new(|_| {}));
     let thread = WorkerThread::start("test").unwrap();
     let readings = readings();
@@ -300,7 +300,7 @@ fn a_pipeline_that_fails_leaves_its_neighbours_alone() {
 }
 
 #[test]
-fn pipelines_come_and_go_while_others_run() {
+fn install_and_drop_while_others_run() {
     let thread = WorkerThread::start("test").unwrap();
     let readings = readings();
     let (lines, _) = expected(&readings, 0);
@@ -362,7 +362,7 @@ impl RecordObserver for Seen {
 }
 
 #[test]
-fn what_passes_each_operator_is_counted_and_shown() {
+fn operator_rows_are_counted_and_observed() {
     let readings = readings();
     let above = readings.iter().filter(|(_, _, value)| *value > 10).count() as u64;
     let (lines, _) = expected(&readings, 0);

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_on_an_entry_counts() {
+    fn latest_entry_wins() {
         let first = snapshot(7, &[(1, Some(b"a1")), (2, Some(b"b2")), (3, Some(b"c3"))]);
         let second = snapshot(7, &[(2, None), (1, Some(b"a4")), (4, None)]);
         let both = [(7, [((), first.clone())].into()), (8, [((), second)].into())].into();
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_an_error() {
+    fn truncated_snapshot_is_rejected() {
         let whole = snapshot(7, &[(1, Some(b"a1"))]);
         for length in 1..whole.bins[&0].len() {
             let cut = OperatorState { bins: [(0, whole.bins[&0][..length].to_vec())].into(), ..whole.clone() };

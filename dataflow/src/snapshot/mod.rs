@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn bins_of_two_peers_are_those_of_any_number() {
+    fn restores_with_different_peer_count() {
         let hash = |bin: u64| bin << 32;
         let parts =
             [written(&[(hash(0), 0), (hash(2), 2), (hash(254), 254)]), written(&[(hash(1), 1), (hash(255), 255)])];
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_weighed_is_as_large_as_what_is_written() {
+    fn measured_size_matches_written_size() {
         let written = |mut writer: SnapshotWriter| {
             writer.common(&7_u32);
             for key in 0..100_000_u64 {
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused() {
+    fn unsupported_version_is_rejected() {
         let state = OperatorState::of(vec![written(&[])]);
         let restore = SnapshotReader::new(&state, 0, 1);
         assert_eq!(restore.check_version(Some(4), |version| version >= 3), Ok(()));
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_was_written_is_an_error() {
+    fn type_mismatch_is_rejected() {
         let state = OperatorState::of(vec![written(&[(0, 1)])]);
         let restore = SnapshotReader::new(&state, 0, 1);
         assert_eq!(restore.common::<String>(), Err(SnapshotError::Damaged));

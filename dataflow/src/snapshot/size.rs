@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_that_change_often_say_nothing_of_the_others() {
+    fn changed_entries_are_not_extrapolated() {
         let mut estimate = SizeEstimate::default();
         // Ten of a thousand slots are rewritten, and two of those are empty. A hundred other keys have changed.
         estimate.begin(EntrySample { entries: 8, looked_at: 10, all: 1000 });
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn one_large_entry_does_not_stand_for_others() {
+    fn largest_entry_is_not_extrapolated() {
         let mut estimate = SizeEstimate::default();
         estimate.begin(EntrySample { entries: 256, looked_at: 256, all: 20_000 });
         estimate.add(2_000_000);

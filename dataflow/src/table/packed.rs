@@ -415,7 +415,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 2000, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn values_come_back_and_keys_are_those_of_the_language(a in values(), b in values()) {
+        fn round_trips_and_preserves_key_order(a in values(), b in values()) {
             let rows = PackedRows::of(&[from_values(vec![a.clone(), b.clone()])], 2, CellForm::Exact);
             let back = column(&rows.iter().collect::<Vec<_>>());
             prop_assert_eq!((&back.get(0), &back.get(1)), (&a, &b));
@@ -424,7 +424,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_some_values(bytes in prop::collection::vec(prop_oneof![Just(0), 0..20_u8, Just(200)], 0..40)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![Just(0), 0..20_u8, Just(200)], 0..40)) {
             let cells: Vec<&[u8]> = cells(&bytes).collect();
             prop_assert_eq!(column(&cells).len(), cells.len());
         }

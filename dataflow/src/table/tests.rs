@@ -41,7 +41,7 @@ fn stored(rows: &TableRows) -> (usize, usize) {
 }
 
 #[test]
-fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
+fn group_shares_rows_but_isolates_contents() {
     let [mut ahead, mut behind, other] = ["plant", "plant", "shop"].map(|group| table(group, ".history(0s)"));
     put(&mut ahead, 0..1000, 0, true);
     put(&mut behind, 0..1000, 0, true);
@@ -61,7 +61,7 @@ fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
 }
 
 #[test]
-fn a_removal_is_exported_with_what_its_key_is_made_of_and_at_its_own_time() {
+fn exported_deletion_has_key_fields_and_time() {
     let text = "event R { name: str, at: timestamp }\ntable T = R.key(k: lower(name))\nstream S = E.lookup(T as t, on: k == t.k).emit(k)";
     let mut rows = table_of("export", text);
     let cells = [Value::Str("a".into()), Value::Str("A".into()), Value::Time(1)];
@@ -75,7 +75,7 @@ fn a_removal_is_exported_with_what_its_key_is_made_of_and_at_its_own_time() {
 }
 
 #[test]
-fn deleted_keys_are_given_back() {
+fn deleted_keys_are_freed() {
     let mut rows = table("deletes", ".history(0s)");
     put(&mut rows, 0..1000, 0, true);
     put(&mut rows, 0..1000, 1, false);
@@ -83,7 +83,7 @@ fn deleted_keys_are_given_back() {
 }
 
 #[test]
-fn the_past_is_kept_until_there_is_much_of_it() {
+fn history_is_kept_up_to_limit() {
     const HOUR: i64 = 3_600_000_000_000;
     let mut rows = table("past", "");
     for hour in 0..=50 {

@@ -47,7 +47,7 @@ fn texts(records: &[(u64, String)]) -> Vec<&str> {
 }
 
 #[test]
-fn rows_are_the_same_in_all_encodings_and_pieces() {
+fn rows_are_independent_of_encoding_and_read_size() {
     let text = "Größe;Text\n1;\"a\nb\"\r\n2;ü\n\n3;\"x\"y\n4;\"z\n5;é\n6;\"one\ntwo\"\n7;end";
     let expected = ["1;\"a\nb\"", "2;ü", "3;\"x\"y", "4;\"z", "5;é", "6;\"one\ntwo\"", "7;end"];
     let units = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
@@ -76,7 +76,7 @@ fn rows_are_the_same_in_all_encodings_and_pieces() {
 }
 
 #[test]
-fn documents_and_old_lines_are_cut() {
+fn splits_json_documents_and_cr_lines() {
     let json = "[\n {\"a\":\n1}, {\"b\":\"ü\"}\n]\n";
     let cut = records(json.as_bytes(), TextFormat::Json, 3, None);
     assert_eq!(texts(&cut), ["{\"a\":\n1}", "{\"b\":\"ü\"}"]);
@@ -85,7 +85,7 @@ fn documents_and_old_lines_are_cut() {
 }
 
 #[test]
-fn of_a_long_record_enough_is_kept_to_refuse_it() {
+fn oversized_record_is_truncated() {
     let inside = "lines of text\n".repeat(MESSAGE_BYTES / 7);
     let long = "x".repeat(3 * MESSAGE_BYTES);
     for (text, format) in [
@@ -105,7 +105,7 @@ fn of_a_long_record_enough_is_kept_to_refuse_it() {
 }
 
 #[test]
-fn a_quote_that_never_closes_costs_its_line_alone() {
+fn unclosed_quote_affects_one_line() {
     let row = "7;ordinary text\n";
     let text = format!("a;b\n1;\"opened\n{}", row.repeat(2 * MESSAGE_BYTES / row.len()));
     for piece in [64 * 1024, text.len()] {
@@ -116,7 +116,7 @@ fn a_quote_that_never_closes_costs_its_line_alone() {
 }
 
 #[test]
-fn places_are_found_in_any_order() {
+fn offsets_resolve_in_any_order() {
     let form = TextForm { encoding: TextEncoding::Utf16Le, syntax: TextSyntax::JsonLines };
     let mut cutter = TextCutter::new(&form, 10, None);
     cutter.push(&"aé€😀b".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_all_encodings_are_read_in_any_pieces() {
+    fn decodes_all_encodings_incrementally() {
         let text = "at;Größe\n1;„3 €“ 🔥\n";
         let western = "at;Größe\n1;„3 €“\n";
         let units = |to: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(to).collect::<Vec<u8>>();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_characters_are_seen() {
+    fn handles_invalid_sequences() {
         assert_eq!(read("ä\n".as_bytes(), 1).0, "ä\n");
         assert_eq!(read(b"\xc3\xa4 \xff", 2), ("ä \u{fffd}".into(), TextEncoding::Utf8));
         assert_eq!(read(b"x\xc3", 1), ("xÃ".into(), TextEncoding::Windows1252));

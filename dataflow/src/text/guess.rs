@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_recognised() {
+    fn detects_formats() {
         use TextFormat::{Csv, Evt, Json};
         for (head, format, expected) in [
             (&b"{\"a\":1}\n{\"a\":2}\n"[..], Some(Json), "json lines"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_bytes_may_not_be_enough() {
+    fn short_input_needs_more_bytes() {
         for (head, expected) in [
             (&b"{"[..], "open"),
             (b"{\"a\":1}", "open"),

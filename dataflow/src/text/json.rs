@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn values_end_with_their_last_bracket() {
+    fn splits_top_level_values() {
         for (text, expected) in [
             ("[{\"a\":1},{\"a\":[2]}]", &["{\"a\":1}", "{\"a\":[2]}"][..]),
             ("[\n  {\n    \"a\": \"}\\\"]\"\n  }\n]\n", &["{     \"a\": \"}\\\"]\"   }"]),

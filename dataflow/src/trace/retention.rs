@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn pipelines_share_the_budget_and_keep_their_newest_chunks() {
+    fn shared_budget_keeps_newest_chunks() {
         let budget = Arc::new(RetentionBudget::new(1 << 20));
         let pipelines = [budget.retention(MODE, 0), budget.retention(MODE, 0)];
         for seq in 0..500 {
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_state_is_not_serialized() {
+    fn large_state_is_not_serialized() {
         let pipeline = Arc::new(RetentionBudget::new(1 << 30)).retention(MODE, 20 << 20);
         feed(&pipeline, 5..7, 1);
         assert_eq!(pipeline.input().err(), Some(RetentionGap::StateTooLarge { bytes: 20 << 20, limit: 16 << 20 }));

@@ -160,7 +160,7 @@ fn limits_in_branches() {
 }
 
 #[test]
-fn calls_of_functions() {
+fn user_function_calls() {
     check_cases(4_000, |_, random| {
         let rows = batch(random, 12);
         let more: Vec<Function> = (0..3).map(|number| Exprs::user_function(random, FUNCTIONS + number)).collect();
@@ -172,7 +172,7 @@ fn calls_of_functions() {
 }
 
 #[test]
-fn numbers_at_the_edges() {
+fn numeric_edge_cases() {
     let functions: Arc<[Function]> = functions().into();
     for (expr, rows) in pairs::edges() {
         if let Err(difference) = check(&expr, &rows, &functions) {

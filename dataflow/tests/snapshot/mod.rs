@@ -163,7 +163,7 @@ fn without_spread(line: &str) -> (String, Option<f64>) {
 }
 
 #[test]
-fn only_the_last_digits_of_a_deviation_may_differ() {
+fn comparison_tolerates_only_stddev_rounding() {
     let line = r#"{"n":3,"t":44.500000000000001,"sd":4.536885862938734,"m":1}"#;
     assert!(alike(line, &line.replace("8734", "8733")));
     for (from, to) in
@@ -246,20 +246,20 @@ cut! {
     session_records: "session records",
     counts: "counts",
     count_records: "count records",
-    behind_each_other: "behind each other",
+    chained_windows: "behind each other",
     merged: "merged",
     joined: "joined",
     joined_with_all: "joined with all",
     sequences: "sequences",
     absences: "absences",
     patterns: "patterns",
-    by_clocks_of_keys: "by clocks of keys",
+    per_key_clocks: "by clocks of keys",
     remembered: "remembered",
     continuous_windows: "continuous windows",
     ranked: "ranked",
     groups: "groups",
     all_rows: "all rows",
-    tables_that_forget: "tables that forget",
+    expiring_tables: "tables that forget",
     compacted_changes: "compacted changes",
     tables_of_streams: "tables of streams",
 }
@@ -315,7 +315,7 @@ const BY_KEY: [(&str, &str); 13] = [
 ];
 
 #[test]
-fn what_replicas_hold_goes_on_in_one_whose_time_is_that_of_the_last() {
+fn merged_replica_state_resumes_correctly() {
     for (name, text) in BY_KEY {
         let plan = run::plan(text);
         for seed in 0..number("RAROG_PROGRAMS").unwrap_or(2) {
@@ -338,7 +338,7 @@ fn what_replicas_hold_goes_on_in_one_whose_time_is_that_of_the_last() {
 }
 
 #[test]
-fn a_state_that_is_not_taken_over_is_missed() {
+fn missing_state_changes_results() {
     let input = random::fixed(60);
     let plan = run::plan(PROGRAMS[4].1);
     let whole = run(&plan, Part::whole(&input, 5), 1);

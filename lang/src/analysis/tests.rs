@@ -102,7 +102,7 @@ fn rename_changes_exactly_the_references() {
 }
 
 #[test]
-fn rename_refuses_to_change_the_meaning() {
+fn unsafe_renames_are_rejected() {
     assert_eq!(renamed("stream S = merge(Login, Sale) .emit(us|er)", "u"), Err(RenameError::Ambiguous(4)));
     assert_eq!(renamed("stream S = Sale .emit(x: rou|nd(eur))", "r"), Err(RenameError::NotDeclared));
     for (marked, name) in [

@@ -372,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn components_come_after_what_they_rest_on() {
+    fn components_are_in_dependency_order() {
         let uses = [vec![1, 2], vec![2], vec![1, 3], vec![], vec![4], vec![0]];
         let found: Vec<Vec<DeclarationId>> = components(&uses)
             .into_iter()
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_chain_needs_no_deep_stack() {
+    fn long_chain_does_not_overflow_stack() {
         let uses: Vec<Vec<DeclarationId>> =
             (0..200_000).map(|id| if id < 199_999 { vec![id + 1] } else { vec![] }).collect();
         assert_eq!(components(&uses).len(), 200_000);

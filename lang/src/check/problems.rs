@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_is_reported_once_per_place_and_in_order_of_position() {
+    fn diagnostics_are_deduplicated_and_sorted() {
         let mut problems = Problems::default();
         for problem in [at("E0206", 9), at("E0301", 2), at("E0206", 9), at("E0206", 4)] {
             problems.report(problem);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_run_yet_matters_only_in_a_right_program() {
+    fn other_errors_suppress_e0900() {
         let mut problems = Problems::default();
         problems.report(at("E0900", 1));
         problems.report(at("W0103", 2));

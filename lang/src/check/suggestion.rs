@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proposes_what_was_probably_meant() {
+    fn suggests_closest_name() {
         let known = ["value", "room", "temperature", "id"];
         for (typed, meant) in [
             ("valeu", Some("value")),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_what_other_systems_call_things() {
+    fn translates_foreign_names() {
         assert_eq!(did_you_mean("keyBy", ["where", "partition_by"]).as_deref(), Some("did you mean `partition_by`?"));
         assert_eq!(did_you_mean("keyBy", ["where"]), None);
     }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn conversions_are_those_of_event_fields() {
+    fn implicit_conversions() {
         use Type::*;
         for (from, to, fits) in [
             (Int, Float, true),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_promises_no_more_than_both_keep() {
+    fn join_returns_common_supertype() {
         assert_eq!(join(Type::Int, Type::Null), Type::Int);
         assert_eq!(join(Type::Int, Type::Float), Type::Any);
         assert_eq!(join(array(Type::Int), array(Type::Null)), array(Type::Int));

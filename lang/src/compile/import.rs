@@ -124,13 +124,13 @@ mod tests {
     }
 
     #[test]
-    fn declarations_are_seen_across_files_in_either_direction() {
+    fn declarations_are_visible_across_files() {
         let main = "import \"a.vpl\"\nlet n = twice(m)\nconst base = 2\n";
         assert_eq!(problems(&[("main.vpl", main), ("a.vpl", "fn twice(x): x * base\nlet m = 3\n")]), []);
     }
 
     #[test]
-    fn a_file_stands_once_and_may_import_its_importer() {
+    fn repeated_and_cyclic_imports_load_once() {
         let files = [
             ("main.vpl", "import \"a.vpl\"\nimport \"b.vpl\"\nimport \"a.vpl\"\n"),
             ("a.vpl", "import \"b.vpl\"\nimport \"main.vpl\"\nlet a = b\n"),
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn a_second_name_is_told_of_the_file_of_the_first() {
+    fn duplicate_error_names_first_file() {
         let files = [("main.vpl", "import \"a.vpl\"\nlet a = 1\n"), ("a.vpl", "\nlet a = 2\n")];
         let message = "a is already declared as let in line 2 of a.vpl".to_string();
         assert_eq!(problems(&files), [("E0201", 0, message)]);
     }
 
     #[test]
-    fn what_cannot_be_read_is_reported_at_the_path() {
+    fn unreadable_import_is_reported() {
         let text = "import \"nope.vpl\"\nlet a = 1\nlet a = 2\n";
         let compiled = compiled(&[("main.vpl", text)]);
         let places: Vec<_> =
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_of_all_files_stop_the_checker() {
+    fn syntax_errors_in_any_file_stop_checking() {
         let files = [("main.vpl", "import \"a.vpl\"\nlet a =\nlet b = nope\n"), ("a.vpl", "let c = (\n")];
         let codes: Vec<(&str, u16)> = problems(&files).into_iter().map(|(code, file, _)| (code, file)).collect();
         assert_eq!(codes, [("E0110", 0), ("E0110", 1)]);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_count_from_both_ends() {
+    fn positive_and_negative_indices() {
         let items = ints([10, 20, 30]);
         for (at, expected) in [(0, Value::Int(10)), (2, Value::Int(30)), (-1, Value::Int(30)), (-3, Value::Int(10))] {
             assert_eq!(index(&items, &Value::Int(at)), expected);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_end_before_or_with_their_bound() {
+    fn exclusive_and_inclusive_ranges() {
         let of = |from, to, included| range_array(range(&Value::Int(from), &Value::Int(to), included));
         assert_eq!(of(1, 4, false), ints([1, 2, 3]));
         assert_eq!(of(1, 3, true), ints([1, 2, 3]));
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn membership_needs_no_array(from in -5_i64..5, to in -5_i64..5, included: bool, half in -12_i64..12) {
+        fn range_contains_matches_array(from in -5_i64..5, to in -5_i64..5, included: bool, half in -12_i64..12) {
             let bounds = || range(&Value::Int(from), &Value::Int(to), included);
             for value in [Value::Int(half), Value::Float(half as f64 / 2.0), Value::Null, text("1")] {
                 if bounds().is_none_or(|range| range_len(&range) <= RANGE_LEN) {
@@ -229,7 +229,7 @@ mod tests {
         }
 
         #[test]
-        fn slices_are_what_their_elements_are(word in "[aé🙂]{0,6}", from in -8_i64..8, to in -8_i64..8) {
+        fn string_slices_use_char_indices(word in "[aé🙂]{0,6}", from in -8_i64..8, to in -8_i64..8) {
             let chars: Vec<char> = word.chars().collect();
             let at = |i: i64| (if i < 0 { i + chars.len() as i64 } else { i }).clamp(0, chars.len() as i64) as usize;
             let expected: String = (at(from)..at(to)).map(|i| chars[i]).collect();

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_convert_or_do_not_fit() {
+    fn scalar_conversions() {
         use Value::{Bool, Duration, Float, Int, Null, Time};
         let text = |text: &str| Value::Str(text.into());
         for (ty, value, expected) in [
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_from_outside_may_be_written_in_another_way() {
+    fn lenient_conversions() {
         use Value::{Bool, Float, Int, Null};
         let text = |text: &str| Value::Str(text.into());
         for (ty, value, expected) in [
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_and_fields_convert_alike() {
+    fn nested_conversions() {
         let floats = Type::Array(Type::Float.into());
         let mixed = array(&[Value::Int(1), Value::Null, Value::Float(0.5)]);
         assert_eq!(convert(&floats, mixed), Some(array(&[Value::Float(1.0), Value::Null, Value::Float(0.5)])));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_struct_checks_its_fields_and_lets_others_pass() {
+    fn struct_conversion_keeps_extra_fields() {
         let fields = vec![("x".into(), Type::Float), ("n".into(), Type::Int)];
         let point = Type::Record("Point".into(), Arc::new(fields));
         let value = map(&[("more", Value::Bool(true)), ("x", Value::Int(1))]);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_not_copied() {
+    fn noop_conversion_does_not_copy() {
         let items = Arc::new(vec![Value::Int(1), Value::Null]);
         let Some(Value::Array(same)) = convert(&Type::Array(Type::Int.into()), Value::Array(items.clone())) else {
             panic!()

@@ -96,7 +96,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn the_order_is_total(a in values(), b in values(), c in values()) {
+    fn order_is_total(a in values(), b in values(), c in values()) {
         prop_assert_eq!(compare(&a, &a), Ordering::Equal);
         prop_assert_eq!(compare(&a, &b), compare(&b, &a).reverse());
         if compare(&a, &b).is_le() && compare(&b, &c).is_le() {
@@ -105,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn numbers_are_in_a_total_order(a in floats(), b in ints(), c in floats()) {
+    fn mixed_number_order_is_total(a in floats(), b in ints(), c in floats()) {
         let a = Value::Float(a);
         let b = Value::Int(b);
         let c = Value::Float(c);
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_keys_hash_alike(a in values(), b in values()) {
+    fn equal_keys_have_equal_hashes(a in values(), b in values()) {
         let same = respelled(&a);
         prop_assert!(same_key(&a, &same), "{:?} {:?}", a, same);
         prop_assert_eq!(hash(&a), hash(&same));
@@ -136,7 +136,7 @@ proptest! {
     }
 
     #[test]
-    fn comparisons_are_the_order_of_what_can_be_compared(a in values(), b in values()) {
+    fn comparisons_match_total_order(a in values(), b in values()) {
         let answer = |op| binary(op, &a, &b);
         match comparable(&a, &b) {
             Some(order) => {
@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn times_and_durations_are_counted_in_wide_integers(a in ints(), b in ints()) {
+    fn time_arithmetic_matches_i128(a in ints(), b in ints()) {
         let t = Value::Time(a);
         let u = Value::Time(b);
         let d = Value::Duration(a);
@@ -204,7 +204,7 @@ proptest! {
     }
 
     #[test]
-    fn operators_are_total_and_give_finite_floats(a in values(), b in values()) {
+    fn operators_are_total_and_finite(a in values(), b in values()) {
         use BinOp::*;
         for op in [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr] {
             let value = binary(op, &a, &b);
@@ -220,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn membership_is_equality_with_an_element(a in values(), items in prop::collection::vec(values(), 0..4)) {
+    fn membership_matches_equality(a in values(), items in prop::collection::vec(values(), 0..4)) {
         let equal = |item: &Value| binary(BinOp::Eq, item, &a);
         let any = items.iter().map(equal).fold(Value::Bool(false), |any, equal| super::ops::or(&any, &equal));
         let expected = if a == Value::Null { Value::Null } else { any };
@@ -228,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn floats_read_back_from_their_shortest_text(float in floats()) {
+    fn shortest_float_text_round_trips(float in floats()) {
         let text = to_text(&Value::Float(float));
         prop_assert_eq!(text.parse::<f64>().map(f64::to_bits), Ok(float.to_bits()));
         let has_point_or_exponent = text.contains(['.', 'e']);
@@ -246,7 +246,7 @@ proptest! {
     }
 
     #[test]
-    fn texts_of_times_and_durations_sort_and_read_back(a in 0_i64..4_102_444_800, b in 0_i64..4_102_444_800) {
+    fn time_text_sorts_and_round_trips(a in 0_i64..4_102_444_800, b in 0_i64..4_102_444_800) {
         let a = Value::Time(a * 1_000_000_000);
         let b = Value::Time(b * 1_000_000_000);
         prop_assert_eq!(to_text(&a).cmp(&to_text(&b)), compare(&a, &b));

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_built_may_be_passed_on() {
+    fn bounded_accepts_maximum_depth() {
         let deepest = wrapped(Value::Null, VALUE_DEPTH, 1);
         assert!(matches!(&deepest, Value::Array(items) if may_hold(items.iter())));
         assert_eq!(bounded(deepest.clone()), deepest);
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_and_number_are_bounded() {
+    fn depth_and_size_are_limited() {
         assert!(may_hold([wrapped(Value::Null, VALUE_DEPTH - 1, 1)].iter()));
         assert!(!may_hold([wrapped(Value::Null, VALUE_DEPTH, 1)].iter()));
         let value = wrapped(Value::Null, 10, 2);

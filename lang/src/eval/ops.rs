@@ -213,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn floats_never_leave_the_finite() {
+    fn non_finite_results_are_null() {
         assert_eq!(binary(BinOp::Div, &Value::Float(1.0), &Value::Int(0)), Value::Null);
         assert_eq!(binary(BinOp::Mul, &Value::Float(1e300), &Value::Float(1e300)), Value::Null);
         assert_eq!(binary(BinOp::Pow, &Value::Float(-1.0), &Value::Float(0.5)), Value::Null);
     }
 
     #[test]
-    fn logic_has_three_values() {
+    fn three_valued_logic() {
         let yes = Value::Bool(true);
         let no = Value::Bool(false);
         assert_eq!(and(&no, &Value::Null), no);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn different_kinds_are_unequal_and_have_no_order() {
+    fn mixed_kinds_are_unequal_and_unordered() {
         let text = Value::Str("7".into());
         assert_eq!(binary(BinOp::Eq, &Value::Int(7), &text), Value::Bool(false));
         assert_eq!(binary(BinOp::Lt, &Value::Int(7), &text), Value::Null);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_beside_null_is_unknown() {
+    fn membership_with_null_element_is_unknown() {
         let array = Value::Array(Arc::new(vec![Value::Int(1), Value::Null]));
         assert_eq!(contains(&Value::Float(1.0), &array), Value::Bool(true));
         assert_eq!(contains(&Value::Int(2), &array), Value::Null);

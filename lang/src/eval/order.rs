@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn one_and_one_point_zero_are_one_key_and_text_is_another() {
+    fn equal_int_and_float_are_same_key() {
         assert!(same_key(&Value::Int(1), &Value::Float(1.0)));
         assert_eq!(hash(&Value::Int(1)), hash(&Value::Float(1.0)));
         assert_eq!(hash(&Value::Int(0)), hash(&Value::Float(-0.0)));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn maps_are_equal_in_any_order_of_entries() {
+    fn map_equality_ignores_entry_order() {
         let map = |pairs: &[(&str, i64)]| {
             Value::Map(Arc::new(pairs.iter().map(|(k, v)| (Arc::from(*k), Value::Int(*v))).collect()))
         };

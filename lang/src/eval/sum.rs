@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn ints_pass_through_what_i64_does_not_hold() {
+    fn int_sum_survives_intermediate_overflow() {
         assert_eq!(sum(&[Value::Int(i64::MAX), Value::Int(5), Value::Int(-5)]).value(), Value::Int(i64::MAX));
         assert_eq!(sum(&[Value::Int(i64::MAX), Value::Int(1)]).value(), Value::Null);
         assert_eq!(sum(&[Value::Int(i64::MAX), Value::Int(i64::MAX)]).mean(), Value::Float(i64::MAX as f64));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_compensated_and_parts_merge() {
+    fn float_sums_compensate_and_merge() {
         assert_eq!(sum(&[1e100, 1.0, -1e100].map(Value::Float)).value(), Value::Float(1.0));
         let values: Vec<Value> = [1e16, 1.0, -1e16, 0.25].map(Value::Float).into();
         assert_eq!(sum(&values).value(), Value::Float(1.25));

@@ -243,7 +243,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn floats_are_short_and_always_floats() {
+    fn float_formatting() {
         let text = |float| to_text(&Value::Float(float));
         for (float, expected) in [
             (10.0, "10.0"),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_as_the_standard_library_has_them() {
+    fn number_formatting_matches_std() {
         let mut seed = 7_u64;
         let mut random = || {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_as_many_digits_as_they_need() {
+    fn time_fraction_is_trimmed() {
         let text = |ns| to_text(&Value::Time(ns));
         assert_eq!(text(5 * NS_PER_SECOND), "1970-01-01T00:00:05Z");
         assert_eq!(text(1_705_312_859_500_000_000), "2024-01-15T10:00:59.500Z");
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_take_the_largest_unit_that_divides() {
+    fn duration_uses_largest_exact_unit() {
         let text = |ns| to_text(&Value::Duration(ns));
         let shown = [90 * NS_PER_SECOND, 120 * NS_PER_SECOND, 1_500_000_000, 0, -NS_PER_SECOND, 1].map(text);
         assert_eq!(shown, ["90s", "2m", "1500ms", "0s", "-1s", "1ns"]);

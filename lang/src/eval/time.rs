@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_3339_is_read_with_any_zone() {
+    fn parses_rfc3339() {
         const S: i64 = 1_000_000_000;
         for (text, ns) in [
             ("1970-01-01T00:00:05Z", 5 * S),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_no_time() {
+    fn rejects_invalid_rfc3339() {
         for text in [
             "",
             "2024",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_may_lack_time_and_zone() {
+    fn literal_time_and_zone_are_optional() {
         let second = 1_000_000_000;
         let cases = [
             ("1970-01-01", Some(0)),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_milliseconds_start_at_zero() {
+    fn epoch_millis_range() {
         assert_eq!(readable_time(&Value::Int(0)), Some(0));
         assert_eq!(readable_time(&Value::Int(9_223_372_036_854)), Some(9_223_372_036_854_000_000));
         assert_eq!(readable_time(&Value::Int(9_223_372_036_855)), None);
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_one_number_and_one_unit() {
+    fn parses_durations() {
         for (text, ns) in [
             ("5s", 5_000_000_000),
             ("1500ms", 1_500_000_000),
@@ -331,18 +331,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_time_reads_back_from_its_text(ns in any::<i64>()) {
+        fn time_round_trips(ns in any::<i64>()) {
             prop_assert_eq!(read(&to_text(&Value::Time(ns))), Some(ns));
         }
 
         #[test]
-        fn every_duration_reads_back_from_its_text(ns in any::<i64>(), unit in prop::sample::select(vec![1, 1_000, 1_000_000, 60_000_000_000_i64])) {
+        fn duration_round_trips(ns in any::<i64>(), unit in prop::sample::select(vec![1, 1_000, 1_000_000, 60_000_000_000_i64])) {
             let ns = ns / unit * unit;
             prop_assert_eq!(parse_duration(&to_text(&Value::Duration(ns))), Some(ns));
         }
 
         #[test]
-        fn no_text_makes_the_readers_fail(text in ".{0,40}", digits in "[0-9TZ:+. -]{0,40}") {
+        fn parsers_do_not_panic(text in ".{0,40}", digits in "[0-9TZ:+. -]{0,40}") {
             let _ = (read(&text), read(&digits), parse_timestamp_literal(&digits), parse_duration(&text));
         }
     }

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_and_strings_are_told_apart() {
+    fn classifies_comments_and_strings() {
         let text = "a /* b\n c */ d\n  # e\n'/*' f\n\"\\\"/*\"\n\n// /*\nz";
         let contents: Vec<_> = split(text, 0).iter().map(|line| line.content).collect();
         use LineKind::{Blank, Code, Inside};

@@ -46,7 +46,7 @@ mod tests {
     use crate::parser::parse;
 
     #[test]
-    fn only_places_make_no_difference() {
+    fn fingerprint_ignores_only_spans() {
         let print = |text| fingerprint(&parse(text, 0).0);
         assert_eq!(print("let a = (b + SSpan)"), print("\n\nlet  a=b+SSpan"));
         assert_ne!(print("let a = b + SSpan"), print("let a = b + SSpam"));

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_quoted_in_every_notation() {
+    fn labels_are_escaped_in_all_formats() {
         let drawing = Drawing {
             boxes: vec![vec!["In".into()], vec!["a < \"b\\n\"".into(), "busy 1 %".into()]],
             arrows: vec![(0, 1, "5/s".into())],

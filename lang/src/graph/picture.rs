@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_folded_between_words() {
+    fn wraps_at_word_boundaries() {
         let text = "Sums .partition_by(sensor_id) .window(10s) .aggregate(n: count())";
         assert_eq!(folded(text, WIDTH), ["Sums .partition_by(sensor_id) .window(10s)", "  .aggregate(n: count())"]);
         assert_eq!(folded(&"x".repeat(50), WIDTH), ["x".repeat(42), format!("  {}", "x".repeat(8))]);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn boxes_stand_apart_and_right_of_what_they_read() {
+    fn boxes_follow_inputs_without_overlap() {
         let arrows = [(0, 1), (0, 2), (1, 3), (2, 3), (0, 3), (4, 3), (3, 5), (3, 6), (3, 7)];
         let drawing = Drawing {
             boxes: (0..8).map(|index| vec!["x".repeat(4 * index); 1 + index % 3]).collect(),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_end_where_they_end() {
+    fn token_lengths_and_kinds() {
         let cases = [
             ("12", 2, Ok(TokenKind::Int)),
             ("1..5", 1, Ok(TokenKind::Int)),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_their_value() {
+    fn duration_values() {
         assert_eq!(duration("90s").ok(), Some(90_000_000_000));
         assert_eq!(duration("1d").ok(), Some(86_400_000_000_000));
         assert_eq!(duration("7us").ok(), Some(7_000));

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_end_at_their_quote_or_with_the_line() {
+    fn scan_stops_at_quote_or_line_end() {
         let none: &[(usize, usize)] = &[];
         let cases = [
             ("\"a'b\" x", 5, true, none),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_have_their_value() {
+    fn escapes_are_decoded() {
         assert_eq!(value(r#""a\n\t\r\0\\\"\'\u{e9}z""#), "a\n\t\r\0\\\"'éz");
         assert_eq!(value("''"), "");
     }

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_templates_name_the_offending_character() {
+    fn malformed_template_error_offsets() {
         let deep = r#"f"{"#.repeat(100_000);
         let cases = [(r#"f"a}""#, 3, "E0113"), (r#"f"a{b""#, 3, "E0113"), (r#"f"{ }""#, 2, "E0113")];
         for (text, at, code) in cases.into_iter().chain([(r#"f"\q""#, 2, "E0106"), ("f\"a\n\"", 1, "E0102")]) {

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misspelt_words_find_their_like() {
+    fn suggests_misspelled_keywords() {
         let words = ["stream", "event", "pattern", "connector", "fn"];
         assert_eq!(nearest("strem", &words), Some("stream"));
         assert_eq!(nearest("Stream", &words), Some("stream"));

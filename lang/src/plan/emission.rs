@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn loops_with_bounds_emit_so_much_and_others_any_number() {
+    fn loop_bounds() {
         let of = |body: &str| {
             let text = format!(
                 "event A: n: int, xs: [int]\nfn one(n: int):\n    emit P(n: n)\nfn none(n: int) -> int: n + 1\n\
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_know_what_those_emit_that_they_call() {
+    fn bounds_propagate_through_calls() {
         let mut text = "event A: n: int\nfn f0(n: int):\n    emit P(n: n)\n".to_owned();
         for number in 1..70 {
             let before = number - 1;

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn equalities_that_share_a_value_are_one_class() {
+    fn transitive_equalities_merge() {
         let join = join(3, &[&[(0, 5), (1, 6)], &[(0, 1), (2, 2)], &[(1, 6), (2, 7)]]);
         let (classes, within) = equivalence_classes(&join);
         let shown: Vec<_> = classes.iter().map(columns).collect();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn two_values_of_one_input_stay_apart() {
+    fn conflicting_classes_stay_separate() {
         let crossed = join(2, &[&[(0, 0), (1, 0)], &[(0, 1), (1, 0)]]);
         assert_eq!(equivalence_classes(&crossed).0.len(), 2);
         assert_eq!(join_key(&crossed, 0), [Expr::Column(0), Expr::Column(1)]);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_class_of_all_inputs_there_is_no_key() {
+    fn key_must_cover_all_inputs() {
         assert!(join_key(&join(3, &[&[(0, 0), (1, 0)], &[(1, 1), (2, 1)]]), 0).is_empty());
     }
 }

@@ -504,13 +504,13 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_goes_on_from_a_checkpoint_and_loses_no_record_without_one() {
+    fn timer_state_holds_no_records() {
         assert_eq!(state("timer(2s)\n    .emit(tick)"), (true, false));
         assert_eq!(state("timer(2s)\n    .limit(3)\n    .emit(tick)"), (true, true));
     }
 
     #[test]
-    fn what_depends_on_earlier_records_remembers_them() {
+    fn stateful_and_stateless_operators() {
         for stream in
             ["A.limit(3)", "A.distinct(v)", "A.window(3).aggregate(n: count())", "A as a -> A as b .within(1m)"]
         {

@@ -21,7 +21,7 @@ const SUMS: &str =
     "stream S = A.where(v > 3).partition_by(k).window(10s).aggregate(n: count(), t: sum(v)).emit(k: k, t: t)";
 
 #[test]
-fn form_and_neighbours_do_not_matter() {
+fn id_ignores_formatting_and_other_streams() {
     let wanted = id(SUMS, "S Window");
     let forms = [
         format!("# a comment\n{}", SUMS.replace('.', "\n    .")),
@@ -38,7 +38,7 @@ fn form_and_neighbours_do_not_matter() {
 }
 
 #[test]
-fn everything_that_the_state_depends_on_matters() {
+fn state_affecting_edits_change_id() {
     let mut seen = vec![id(SUMS, "S Window")];
     for (from, to) in [
         ("v > 3", "v > 4"),
@@ -61,7 +61,7 @@ fn everything_that_the_state_depends_on_matters() {
 }
 
 #[test]
-fn columns_go_by_what_makes_them() {
+fn columns_are_identified_by_expression() {
     let text =
         |select: &str| format!("stream P = A.select({select})\nstream S = P.window(5).aggregate(n: sum(x)).emit(n: n)");
     let wanted = id(&text("x: a + 1"), "S Window");
@@ -71,7 +71,7 @@ fn columns_go_by_what_makes_them() {
 }
 
 #[test]
-fn functions_count_by_what_they_do() {
+fn function_bodies_affect_id() {
     let text = |body: &str, other: &str| {
         format!(
             "fn f(x: int) -> int:\n    return {body}\nfn g(x: int) -> int:\n    return {other}\nstream S = A.where(f(v) > 3).limit(4).emit(v: v, w: g(v))"
@@ -85,7 +85,7 @@ fn functions_count_by_what_they_do() {
 }
 
 #[test]
-fn equal_operators_are_told_apart() {
+fn identical_operators_get_distinct_ids() {
     let twice = ids("stream S = A.limit(4).emit(v: v)\nstream T = A.limit(4).emit(v: v)");
     let mut all: Vec<StableId> = twice.iter().map(|(_, id)| *id).collect();
     all.sort();
@@ -135,14 +135,14 @@ stream Last = merge(Found, Rows)
 "#;
 
 #[test]
-fn ids_stay_what_they_are_from_version_to_version() {
+fn ids_are_stable_across_versions() {
     assert_eq!(id(SUMS, "S Window").to_string(), "d87607e1fb000476b4ae26d1061385e4");
     let all: Vec<String> = ids(ALL_STATES).iter().map(|(name, id)| format!("{name} {id}")).collect();
     assert_eq!(of_text(&all.join("\n")).to_string(), "d8bab74bae4fe5c17dffcf0f39c8003e", "{all:#?}");
 }
 
 #[test]
-fn what_others_subscribe_to_matters_where_it_differs() {
+fn only_differing_subscriptions_affect_id() {
     let from = |topic: &str| SUMS.replace("= A.", &format!("= A.from(b, topic: \"{topic}\")."));
     let program = |streams: &str| format!("connector b = mqtt(host: \"h\")\n{streams}");
     let alone = id(&program(&from("x")), "S Window");

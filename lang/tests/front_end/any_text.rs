@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn any_program_with_mistakes(text in mutate::mutated([common::programs(), grammar::samples()].concat())) {
+    fn mutated_programs(text in mutate::mutated([common::programs(), grammar::samples()].concat())) {
         check(&text);
     }
 }
@@ -152,7 +152,7 @@ fn shapes() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn the_longest_text_of_anything() {
+fn maximum_size_inputs() {
     let check_all = || {
         for (head, unit) in shapes() {
             let text = head.to_string() + &unit.repeat((LONG_BYTES - head.len()) / unit.len());
@@ -169,7 +169,7 @@ fn the_longest_text_of_anything() {
 }
 
 #[test]
-fn deep_nesting_of_everything_at_once() {
+fn deep_mixed_nesting() {
     let units = ["(", "[", "f(", "not ", "-", "x => {", "if a then b else ", "a[", "{k: ", "a ?? ", "x => "];
     let check_all = move || {
         for first in 0..units.len() {

@@ -33,7 +33,7 @@ fn field(line: &str, key: &str) -> String {
 }
 
 #[test]
-fn golden_cases_have_the_errors_that_they_state() {
+fn golden_cases_report_expected_errors() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cases");
     let mut wrong = Vec::new();
     let mut count = 0;

@@ -21,7 +21,7 @@ fn letters(text: &str) -> String {
 }
 
 #[test]
-fn golden_programs_keep_their_meaning() {
+fn preserves_golden_programs() {
     let mut formatted = 0;
     for text in common::programs() {
         if parse(&text, 0).1.is_empty() {
@@ -35,7 +35,7 @@ fn golden_programs_keep_their_meaning() {
 }
 
 #[test]
-fn programs_have_one_form() {
+fn expected_output() {
     let cases = [
         ("", ""),
         ("fn f():\n  a\n# end", "fn f():\n    a\n# end\n"),
@@ -108,7 +108,7 @@ fn programs_have_one_form() {
 }
 
 #[test]
-fn long_chains_have_a_line_per_operator() {
+fn long_chains_are_wrapped() {
     let long = "x".repeat(90);
     let text = format!("stream S = A as a -> B as b .where({long} > 1)");
     assert_eq!(checked(&text), format!("stream S = A as a -> B as b\n    .where({long} > 1)\n"));
@@ -135,7 +135,7 @@ fn long_programs_take_linear_time() {
 }
 
 #[test]
-fn a_program_with_errors_is_refused_with_all_of_them() {
+fn invalid_program_returns_all_errors() {
     let problems = format("stream S E\nlet a = )").expect_err("two errors");
     assert_eq!(problems.iter().map(|problem| problem.code).collect::<Vec<_>>(), ["E0110", "E0110"]);
 }
@@ -144,14 +144,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_program_loses_its_meaning(text in mutate::mutated(common::programs())) {
+    fn preserves_mutated_golden_programs(text in mutate::mutated(common::programs())) {
         if parse(&text, 0).1.is_empty() {
             checked(&text);
         }
     }
 
     #[test]
-    fn no_program_of_the_grammar_loses_its_meaning(seed in any::<u64>()) {
+    fn preserves_generated_programs(seed in any::<u64>()) {
         let text = grammar::Writer::program(seed);
         let problems = common::problems(&text);
         assert!(problems.is_empty(), "{problems:?} in\n{text}");
@@ -159,14 +159,14 @@ proptest! {
     }
 
     #[test]
-    fn no_program_with_changes_loses_its_meaning(text in mutate::mutated(grammar::samples())) {
+    fn preserves_mutated_generated_programs(text in mutate::mutated(grammar::samples())) {
         if parse(&text, 0).1.is_empty() {
             checked(&text);
         }
     }
 
     #[test]
-    fn no_soup_loses_its_meaning(text in mutate::soup()) {
+    fn preserves_token_soup(text in mutate::soup()) {
         if parse(&text, 0).1.is_empty() {
             checked(&text);
         }

@@ -64,7 +64,7 @@ fn check(head: &str, unit: &str, tail: &str) {
 }
 
 #[test]
-fn long_programs_of_sequences_and_joins_are_checked_soon() {
+fn long_programs_compile_in_linear_time() {
     for (head, unit, tail) in SHAPES {
         check(head, unit, tail);
     }
@@ -74,7 +74,7 @@ fn long_programs_of_sequences_and_joins_are_checked_soon() {
 }
 
 #[test]
-fn a_long_program_is_explained_soon() {
+fn explain_takes_linear_time() {
     // Long enough that quadratic time would take minutes.
     const LONG_BYTES: usize = if cfg!(debug_assertions) { 1 << 19 } else { 1 << 20 };
     let mut text = String::new();

@@ -80,17 +80,17 @@ fn operators() {
 }
 
 #[test]
-fn texts() {
+fn strings() {
     assert_eq!(differences("texts.txt"), [""; 0]);
 }
 
 #[test]
-fn functions_of_numbers_and_collections() {
+fn numeric_and_collection_functions() {
     assert_eq!(differences("functions.txt"), [""; 0]);
 }
 
 #[test]
-fn functions_of_texts_and_kinds() {
+fn string_and_conversion_functions() {
     assert_eq!(differences("conversions.txt"), [""; 0]);
 }
 

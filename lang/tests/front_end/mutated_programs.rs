@@ -95,7 +95,7 @@ fn check(name: &str, text: &str) {
 }
 
 #[test]
-fn any_program_gets_an_answer() {
+fn mutants_yield_plan_or_errors() {
     let programs = programs();
     let pool: Vec<&str> = programs.iter().flat_map(|(_, text)| tokens(text)).collect();
     for (number, (name, text)) in programs.iter().enumerate() {

@@ -33,7 +33,7 @@ fn found(text: &str) -> Counts {
 }
 
 #[test]
-fn cases_parse_or_are_refused_as_they_say() {
+fn golden_cases_report_expected_syntax_errors() {
     let mut refused = 0;
     for case in common::cases() {
         let text = std::fs::read_to_string(case.join("program.vpl")).expect("a case has a program");

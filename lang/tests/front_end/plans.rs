@@ -175,7 +175,7 @@ fn plan(program: &str) -> Plan {
 }
 
 #[test]
-fn plans_of_all_cases_are_well_formed() {
+fn golden_plans_are_well_formed() {
     let mut count = 0;
     let mut wrong = String::new();
     for case in std::fs::read_dir(tests().join("../../tests/cases")).expect("the cases are there").flatten() {
@@ -267,7 +267,7 @@ fn random_program(mut seed: u64) -> String {
 }
 
 #[test]
-fn plans_of_random_programs_are_well_formed() {
+fn random_plans_are_well_formed() {
     let mut plans = 0;
     for seed in 0..3_000 {
         let program = random_program(seed);
@@ -353,7 +353,7 @@ fn facts(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn small_programs_have_the_plan_that_the_text_asks_for() {
+fn plans_match_expected() {
     let mut different = String::new();
     for file in std::fs::read_dir(tests().join("plans")).expect("the plans are there").flatten() {
         let text = std::fs::read_to_string(file.path()).expect("the file is there");

@@ -57,7 +57,7 @@ fn check(name: &str) {
 }
 
 #[test]
-fn in_vain() {
+fn lints() {
     check("in_vain.vpl");
 }
 
@@ -97,7 +97,7 @@ fn windows_and_aggregates() {
 }
 
 #[test]
-fn what_is_not_supported_yet() {
+fn unsupported_features() {
     check("unsupported.vpl");
 }
 
@@ -112,7 +112,7 @@ fn joins() {
 }
 
 #[test]
-fn right_programs() {
+fn valid_programs() {
     check("right.vpl");
 }
 
@@ -147,7 +147,7 @@ fn times() {
 }
 
 #[test]
-fn a_stream_is_not_proposed_inside_its_own_definition() {
+fn suggestions_exclude_current_stream() {
     let help = |text: &str| {
         let compiled = compile(text, &CompileOptions::default());
         let unknown = compiled.diagnostics.into_iter().find(|problem| problem.code == "W0201");
@@ -163,7 +163,7 @@ fn a_stream_is_not_proposed_inside_its_own_definition() {
 }
 
 #[test]
-fn advice_to_add_within_says_that_the_result_changes() {
+fn within_help_warns_of_changed_results() {
     let compiled = compile("stream S = A as a -> A as b .emit(v: b.v)\n", &CompileOptions::default());
     let warning = compiled.diagnostics.into_iter().find(|problem| problem.code == "W0401");
     let help = warning.and_then(|warning| warning.help).expect("it has a help");

@@ -379,7 +379,7 @@ fn with_literals(template: &str, operands: &[Value]) -> String {
 }
 
 #[test]
-fn an_expression_is_worth_the_same_however_its_operands_come() {
+fn folded_typed_and_untyped_results_agree() {
     let mut literals = 0;
     let mut known = 0;
     let mut present = 0;

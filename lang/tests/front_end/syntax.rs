@@ -4,7 +4,7 @@ use crate::common::{problems, shape};
 
 /// Each pair must parse to the same expression inside a filter.
 #[test]
-fn precedence_is_as_written_out() {
+fn operator_precedence() {
     let pairs = [
         ("-2 ** 2", "(-2) ** 2"),
         ("2 ** 3 ** 2", "2 ** (3 ** 2)"),
@@ -66,7 +66,7 @@ fn precedence_is_as_written_out() {
 
 /// Each pair must parse to the same program.
 #[test]
-fn programs_with_one_meaning_have_one_tree() {
+fn equivalent_programs_have_equal_trees() {
     let pairs = [
         ("event E {a: int, b: str}", "event E: a: int, b: str"),
         ("event E {a: int b: str}", "event E:\n  a: int\n  b: str,"),
@@ -136,7 +136,7 @@ fn programs_with_one_meaning_have_one_tree() {
 
 /// Each pair must parse to different trees.
 #[test]
-fn line_breaks_end_what_they_should() {
+fn significant_line_breaks() {
     let differing = [
         ("fn f():\n a\n -b", "fn f():\n a - b"),
         ("fn f():\n a\n (b)", "fn f():\n a(b)"),
@@ -152,7 +152,7 @@ fn line_breaks_end_what_they_should() {
 }
 
 #[test]
-fn problems_stand_where_they_are() {
+fn error_positions() {
     let cases: &[(&str, &[&str])] = &[
         ("", &[]),
         ("stream S = E .where(a $ b)", &["E0101 1:23"]),
@@ -246,7 +246,7 @@ fn problems_stand_where_they_are() {
 }
 
 #[test]
-fn limits_are_where_they_are_said_to_be() {
+fn limit_boundaries() {
     let filter = |expr: &str| problems(&format!("stream S = E .where({expr})"));
     let wrapped =
         |open: &str, close: &str, times: usize| filter(&format!("{}a{}", open.repeat(times), close.repeat(times)));
@@ -300,7 +300,7 @@ fn limits_are_where_they_are_said_to_be() {
 }
 
 #[test]
-fn problems_say_the_way_out() {
+fn error_help_messages() {
     let cases = [
         ("strem S = E", "did you mean stream?"),
         ("Event E: a: int", "did you mean event?"),

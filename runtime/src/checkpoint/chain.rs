@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_and_every_cut_is_found() {
+    fn detects_corruption_and_truncation() {
         let mut chain = CheckpointChain::default();
         let content = whole(&chain.extend(checkpoint(4, 10)), &mut BTreeMap::new());
         let (read_back, goes_on) = read(content.clone()).expect("it is a chain").expect("valid checkpoint");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_not_sent_again() {
+    fn stored_blocks_are_not_resent() {
         let mut chain = CheckpointChain::default();
         let mut stored = BTreeMap::new();
         let large = TOGETHER_BYTES + 1;
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_head_is_stored_in_blocks() {
+    fn large_head_is_stored_in_blocks() {
         for state in [1, 10, TOGETHER_BYTES + 1, BLOCK_BYTES + 1] {
             let mut large = checkpoint(4, state);
             large.attachments = vec![vec![7; 2 * BLOCK_BYTES + 5]];
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_begins_with_such_a_content() {
+    fn chain_is_accepted_as_initial_state() {
         let content = whole(&CheckpointChain::default().extend(checkpoint(4, 10)), &mut BTreeMap::new());
         let state = InitialState::of(content);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}));

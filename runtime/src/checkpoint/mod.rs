@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_are_put_together_in_the_order_of_their_chunks() {
+    fn stores_in_chunk_order() {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let reporter = Reporter::new(|_| {});
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_stored_before_all_is_written_that_the_run_began_with() {
+    fn partial_state_is_not_stored() {
         let compiled = rarog_lang::compile::compile("stream S = A .limit(3) .emit(v: v)", &Default::default());
         let plan = compiled.plan.expect("it has no errors");
         let limit = plan.nodes.iter().position(|node| node.op.has_state()).expect("a limit counts") as u32;
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_checkpoint_of_what_has_ended() {
+    fn finish_closes_copy_requests() {
         let target = (Arc::new(Backwards::default()) as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_under_way_at_the_end_is_not_taken_for_a_checkpoint() {
+    fn pending_copy_is_not_stored_at_finish() {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
@@ -651,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn callbacks_may_call_back_into_the_checkpoints() {
+    fn callbacks_are_reentrant() {
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, None, &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let weak = Arc::downgrade(&checkpoints);
@@ -672,7 +672,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_syncs_outputs_and_stores_nothing_after_a_failure() {
+    fn sync_failure_stops_checkpoints() {
         let shared = Arc::new(Backwards::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
@@ -697,7 +697,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_no_run_has_written_are_refused() {
+    fn rejects_impossible_chunk_number() {
         let stored = include_bytes!("../../../tests/stored/cluster/load.checkpoint");
         let resumed = |chunk: u64| {
             let mut checkpoint = Checkpoint::read(stored).expect("valid checkpoint");
@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_confirmed_while_their_sink_is_disconnected_are_checkpointed_at_once() {
+    fn confirmation_while_disconnected_triggers_checkpoint() {
         for is_connected in [false, true] {
             let storage: Arc<dyn CheckpointStorage> = Arc::new(MemoryStorage::default());
             let hourly = Some((storage, Duration::from_secs(3600)));

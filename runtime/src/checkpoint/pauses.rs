@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_those_of_the_last_ones() {
+    fn quantiles_use_recent_pauses() {
         let mut pauses = CheckpointPauses::default();
         assert_eq!(pauses.summary(), PauseSummary::default());
         let ms = Duration::from_millis;

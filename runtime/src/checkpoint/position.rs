@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_read_in_another_order_may_not_grow() {
+    fn reordered_file_must_not_grow() {
         let path = std::env::temp_dir().join(format!("rarog-ordered-{}", std::process::id()));
         std::fs::write(&path, "BATCH 5\nBATCH 1\n").unwrap();
         let name = path.to_string_lossy().into_owned();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_grow_and_not_change() {
+    fn accepts_appends_and_rejects_changes() {
         let path = std::env::temp_dir().join(format!("rarog-position-{}", std::process::id()));
         let write = |text: &[u8]| std::fs::write(&path, text).unwrap();
         let text: Vec<u8> = (0..20_000_u32).map(|index| (index / 7) as u8).collect();

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn more_records_may_come_if_they_change_the_same_keys() {
+    fn limit_adapts_to_pause() {
         assert!(limit_after(30, |_| 2_000_000) > 1_000_000, "the whole state serializes in 2 ms");
         assert_eq!(limit_after(30, |records| records * 100_000), LEAST, "each record takes long");
         let bounded = limit_after(30, |records| records * 100);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn more_records_are_tried_out_on_a_small_state() {
+    fn limit_doubles_for_small_state() {
         let mut limit = RecordLimit::default();
         for (ms, was_of_most, next) in [(9, true, 2 * FIRST), (9, false, FIRST / 3), (12, true, FIRST / 4)] {
             limit.add(FIRST);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn few_records_say_nothing() {
+    fn small_samples_are_ignored() {
         let mut limit = RecordLimit::default();
         assert!(!limit.add(10));
         limit.begin();

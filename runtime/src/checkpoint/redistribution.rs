@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_of_several_replicas_have_numbers_of_their_own() {
+    fn merged_outputs_are_renumbered() {
         let output = |tag| Output {
             topic: "t".into(),
             payload: Bytes::new(),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn bins_go_where_their_records_go_and_the_rest_stays() {
+    fn only_keyed_state_is_redistributed() {
         let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("it compiles"));
         let old = || BTreeMap::from([(0, left(&plan, 7, &[0, 2], 3)), (1, left(&plan, 8, &[1, 3], 4))]);
         let sources = ["new in".to_owned()];

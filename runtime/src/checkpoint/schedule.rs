@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_every_interval_and_a_tenth_of_the_time_at_most() {
+    fn paces_by_interval_cost_and_demand() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let ms = |ms: u64| Some(Duration::from_millis(ms));

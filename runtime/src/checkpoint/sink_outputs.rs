@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outputs_are_read_as_they_were_written() {
+    fn outputs_round_trip() {
         let output = |tag: u64, topic: &str, payload: &'static [u8]| Output {
             topic: topic.into(),
             payload: Bytes::from_static(payload),

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_and_every_cut_is_found() {
+    fn detects_corruption_and_truncation() {
         let bytes = checkpoint(3).bytes();
         assert_eq!(Checkpoint::read(&bytes), Ok(checkpoint(3)));
         for index in 0..bytes.len() {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn two_are_kept_and_the_one_before_stands_in() {
+    fn keeps_two_and_falls_back() {
         let dir = folder("kept");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         assert!(store.newest().unwrap().checkpoint.is_none());
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_finished_does_not_stay() {
+    fn temporary_files_are_removed() {
         let dir = folder("unfinished");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         // A directory with the final name makes the rename fail.
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn two_runs_do_not_share_a_folder() {
+    fn folder_lock_is_exclusive() {
         let dir = folder("locked");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         let Err(message) = CheckpointStore::open(&dir, "p") else { panic!("it is locked") };
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_pipelines_stay_in_their_folder() {
+    fn pipeline_names_are_escaped() {
         let names = ["hot", "a.b-c_9", "..", "../x", "a/b", "ž", ""].map(folder_name);
         assert_eq!(names, ["hot", "a.b-c_9", "%2e.", "%2e.%2fx", "a%2fb", "%c5%be", ""]);
     }

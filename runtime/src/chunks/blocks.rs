@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_whole_lines_and_joined_the_input() {
+    fn splits_losslessly_at_line_boundaries() {
         let mut input = lines(20_000);
         for end in ["", "no line end"] {
             input.extend_from_slice(end.as_bytes());
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_holds_until_it_is_changed() {
+    fn line_limit_is_adjustable() {
         for rows in [None, Some(5)] {
             let mut blocks = Blocks::new(rows);
             blocks.push(&lines(12));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_endless_line_enough_is_kept_to_refuse_it() {
+    fn oversized_lines_are_truncated() {
         for long in [MESSAGE_BYTES, MESSAGE_BYTES + 1, MESSAGE_BYTES + 2, 3 * MESSAGE_BYTES] {
             let input = [b"a\n", &vec![b'x'; long][..], b"\nb\n"].concat();
             for (input, rest) in [(&input[..], &b"b\n"[..]), (&input[..input.len() - 3], b"")] {
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_know_where_they_begin() {
+    fn positions_match_input_offsets() {
         let long = vec![b'x'; 2 * MESSAGE_BYTES];
         let input = [&lines(9000)[..], &long, b"\n", &lines(9000), &long, &long, b"\nlast"].concat();
         let mut blocks = Blocks::new(None);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_pipe_gives_the_lines_it_has() {
+    fn idle_pipe_flushes_complete_lines() {
         let mut blocks = Blocks::new(None);
         blocks.push(b"a\nb\nc");
         assert_eq!(blocks.cut(false, || None), None);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_done_when_its_last_output_is_confirmed() {
+    fn ack_waits_for_last_output() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a', 'b', 'c']);
         let one = acks.caused(0, 1);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_is_confirmed_early_does_not_hold_its_message() {
+    fn early_confirmation_does_not_block_ack() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a', 'b']);
         let tag = acks.caused(0, 0);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_that_no_message_caused_hold_nobody() {
+    fn timer_outputs_do_not_block_acks() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a']);
         acks.open(1, Vec::new());
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_is_done_when_what_time_fired_is_confirmed_too() {
+    fn chunk_waits_for_timer_outputs() {
         let mut acks = PendingAcknowledgements::starting_at(7);
         acks.open(7, vec!['a']);
         acks.open(8, Vec::new());
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_forgotten_in_order() {
+    fn chunks_are_removed_in_order() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a']);
         acks.open(1, vec!['b']);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_may_be_no_record_or_several() {
+    fn maps_records_to_messages() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a', 'b', 'c', 'd', 'e', 'f']);
         acks.records(0, vec![1, 1, 4, 5]);

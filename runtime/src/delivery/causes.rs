@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_a_record_have_its_id_wherever_it_stands_in_its_chunk() {
+    fn ids_are_independent_of_chunking() {
         let a = message(1, b"a");
         let b = message(2, b"b");
         let together = messages(vec![a.clone(), b.clone()]);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_windows_go_by_key_end_and_revision() {
+    fn window_ids_use_key_end_and_revision() {
         let window = FiringKind::Window { operator: 3, revision: Some(0) };
         let list = [
             (0, FIRED, 10, (1, 70), 0),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_else_fires_goes_by_its_content() {
+    fn other_firings_use_content_ids() {
         let rank = (0, 0);
         let list = [(0, FIRED, 10, rank, 0), (0, FIRED, 10, rank, 0), (0, FIRED, 10, rank, 0), (0, FIRED, 11, rank, 0)];
         let origin = messages(vec![message(1, b"a")]);
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_found_on_a_way_without_branches() {
+    fn finds_window_on_linear_path() {
         let node =
             |op, inputs: &[NodeId]| Node { op, inputs: inputs.to_vec(), layout: 0, stream: 0, span: Span::default() };
         let window = |window, allowed_lateness| Op::Window {

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_are_sent_behind_their_checkpoint_and_forgotten_behind_the_one_without_them() {
+    fn send_and_forget_wait_for_checkpoints() {
         let outbox = outbox(true, SinkOutputs::default());
         let sink = NotingSink::default();
         outbox.hold(3, outputs(2));
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_sent_than_the_server_remembers_until_some_are_forgotten() {
+    fn sent_outputs_are_bounded() {
         let outbox = outbox(true, SinkOutputs::default());
         let sink = NotingSink::default();
         outbox.hold(1, outputs(SENT_LIMIT + 5));
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_sent_is_for_those_who_take_over() {
+    fn hands_over_unsent_outputs() {
         let outbox = outbox(true, SinkOutputs::default());
         let sink = NotingSink::default();
         outbox.hold(1, outputs(2));
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_run_has_left_stays_in_checkpoints_until_it_is_confirmed() {
+    fn inherited_outputs_persist_until_confirmed() {
         let sink = SinkManifest { next: u64::MAX - 9, ..SinkManifest::default() };
         let left = || SinkOutputs { sink: sink.clone(), outputs: outputs(1) };
         let once = outbox(true, left());

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_that_an_id_is_made_of_counts() {
+    fn id_depends_on_every_component() {
         let run = ProducerIdentity::new("a", 0);
         let message = |topic, id, payload| OutputCause::Message { topic, id, payload };
         let causes = [

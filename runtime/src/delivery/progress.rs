@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_earlier_run_had_taken_in_is_known_until_there_are_sources() {
+    fn inherits_dedup_state_until_sources_open() {
         let seen = [vec![7, 1, 8, 2], vec![1, 3]].map(SeenMessages::from_bytes).to_vec();
         let progress = DeliveryProgress::starting_at(5, false, seen.clone());
         progress.taken(5, Vec::new());

@@ -263,7 +263,7 @@ fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
 }
 
 #[test]
-fn checkpoints_and_clocks_are_consistent_under_any_schedule() {
+fn invariants_hold_for_random_schedules() {
     let seeds = std::env::var("RAROG_SCHEDULES").map_or(300, |count| count.parse().expect("it is a number"));
     for seed in 0..seeds {
         assert_eq!(play(seed, None), Ok(()), "seed {seed}");
@@ -279,7 +279,7 @@ fn planted_defects_are_found() {
 }
 
 #[test]
-fn a_share_far_ahead_of_a_backlog_is_paused_until_that_catches_up() {
+fn leading_share_pauses_for_backlog() {
     let compiled =
         rarog_lang::compile::compile("stream S = A .window(1s) .aggregate(n: count()) .emit(n)", &Default::default());
     let graph = SourceGraph { relations: InputRelations::new(&compiled.plan.unwrap(), 1, &[]), ..Default::default() };

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_go_by_their_number_their_size_and_their_age() {
+    fn evicts_by_count_size_and_age() {
         let mut cache = AnswerCache::new(Duration::from_secs(5));
         let now = Instant::now();
         for key in 0..=CACHED_ANSWERS {

@@ -667,7 +667,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_source_runs_on_from_where_it_stood() {
+    fn idle_clock_advances_from_last_event() {
         let start = Instant::now();
         let mut clocks = clocks(window(), &[10, 2], start);
         clocks.reached(0, 100 * SECOND, None);
@@ -689,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_while_a_source_could_be_heard() {
+    fn idle_time_excludes_outages_and_backpressure() {
         let start = Instant::now();
         let after = |number| start + seconds(number);
         let mut clocks = clocks(window(), &[10], start);
@@ -716,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gets_the_time_of_its_arrival_never_holds_time_up() {
+    fn arrival_time_sources_never_hold_back_time() {
         let start = Instant::now();
         let mut clocks = clocks(window(), &[10], start);
         assert_eq!(clocks.are_by_arrival(), None);
@@ -731,7 +731,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_record_decides_whether_a_clock_follows_the_wall_clock() {
+    fn latest_record_selects_wall_clock_mode() {
         let start = Instant::now();
         let mut clocks = clocks(window(), &[10], start);
         clocks.set_backlog(&[0], Backlog::Read, start);
@@ -760,7 +760,7 @@ mod tests {
     }
 
     #[test]
-    fn downtime_counts_as_silence_once_the_backlog_is_read() {
+    fn downtime_counts_as_idle_after_backlog() {
         let start = Instant::now();
         let saved = SourcePosition { clock: Some(40 * SECOND), silent_since: Some(100 * SECOND), ..Default::default() };
         let mut clocks = resumed(saved, start);
@@ -800,7 +800,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_chunks_come_when_a_source_falls_silent_and_ever_rarer() {
+    fn idle_ticks_back_off() {
         let start = Instant::now();
         let mut clocks = clocks(window(), &[10], start);
         assert_eq!(clocks.next_tick(0, start), Some(seconds(10)));
@@ -814,7 +814,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_that_time_does_nothing_to_has_none() {
+    fn no_ticks_without_time_operators() {
         let start = Instant::now();
         assert_eq!(clocks(None, &[1], start).next_tick(0, start + seconds(100)), None);
         let count = Window::Count { size: 5, slide: 5 };

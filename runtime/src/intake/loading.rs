@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_taken_in_behind_all_rows() {
+    fn tables_load_before_events() {
         use LoadSign::{Done, Quiet, Reading, Waiting};
         let mut load = load();
         assert_eq!([0, 1, 2].map(|inlet| load.admits(inlet)), [false, true, false]);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_waited_for_longer_than_its_limit() {
+    fn load_times_out() {
         let signs = [0, 9_999, 10_000].map(|ms| (ms, LoadSign::Waiting));
         assert_eq!(outcomes(&mut load(), 1, &signs), [None, None, Some(false)]);
     }

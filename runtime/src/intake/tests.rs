@@ -43,7 +43,7 @@ fn parts() -> IntakeParts {
 }
 
 #[test]
-fn sources_that_come_after_a_stop_are_closed() {
+fn attach_after_stop_closes_sources() {
     let plan = Arc::default();
     let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
     let intake = LiveIntake::new(parts(), &plan, &[], 0, from);
@@ -62,7 +62,7 @@ fn sources_that_come_after_a_stop_are_closed() {
 }
 
 #[test]
-fn own_messages_behind_those_of_others_are_asked_for() {
+fn polls_again_after_filtered_messages() {
     let woken = Arc::new(AtomicBool::new(false));
     let wakers = Arc::new(Wakers::default());
     let parts = IntakeParts { wakers, ..parts() };
@@ -203,7 +203,7 @@ fn virtual_clock() -> Arc<VirtualClock> {
 }
 
 #[test]
-fn absences_wait_only_for_a_backlog_without_timestamps() {
+fn absences_wait_only_for_untimed_backlog() {
     let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
     let timed = r#"{"ts":1700000000000}"#;
     let waits = [timed, timed, "{}", timed].map(|payload| {
@@ -214,7 +214,7 @@ fn absences_wait_only_for_a_backlog_without_timestamps() {
 }
 
 #[test]
-fn topics_of_a_session_share_a_chunk_and_keep_their_clocks() {
+fn mixed_chunk_keeps_per_topic_clocks() {
     let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
     sessions[0].deliver("a", r#"{"ts":1700000060000}"#);
     sessions[0].deliver("b", r#"{"ts":1700000000000}"#);
@@ -224,7 +224,7 @@ fn topics_of_a_session_share_a_chunk_and_keep_their_clocks() {
 }
 
 #[test]
-fn a_unit_that_holds_back_input_is_named() {
+fn holdup_names_lagging_unit() {
     let clock = virtual_clock();
     let limit = Duration::from_secs(3);
     let (intake, sessions) = absence("two", Clock::Virtual(clock.clone()));
@@ -238,7 +238,7 @@ fn a_unit_that_holds_back_input_is_named() {
 }
 
 #[test]
-fn idle_counts_from_the_first_reconnection_after_a_common_outage() {
+fn first_reconnect_restarts_idle_timeouts() {
     let clock = virtual_clock();
     let (intake, _) = absence("two", Clock::Virtual(clock.clone()));
     let is_overdue = || intake.clocks.lock().is_overdue(1, intake.parts.clock.now());

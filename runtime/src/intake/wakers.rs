@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn room_wakes_only_a_thread_that_lacked_it() {
+    fn wakes_only_after_sink_was_full() {
         let wakers = Wakers::default();
         let count = Arc::new(AtomicUsize::new(0));
         let of_callback = count.clone();

@@ -25,7 +25,7 @@ fn offer(merge: &mut UnitMerge, unit: usize, times: &[i64], state: UnitState) {
 }
 
 #[test]
-fn order_of_a_backlog_does_not_depend_on_fetches() {
+fn backlog_order_is_independent_of_fetches() {
     for seed in 0..200 {
         let mut random = ScheduleRandom(seed);
         let mut logs: Vec<Vec<i64>> =
@@ -51,7 +51,7 @@ fn order_of_a_backlog_does_not_depend_on_fetches() {
 }
 
 #[test]
-fn only_related_units_that_are_behind_hold_back_records() {
+fn only_related_lagging_units_block() {
     for (state, released) in [
         (UnitState::Backlog, vec![3]),
         (UnitState::Disconnected { is_overdue: false }, vec![3]),
@@ -70,7 +70,7 @@ fn only_related_units_that_are_behind_hold_back_records() {
 }
 
 #[test]
-fn a_source_with_a_gap_follows_the_merge() {
+fn source_clock_follows_merge_across_gap() {
     let mut merge = merge(&["a", "b"], Regrouping::Never);
     offer(&mut merge, 0, &[1, 2, 3], UnitState::Backlog);
     offer(&mut merge, 1, &[1000], UnitState::CaughtUp);
@@ -88,7 +88,7 @@ fn interleaved_sources_are_regrouped_around_late_records() {
 }
 
 #[test]
-fn a_message_with_several_events_makes_no_partition_late() {
+fn multi_event_message_limits_clock() {
     let mut merge = UnitMerge::default();
     let class =
         merge.class(UnitClass { sources: vec![0], clock: ClockRule::Slowest, ..Default::default() }, |_, _| true);
@@ -109,7 +109,7 @@ fn relations(streams: &str) -> InputRelations {
 }
 
 #[test]
-fn operators_that_need_order_group_their_sources() {
+fn order_sensitive_operators_group_sources() {
     let window = "merge(A, B) .partition_by(k) .window(1s)";
     // `Some(true)` means that `out_of_order` would lift the grouping.
     for (stream, expected) in [
@@ -131,7 +131,7 @@ fn operators_that_need_order_group_their_sources() {
 }
 
 #[test]
-fn an_overdue_source_is_idle_only_for_other_connectors() {
+fn overdue_source_idles_only_for_other_connectors() {
     for (connector, state, expected) in [
         ("b", UnitState::CaughtUp, IdleClock::Idle),
         ("a", UnitState::CaughtUp, IdleClock::Active),

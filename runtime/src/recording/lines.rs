@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_with_a_null_timestamp_keep_their_arrival_time() {
+    fn null_timestamp_keeps_arrival_time() {
         let program = "connector M = mqtt(host: \"h\")\ntable T = R .from(M, topic: \"x/+\", timestamp: null) .key(k)\n\
                        stream S = A .from(M, topic: \"a\") .emit(x)\n";
         let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("the input is valid"));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_bring_in_what_came() {
+    fn lines_preserve_messages() {
         let now = 1_767_225_600_123_456_789;
         let program =
             "connector M = mqtt(host: \"h\")\nstream S = A .from(M, topic: \"a\", time_zone: \"UTC\") .emit(x)\n";

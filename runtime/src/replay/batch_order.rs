@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn files_in_order_are_read_as_they_are() {
+    fn sorted_files_are_not_reordered() {
         let long = format!("BATCH 5\n{}BATCH 1\n", "x".repeat(3 << 20));
         for text in ["", "A { }\nBATCH 5\nB { }\nBATCH 5\nBATCH 7", "BATCH x\n@9s A { }\n@1s A { }\n", &long] {
             assert!(BatchOrder::of(&file("same", text)).expect("the read succeeds").is_none(), "{text}");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_other_forms_keep_them() {
+    fn preserves_encoding_and_line_endings() {
         let text = "BATCH 700\nÄ { }\nBATCH 0\nB { }\n\nBATCH 50\nC { }";
         let expected = "BATCH 0\nB { }\n\nBATCH 50\nC { }\nBATCH 700\nÄ { }\n";
         fn marked(text: &str, to: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_moves_no_block() {
+    fn oversized_line_does_not_shift_blocks() {
         let long = "x".repeat(3 << 20);
         let text = format!("BATCH 9\n{long}\nA {{ }}\nBATCH 1\nB {{ }}\n");
         let order = Arc::new(
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_stand_by_their_offsets_and_know_their_places() {
+    fn sorts_blocks_and_maps_positions() {
         let text = "\u{feff}BATCH 7\nA { }\n  BATCH 0\nB { }\nC { }\nBATCH 7;\nD { }\nBATCH 3\nE { }";
         let expected = "\u{feff}  BATCH 0\nB { }\nC { }\nBATCH 3\nE { }\nBATCH 7\nA { }\nBATCH 7;\nD { }\n";
         let order = Arc::new(

@@ -53,7 +53,7 @@ fn file(name: &str, content: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn the_records_are_the_same_for_every_cut() {
+fn records_are_independent_of_chunk_size() {
     let mut jsonl = String::new();
     let mut evt = String::new();
     for i in 0..9000_u64 {
@@ -98,7 +98,7 @@ fn emitting_plan() -> Arc<Plan> {
 }
 
 #[test]
-fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
+fn unbounded_emit_limits_records_and_ticks_per_chunk() {
     let seconds = (0..300_i64).map(|i| if i == 150 { 500 } else { i });
     let lines = seconds.enumerate().map(|(i, second)| format!("@{second}s A {{ i: {i} }}\n"));
     let path = file("emitting.evt", &lines.collect::<String>());
@@ -143,7 +143,7 @@ fn memory_does_not_grow_with_a_table() {
 }
 
 #[test]
-fn chunks_decoded_out_of_order_by_threads_give_the_same() {
+fn out_of_order_decoding_preserves_times() {
     let content: String = (0..200)
         .map(|i| {
             if i % 50 == 3 {
@@ -175,7 +175,7 @@ fn chunks_decoded_out_of_order_by_threads_give_the_same() {
 }
 
 #[test]
-fn a_pipe_wakes_its_reader_and_ends() {
+fn pipe_wakes_reader_on_data_and_eof() {
     let (reader, mut writer) = std::io::pipe().expect("there are pipes");
     let pipe = Pipe::new(reader).expect("a thread can start");
     let (woken, wakes) = mpsc::channel();
@@ -191,7 +191,7 @@ fn a_pipe_wakes_its_reader_and_ends() {
 }
 
 #[test]
-fn what_cannot_be_read_is_said() {
+fn unreadable_input_is_an_error() {
     assert!(
         Replay::open(Path::new("/no/such/file"), Some(TextFormat::Json), plan(), None, ReplayStart::default()).is_err()
     );

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_for_the_replicas_before_a_marker_or_behind_it() {
+    fn markers_delimit_session_ownership() {
         use MessageUse::{End, Marker, Skipped, Taken};
         let marker = |incarnation: u64| Some(format!("{MARKER_TOPICS}p/{incarnation}"));
         let between = SessionMarkers { begins_behind: marker(2), ends_at: marker(3), stands_by: false };

@@ -114,7 +114,7 @@ fn passes((feed, rows): &Outside) {
 }
 
 #[test]
-fn a_pipeline_is_dropped_and_its_neighbours_go_on() {
+fn dropping_pipeline_leaves_others_running() {
     for width in [1, 2] {
         let workers = WorkerPool { limit: 2, ..WorkerPool::new() };
         let mut pipelines: Vec<_> = (0..5)
@@ -153,7 +153,7 @@ fn endless() -> Arc<Plan> {
 }
 
 #[test]
-fn a_record_that_takes_long_keeps_nobody_waiting() {
+fn slow_record_does_not_block_other_pipelines() {
     for width in [1, 2] {
         let workers = WorkerPool { limit: 1, ..WorkerPool::new() };
         let (opened, busy) = open_plan(endless());
@@ -172,7 +172,7 @@ fn a_record_that_takes_long_keeps_nobody_waiting() {
 }
 
 #[test]
-fn a_pipeline_goes_to_the_thread_with_the_fewest() {
+fn assigns_least_loaded_thread() {
     let workers = WorkerPool { limit: 2, ..WorkerPool::new() };
     let start = || workers.start(open().0, 1).expect("it starts");
     let loads = || workers.shared.lock().iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();

@@ -45,7 +45,7 @@ fn numbers(end: &SourceEndpoint) -> Vec<u32> {
 }
 
 #[test]
-fn subscriptions_of_a_connector_share_a_connection_and_equal_filters_a_source() {
+fn subscriptions_share_connections_and_sources() {
     let input = |of: &[u32]| Input { event: "E".into(), subscriptions: of.to_vec(), ..Input::default() };
     let long = Subscription { idle: Some(60_000_000_000), ..from("B", 0, &[("topic", "a")]) };
     let plan = Plan {
@@ -85,7 +85,7 @@ fn subscriptions_of_a_connector_share_a_connection_and_equal_filters_a_source() 
 }
 
 #[test]
-fn what_comes_over_a_connection_is_one_source_if_nobody_asks_for_clocks() {
+fn routes_are_joined_without_source_clocks() {
     let subscriptions = ["a/#", "a/b", "c", "a/+/x"].map(|topic| from("A", 0, &[("topic", topic)]));
     let plan = Plan { connectors: vec![broker()], subscriptions: subscriptions.into(), ..Plan::default() };
     let wiring = wired(&plan);
@@ -93,7 +93,7 @@ fn what_comes_over_a_connection_is_one_source_if_nobody_asks_for_clocks() {
 }
 
 #[test]
-fn ends_of_several_kinds_stand_in_the_order_of_the_program() {
+fn endpoints_keep_program_order() {
     let plan = Plan {
         connectors: vec![
             connector("f", "file", &[("path", "x.evt")]),
@@ -113,7 +113,7 @@ fn ends_of_several_kinds_stand_in_the_order_of_the_program() {
 }
 
 #[test]
-fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
+fn http_endpoints_share_servers_and_sinks() {
     let alert = |url: &str| Node {
         op: Op::Alert { webhook: Some(url.into()), message: vec![], payload: Box::default() },
         ..send(0, &[])
@@ -144,7 +144,7 @@ fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
 }
 
 #[test]
-fn variables_are_filled_in_for_the_ends_alone() {
+fn variables_are_resolved_only_for_endpoints() {
     // `PATH` is always set, but it is not a valid host name.
     let params = [("host", "h"), ("client_id", "${PATH}"), ("password", "a${b c}")];
     let plan = Plan {
@@ -165,7 +165,7 @@ fn variables_are_filled_in_for_the_ends_alone() {
 }
 
 #[test]
-fn what_cannot_be_opened_is_said() {
+fn invalid_endpoints_are_reported() {
     let refused = |connector: Connector, params: &[(&str, &str)]| {
         let mut plan = Plan { connectors: vec![connector], ..Plan::default() };
         plan.nodes = vec![send(0, params)];
@@ -193,7 +193,7 @@ fn what_cannot_be_opened_is_said() {
 }
 
 #[test]
-fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
+fn access_policy_covers_all_resources() {
     let certificates = [("host", "b"), ("ca_file", "/ca"), ("cert_file", "/cert"), ("key_file", "/key")];
     let alert = Op::Alert { webhook: Some("https://hook/x".into()), message: vec![], payload: Box::default() };
     let plan = Plan {
@@ -232,7 +232,7 @@ fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
 }
 
 #[test]
-fn a_policy_sees_what_variables_stand_for() {
+fn access_policy_checks_resolved_variables() {
     let plan = Plan {
         connectors: vec![connector("disk", "file", &[("path", "/${PATH}")])],
         nodes: vec![send(0, &[])],

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_says_what_it_does() {
+    fn spec_changes_describe_their_effects() {
         assert_eq!(effects(&running(1, None), &new(1, None, "a", None)), Vec::<String>::new());
         for (old, new, said) in [
             (running(1, None), new(1, None, "b", None), "restarts on w with the new program"),
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_settings_says_whether_the_pipeline_restarts() {
+    fn settings_changes_report_restarts() {
         let given = |state, seconds: Option<u64>| {
             let checkpoint_interval = seconds.map(|seconds| CheckpointInterval(Duration::from_secs(seconds)));
             let settings = RequestedSettings { state, checkpoint_interval, ..RequestedSettings::default() };

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_may_come_from_the_environment() {
+    fn parameters_expand_environment_variables() {
         let variable = |name: &str| match name {
             "WORD" => Some("hush".to_owned()),
             "ODD" => Some("a${b}".to_owned()),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_misspelt_is_named() {
+    fn invalid_settings_report_line_and_alternatives() {
         let text = "[pipelines.hot]\nreplica = 2\n";
         let why = toml::from_str::<ProjectFile>(text).expect_err("there is no such setting").to_string();
         assert!(why.contains("line 2") && why.contains("`replica`") && why.contains("`replicas`"), "{why}");

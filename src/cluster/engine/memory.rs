@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_state_ends_and_the_next_one_only_if_that_did_not_help() {
+    fn stops_largest_state_then_waits_for_growth() {
         let mut watch = MemoryWatch::default();
         assert_eq!(watch.judge(0.8, &[5, 9]), None);
         assert_eq!(watch.judge(0.86, &[0, 0]), None, "nothing is known of them");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_a_failed_pipeline_ends_no_other() {
+    fn failed_pipeline_memory_does_not_stop_others() {
         let mut watch = MemoryWatch::default();
         watch.note_failure(0.95);
         assert_eq!(watch.judge(0.95, &[5, 0]), None);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_uses_some_of_its_memory() {
+    fn reports_process_memory_usage() {
         let used = MemoryLimit::of_process(None).used().map(MemoryUse::share);
         assert!(used.is_none_or(|used| used > 0.0 && used < 1.0), "{used:?}");
         let little = MemoryLimit::of_process(Some(1)).used().map(MemoryUse::share);

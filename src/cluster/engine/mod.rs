@@ -392,7 +392,7 @@ mod tests {
     use rarog_control::model::ids::Uuid;
 
     #[test]
-    fn an_engine_ends_whatever_its_pipelines_do() {
+    fn shutdown_abandons_busy_pipelines() {
         let engine = LiveEngine::new(EngineSettings::default());
         let pipeline = PipelineKey::new(Uuid::nil(), "busy", 0);
         // This supervisor is never started, so it never finishes.

@@ -372,7 +372,7 @@ mod tests {
     use crate::cluster::logging::logged;
 
     #[test]
-    fn the_log_has_the_servers_of_webhooks_and_not_their_paths() {
+    fn log_redacts_webhook_paths() {
         let said = logged(|| {
             let reporter = reporter("g/p");
             reporter.report("http://hooks.example/T0/SECRET?key=SECRET (out): trying again: refused");

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_runs_while_all_its_connections_stand() {
+    fn running_requires_all_connections() {
         let young = Duration::from_secs(1);
         let old = CONNECT_LIMIT;
         let degraded = |reason: &str| Phase::Degraded { reason: reason.into() };

@@ -111,7 +111,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn keys_are_found_where_records_have_them() {
+    fn finds_key_at_top_level_or_in_data() {
         for (payload, key) in [
             (r#"{"event_type":"A","k":"x"}"#, json!("x")),
             (r#"{"event_type":"A","data":{"k":7,"l":[1]}}"#, json!(7)),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_spread_over_all_replicas_and_stay_where_they_are() {
+    fn key_hash_is_uniform_and_stable() {
         let mut counts = [0; 4];
         for key in 0..1000 {
             counts[usize::from(replica_of(&json!(format!("s{key}")), 4))] += 1;

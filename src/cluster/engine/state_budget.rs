@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_time_frees_is_waited_for() {
+    fn pauses_until_state_expires() {
         let mut budget = StateBudget::new(Some(100 << 20));
         let start = Instant::now();
         let mut judge = |window, running, after| {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_nothing_frees_ends_with_the_name_of_the_operator() {
+    fn non_expiring_state_fails_with_operator_name() {
         let mut budget = StateBudget::new(Some(100 << 20));
         let start = Instant::now();
         assert!(
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_is_short_of_memory_bounds_it_for_a_while() {
+    fn worker_limit_applies_until_cleared() {
         let mut budget = StateBudget::new(None);
         let start = Instant::now();
         assert_eq!(budget.judge(&sizes(900, 1), Some(true), start), BudgetVerdict::GoesOn);

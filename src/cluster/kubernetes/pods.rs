@@ -152,7 +152,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn verdicts_carry_the_reason_from_kubernetes() {
+    fn verdicts_include_kubernetes_reason() {
         let of = |pod: Value| verdict(Some(&serde_json::from_value(pod).unwrap()));
         let killed = json!({"terminated": {"reason": "OOMKilled", "exitCode": 137}});
         let with = |state: Value| json!({"status": {"phase": "Running", "containerStatuses": [{"state": state, "lastState": killed}]}});

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn every_output_is_accounted_for() {
+    fn counts_missing_duplicate_and_spurious_outputs() {
         let mut account = account();
         assert_eq!(account.under_way(), 4);
         for (number, at) in
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_begins_when_something_is_due() {
+    fn gap_starts_when_output_is_due() {
         let mut account = account();
         account.arrive(Some(0), ms(50));
         account.strike();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pipeline_gets_as_much_to_do() {
+    fn load_is_balanced_across_pipelines() {
         let mut account = DeliveryAccount::default();
         for at in 0..800 {
             account.publish(ms(at));

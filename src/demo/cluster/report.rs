@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_marked_and_drawn_closely() {
+    fn fault_has_marker_and_detail_chart() {
         let text = report(false).text(Style::default());
         let line = |start: &str| text.lines().find(|line| line.starts_with(start)).unwrap_or_else(|| panic!("{text}"));
         assert!(
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_came_is_lost_when_it_is_over() {
+    fn missing_outputs_count_as_lost_at_end() {
         assert!(report(false).is_well());
         let over = report(true);
         assert!(!over.is_well() && over.text(Style::default()).contains("2 lost"));

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_seen_and_so_is_what_was_caught_up_with() {
+    fn shows_pause_and_catch_up() {
         let strip = Timeline { beats: &[9, 4, 4, 4, 0, 0, 8, 12, 4], usual: 4.0, over: 10, from: 1, per_column: 1 };
         assert_eq!(strip.draw(Style::default()).trim_end(), "▄▄▄▁▁██▄▁");
         let coarse = Timeline { per_column: 2, ..strip };

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_make_room_and_are_counted() {
+    fn oldest_are_evicted_and_counted() {
         let letters = RecentLetters::default();
         let keep = |raw: String| letters.keep(Letter { reason: "bad_json".into(), raw, ..Letter::default() });
         for number in 0..LETTERS + 5 {

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn readings_belong_to_the_phase_that_numbered_them() {
+    fn readings_count_toward_publishing_phase() {
         let of_two = ledger(
             &[(0, true, 0), (0, true, 10), (0, false, 20), (1, true, 1100)],
             &[(0, "a", 5), (1, "b", 1200), (3, "c", 1210)],
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn repeats_count_unless_their_id_was_delivered() {
+    fn duplicates_are_classified_by_id() {
         let repeated = ledger(
             &[(0, true, 0), (0, true, 0)],
             &[(1, "b", 1), (0, "a", 2), (0, "a", 3), (0, "x", 4), (1, "", 5), (1, "", 6)],
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_broker_forgot_or_got_twice_is_told_apart() {
+    fn broker_faults_are_counted_separately() {
         let mut of_broker =
             ledger(&[(0, true, 0), (0, true, 1500), (0, true, 3000)], &[(2, "a", 3001), (2, "b", 3002)]);
         of_broker.broker_kills.push(of_broker.readings[0].at + Duration::from_millis(2000));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_without_a_reading_are_invented() {
+    fn spurious_outputs_are_counted() {
         let rows = ledger(&[(0, false, 0)], &[(0, "a", 1), (7, "b", 1)]).rows();
         assert_eq!((rows[&(0, 1)].invented, rows[&(0, 0)].invented), (1, 1));
     }

@@ -14,7 +14,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 #[test]
-fn the_policy_outlives_its_options_calls_the_webhook_and_scales_a_pipeline() {
+fn policy_persists_calls_webhook_and_scales_pipeline() {
     let webhook = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     webhook.set_nonblocking(true).expect("it is a socket");
     let url = format!("http://{}/scale?token=1", webhook.local_addr().expect("it is bound"));
@@ -65,7 +65,7 @@ fn the_policy_outlives_its_options_calls_the_webhook_and_scales_a_pipeline() {
 }
 
 #[test]
-fn kubernetes_and_scaling_options_are_checked_and_ha_can_be_turned_off() {
+fn validates_kubernetes_and_scaling_options() {
     let directory = fresh_directory();
     let start = |options: &[&str]| {
         let arguments =

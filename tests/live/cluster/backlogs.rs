@@ -20,7 +20,7 @@ stream Left = Doors where open as o -> not Doors where not open .within(2s) .par
 "#;
 
 #[test]
-fn absences_and_lookups_are_right_after_a_failover_and_a_migration() {
+fn absences_and_lookups_survive_failover_and_migration() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]).patient());
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 3, PATIENCE);

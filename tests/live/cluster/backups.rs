@@ -118,7 +118,7 @@ pub fn workers(count: usize) -> Layout {
 }
 
 #[test]
-fn a_backup_restores_into_a_new_cluster_with_any_number_of_replicas() {
+fn backup_restores_with_any_replica_count() {
     let mut old = Counting::start(&workers(1));
     assert_eq!(old.round(), [1; KEYS]);
     old.rescale("3");
@@ -156,7 +156,7 @@ fn a_backup_restores_into_a_new_cluster_with_any_number_of_replicas() {
 }
 
 #[test]
-fn replicas_that_wait_for_lost_state_resume_from_a_backup_with_their_sessions() {
+fn backup_recovers_lost_state_and_keeps_sessions() {
     let mut scene = Counting::start(&workers(2));
     assert_eq!(scene.round(), [1; KEYS]);
     scene.rescale("2");
@@ -182,7 +182,7 @@ fn replicas_that_wait_for_lost_state_resume_from_a_backup_with_their_sessions() 
 }
 
 #[test]
-fn a_backup_can_exceed_40_mib() {
+fn backup_can_exceed_40_mib() {
     let mut scene = Counting::start(&workers(1));
     scene.publish(&"x".repeat((41 << 20) / KEYS));
     assert_eq!(scene.next_counts(), [1; KEYS]);
@@ -194,7 +194,7 @@ fn a_backup_can_exceed_40_mib() {
 }
 
 #[test]
-fn a_restored_coordinator_catches_up_with_a_later_migration() {
+fn restored_coordinator_catches_up_with_migration() {
     let mut scene = Counting::start(&workers(2));
     // The copy is older than the first checkpoint.
     scene.lose_change(|scene| {
@@ -211,7 +211,7 @@ fn a_restored_coordinator_catches_up_with_a_later_migration() {
 }
 
 #[test]
-fn a_restored_coordinator_reports_a_later_rescale() {
+fn restored_coordinator_reports_missed_rescale() {
     let mut scene = Counting::start(&workers(1));
     assert_eq!(scene.round(), [1; KEYS]);
     scene.lose_change(|scene| {

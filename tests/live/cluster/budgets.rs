@@ -58,7 +58,7 @@ fn ids_by_count(observer: &Observer) -> Vec<(u64, usize)> {
 }
 
 #[test]
-fn a_state_that_time_frees_makes_the_broker_wait_and_loses_nothing() {
+fn expiring_state_at_limit_applies_backpressure() {
     let cluster = start(&format!(
         "{EVENT}stream Ids = Seen\n    .from(mqtt_1, topic: \"in\")\n    .watermark(idle: 300ms)\n    .partition_by(id)\n    .window(session: 4s)\n    \
          .aggregate(id: id, n: count())\n    .to(mqtt_1, topic: \"out\")\n"
@@ -75,7 +75,7 @@ fn a_state_that_time_frees_makes_the_broker_wait_and_loses_nothing() {
 }
 
 #[test]
-fn a_state_that_nothing_frees_ends_its_pipeline_which_goes_on_with_a_larger_limit() {
+fn unbounded_state_fails_and_resumes_with_higher_limit() {
     let text = format!(
         "{EVENT}stream Ids = Seen\n    .from(mqtt_1, topic: \"in\")\n    .partition_by(id)\n    .aggregate(id: id, n: count())\n    \
          .to(mqtt_1, topic: \"out\")\n"

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
-fn one_group_that_is_deployed_everywhere_at_once_is_one() {
+fn concurrent_deploys_create_one_group() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &[1]);
     for n in 2..=4 {
         assert_eq!(cluster.register_connector(n % 3, n).status, 201);
@@ -28,7 +28,7 @@ fn one_group_that_is_deployed_everywhere_at_once_is_one() {
 }
 
 #[test]
-fn what_no_worker_can_open_changes_nothing() {
+fn invalid_topics_and_connectors_are_rejected() {
     let (cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
     let rest = cluster.coordinator(0);
     let good = group_of(1);
@@ -61,7 +61,7 @@ fn what_no_worker_can_open_changes_nothing() {
 }
 
 #[test]
-fn more_replicas_and_fewer_lose_nothing() {
+fn scaling_up_and_down_loses_nothing() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0, 0]), &inputs);
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
@@ -100,7 +100,7 @@ fn entries(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
-fn a_pipeline_whose_broker_is_away_is_degraded_until_it_is_back() {
+fn broker_outage_degrades_pipeline() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
     cluster.broker.stop();
     let (entry, _) = wait_until("it is degraded", PATIENCE, || {
@@ -120,7 +120,7 @@ fn a_pipeline_whose_broker_is_away_is_degraded_until_it_is_back() {
 }
 
 #[test]
-fn a_worker_that_is_removed_while_it_runs_comes_back_at_once() {
+fn removed_live_worker_rejoins() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &[1]);
     // One worker's home is the leader; the others' are followers.
     for worker in ["worker-1", "worker-2", "worker-3"] {
@@ -136,7 +136,7 @@ fn a_worker_that_is_removed_while_it_runs_comes_back_at_once() {
 }
 
 #[test]
-fn a_worker_that_joins_gets_its_share_and_nothing_is_lost() {
+fn joining_worker_rebalances_without_loss() {
     let inputs = [1, 2, 3, 4];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     let joining = cluster.workers[1].name.clone();

@@ -17,7 +17,7 @@ const ALL: u64 = 5000;
 const FORGOTTEN: u64 = 400;
 
 #[test]
-fn windows_survive_a_kill_with_a_copy_of_them() {
+fn exported_checkpoint_restores_windows_after_kill() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 2, PATIENCE);

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 #[test]
-fn windows_go_on_elsewhere_when_their_worker_is_killed_again_and_again() {
+fn windows_survive_repeated_worker_kills() {
     let mut scene = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 10);
     let mut worker = scene.worker();
     for pause_ms in [100, 1300, 700, 1900] {
@@ -26,7 +26,7 @@ fn windows_go_on_elsewhere_when_their_worker_is_killed_again_and_again() {
 }
 
 #[test]
-fn windows_go_on_when_all_processes_are_killed_and_started_again() {
+fn windows_survive_full_cluster_restart() {
     let mut scene = Windowed::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }, 8);
     for pause_ms in [1700, 900] {
         sleep(Duration::from_millis(pause_ms));
@@ -44,7 +44,7 @@ fn windows_go_on_when_all_processes_are_killed_and_started_again() {
 }
 
 #[test]
-fn a_worker_that_is_alone_goes_on_with_its_windows_however_it_ended() {
+fn single_worker_resumes_after_stop_or_kill() {
     let mut scene = Windowed::start(&Layout::raft(1, &[0]), 8);
     for is_killed in [false, true, false] {
         sleep(Duration::from_millis(1200));
@@ -61,7 +61,7 @@ fn a_worker_that_is_alone_goes_on_with_its_windows_however_it_ended() {
 }
 
 #[test]
-fn a_disk_that_takes_no_checkpoints_is_said_and_costs_no_window() {
+fn checkpoint_write_failure_degrades_without_loss() {
     let scene = Windowed::start(&Layout::raft(1, &[0]), 10);
     scene.wait_for_windows(1);
     let folder = scene.cluster.workers[0].data.join("checkpoints");
@@ -77,7 +77,7 @@ fn a_disk_that_takes_no_checkpoints_is_said_and_costs_no_window() {
 }
 
 #[test]
-fn windows_go_on_without_any_coordinator() {
+fn windows_continue_without_coordinators() {
     // The broker's in-flight limit for an MQTT 3.1.1 client.
     let layout = Layout { broker_window: 1000, ..Layout::raft(3, &[0, 1, 2]) };
     // Minimum coordinator downtime, in seconds.
@@ -100,7 +100,7 @@ fn windows_go_on_without_any_coordinator() {
 }
 
 #[test]
-fn checkpoints_of_a_pipeline_that_rests_follow_the_workers_that_are_there() {
+fn idle_pipeline_checkpoint_copies_track_live_workers() {
     let mut scene = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 2);
     scene.wait_for_windows(10);
     let owner = scene.worker();

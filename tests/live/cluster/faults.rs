@@ -7,7 +7,7 @@ use serde_json::json;
 use std::time::Duration;
 
 #[test]
-fn a_worker_that_dies_under_load_loses_nothing_and_its_successor_may_die_too() {
+fn consecutive_worker_deaths_lose_nothing() {
     let inputs = [1, 2];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0, 0]), &inputs);
     let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
@@ -28,7 +28,7 @@ fn a_worker_that_dies_under_load_loses_nothing_and_its_successor_may_die_too() {
 }
 
 #[test]
-fn a_worker_that_hangs_is_replaced_and_does_not_speak_when_it_wakes() {
+fn hung_worker_is_replaced_and_fenced() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
@@ -56,7 +56,7 @@ fn a_worker_that_hangs_is_replaced_and_does_not_speak_when_it_wakes() {
 }
 
 #[test]
-fn all_coordinators_may_restart_and_nothing_is_deployed_again() {
+fn coordinator_restarts_need_no_redeploy() {
     let inputs = [1, 2, 3];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]).patient(), &inputs);
     under_load(
@@ -87,7 +87,7 @@ fn all_coordinators_may_restart_and_nothing_is_deployed_again() {
 }
 
 #[test]
-fn everything_may_restart_at_once() {
+fn cold_restart_loses_nothing() {
     let inputs = [1, 2];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &inputs);
     for coordinator in &mut cluster.coordinators {
@@ -109,7 +109,7 @@ fn everything_may_restart_at_once() {
 }
 
 #[test]
-fn a_worker_whose_home_dies_with_it_is_replaced() {
+fn failover_when_worker_and_home_coordinator_die() {
     let inputs = [1, 2, 3];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
     let leader = cluster.wait_for_leader(PATIENCE);
@@ -131,7 +131,7 @@ fn a_worker_whose_home_dies_with_it_is_replaced() {
 }
 
 #[test]
-fn a_paused_leader_is_replaced_and_does_no_harm_when_it_wakes() {
+fn paused_leader_is_replaced_safely() {
     let inputs = [1, 2, 3];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
     let leader = cluster.wait_for_leader(PATIENCE);
@@ -153,7 +153,7 @@ fn a_paused_leader_is_replaced_and_does_no_harm_when_it_wakes() {
 }
 
 #[test]
-fn a_coordinator_with_an_empty_disk_is_taken_back() {
+fn wiped_coordinator_rejoins() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
     let leader = cluster.wait_for_leader(PATIENCE);
@@ -171,7 +171,7 @@ fn a_coordinator_with_an_empty_disk_is_taken_back() {
 }
 
 #[test]
-fn a_broker_that_restarts_loses_nothing() {
+fn broker_restart_loses_nothing() {
     let inputs = [1, 2];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     under_load(
@@ -186,7 +186,7 @@ fn a_broker_that_restarts_loses_nothing() {
 }
 
 #[test]
-fn a_worker_that_is_started_twice_is_superseded() {
+fn duplicate_worker_supersedes_original() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &inputs);
     let mut twin = cluster.twin_of(0);
@@ -198,7 +198,7 @@ fn a_worker_that_is_started_twice_is_superseded() {
 }
 
 #[test]
-fn deleting_a_group_stops_it_also_after_a_failover_and_removes_its_sessions() {
+fn delete_after_failover_stops_group() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
@@ -221,7 +221,7 @@ fn deleting_a_group_stops_it_also_after_a_failover_and_removes_its_sessions() {
 }
 
 #[test]
-fn an_upgrade_to_another_topic_reads_the_new_one_and_not_the_old_one() {
+fn upgrade_switches_input_topic() {
     let inputs = [1];
     let (cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     let mut spec = rarog_mqtt_tests::cluster::group_of(1);
@@ -244,7 +244,7 @@ fn an_upgrade_to_another_topic_reads_the_new_one_and_not_the_old_one() {
 }
 
 #[test]
-fn two_pipelines_share_a_connector_and_two_groups_the_names_of_their_pipelines() {
+fn groups_can_share_connectors_and_pipeline_names() {
     let (cluster, mut load) = running(&Layout::raft(1, &[0]).patient(), &[1]);
     let mut spec = rarog_mqtt_tests::cluster::group_of(1);
     spec["name"] = "another".into();
@@ -259,7 +259,7 @@ fn two_pipelines_share_a_connector_and_two_groups_the_names_of_their_pipelines()
 }
 
 #[test]
-fn a_planned_move_loses_and_repeats_nothing() {
+fn planned_migration_loses_nothing() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]).patient(), &inputs);
     let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
@@ -284,7 +284,7 @@ fn a_planned_move_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn two_coordinators_with_empty_disks_are_recovered_by_force() {
+fn forced_recovery_after_quorum_loss() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
     for lost in [1, 2] {

@@ -37,7 +37,7 @@ fn column(cluster: &Cluster, command: &[&str], list: &str, field: &str) -> Vec<V
 }
 
 #[test]
-fn a_paused_group_keeps_its_state_and_its_messages_across_failover_and_upgrades() {
+fn paused_group_survives_failover_and_upgrade() {
     let mut scene = Counting::start(&workers(2));
     assert_eq!(scene.round(), [1; KEYS]);
     assert!(rarog(&scene.cluster, &["pause", "g", "--wait"]).contains("paused"));
@@ -99,7 +99,7 @@ fn rollback_keeps_state_and_is_audited() {
 }
 
 #[test]
-fn a_cluster_backup_restores_groups_connectors_and_state() {
+fn cluster_backup_restores_groups_connectors_and_state() {
     let mut old = Counting::start(&workers(2));
     assert_eq!(old.round(), [1; KEYS]);
     old.rescale("2");
@@ -125,7 +125,7 @@ fn a_cluster_backup_restores_groups_connectors_and_state() {
 }
 
 #[test]
-fn a_dead_peer_is_logged_twice_and_stays_on_the_timeline_after_a_restart() {
+fn peer_outage_is_logged_and_timeline_persists() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]).patient());
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.wait_for_workers(leader, 1, PATIENCE);
@@ -158,7 +158,7 @@ fn a_dead_peer_is_logged_twice_and_stays_on_the_timeline_after_a_restart() {
 }
 
 #[test]
-fn alert_rules_pass_their_tests_and_use_exported_metrics() {
+fn alert_rules_pass_and_use_exported_metrics() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/monitoring");
     let mut promtool = Command::new(std::env::var_os("RAROG_PROMTOOL").unwrap_or("promtool".into()));
     let output =

@@ -183,7 +183,7 @@ impl<'k> Comparison<'k> {
 }
 
 #[test]
-fn every_kind_of_state_is_right_whatever_happens() {
+fn all_state_kinds_survive_faults() {
     let asked = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
     let (faults, rate) = asked.map_or((StateFault::ALL.len(), FEW), |faults| (faults, DENSITY as f64));
     Comparison::start(&KINDS).disturb(rate, |cluster| {
@@ -198,7 +198,7 @@ fn every_kind_of_state_is_right_whatever_happens() {
 }
 
 #[test]
-fn every_kind_of_state_is_divided_among_more_replicas_and_fewer() {
+fn all_state_kinds_survive_replica_rescale() {
     let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
     Comparison::start(&kinds).disturb(FEW / 4.0, |cluster| {
         // Each rescale kills a different worker at a different point.
@@ -224,7 +224,7 @@ fn every_kind_of_state_is_divided_among_more_replicas_and_fewer() {
 }
 
 #[test]
-fn every_kind_of_state_is_divided_among_workers_and_threads() {
+fn all_state_kinds_survive_worker_and_thread_rescale() {
     Comparison::start(&KINDS).disturb(FEW / 2.0, |cluster| {
         for (at, (workers, threads)) in [(3, 1), (2, 2)].into_iter().enumerate() {
             let group = group(&KINDS, json!({"workers": workers, "threads": threads}));

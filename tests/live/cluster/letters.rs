@@ -39,7 +39,7 @@ fn publish(publisher: &mut Publisher, seqs: Range<u64>) {
 }
 
 #[test]
-fn dead_letters_go_to_the_corrected_program() {
+fn dead_letters_replay_into_fixed_program() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 2, PATIENCE);
@@ -117,7 +117,7 @@ fn counts(kind: &str, replicas: u16) -> Value {
 }
 
 #[test]
-fn commands_cover_all_replicas_and_letters_of_removed_ones() {
+fn dlq_commands_cover_current_and_removed_replicas() {
     const DEVICES: u64 = 30;
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
     cluster.wait_for_leader_or_alone();

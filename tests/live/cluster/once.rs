@@ -77,7 +77,7 @@ fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
 }
 
 #[test]
-fn each_output_arrives_once_however_often_its_worker_is_lost() {
+fn exactly_once_across_failovers() {
     let losses: usize = std::env::var("RAROG_KILLS").map_or(4, |kills| kills.parse().expect("RAROG_KILLS is a number"));
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]));
     cluster.wait_for_leader_or_alone();
@@ -170,7 +170,7 @@ stream Rounds = Counts
 "#;
 
 #[test]
-fn each_output_arrives_once_although_the_number_of_replicas_changes() {
+fn exactly_once_across_rescales() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 2, PATIENCE);

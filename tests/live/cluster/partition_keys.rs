@@ -93,7 +93,7 @@ impl Counting {
 }
 
 #[test]
-fn records_are_routed_by_key_from_the_first_deployment() {
+fn records_are_routed_by_key() {
     const REPLICAS: [&str; 3] = ["p#0", "p#1", "p#2"];
     let mut scene = Counting::start();
     let settings = "replicas = 3\npartition_key = \"k\"\nstate = \"required\"";
@@ -127,7 +127,7 @@ fn records_are_routed_by_key_from_the_first_deployment() {
 }
 
 #[test]
-fn status_reports_a_key_that_no_record_has() {
+fn status_reports_missing_partition_key() {
     let mut scene = Counting::start();
     let warnings = scene.apply(COUNTS, "replicas = 3\npartition_key = \"K\"");
     assert!(
@@ -149,7 +149,7 @@ fn status_reports_a_key_that_no_record_has() {
 }
 
 #[test]
-fn commands_warn_about_keys_that_do_not_fit() {
+fn commands_warn_about_mismatched_keys() {
     let scene = Counting::start();
     assert_eq!(scene.apply(COUNTS, ""), "");
     let by_site = ["rescale", "p", "--replicas", "2", "--partition-key", "site", "--wait"];

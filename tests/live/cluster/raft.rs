@@ -8,7 +8,7 @@ const ALL: [usize; 4] = [1, 2, 3, 4];
 const HOMES: [usize; 4] = [0, 0, 1, 2];
 
 #[test]
-fn a_raft_cluster_passes_all_phases() {
+fn raft_cluster_passes_all_phases() {
     let mut cluster = Cluster::start(&Layout::raft(3, &HOMES));
     let mut load = Load::connect(&cluster.broker.uri());
     formation(&cluster);

@@ -118,7 +118,7 @@ fn counts(results: &str) -> Vec<u64> {
 }
 
 #[test]
-fn recording_has_state_and_a_clock_per_topic() {
+fn recording_keeps_state_and_per_topic_clocks() {
     for size in [1, 2] {
         let mut scene = Scene::new(size);
         scene.deploy(&format!("{X}{Y}"), json!({"workers": size, "threads": size}));
@@ -145,7 +145,7 @@ fn recording_has_state_and_a_clock_per_topic() {
 }
 
 #[test]
-fn window_added_to_stateless_program_has_its_own_clock() {
+fn window_added_on_replay_uses_topic_clock() {
     let mut scene = Scene::new(1);
     scene.deploy(&format!("{X}stream Y = B.from(b, topic: \"b\").emit(v)"), json!({}));
     let recorder = scene.record("case", "p --limit 10");
@@ -171,7 +171,7 @@ fn recording_has_idle_periods_arrival_times_and_timers() {
 }
 
 #[test]
-fn omitted_state_names_the_affected_streams() {
+fn omitted_state_warns_about_affected_streams() {
     let mut scene = Scene::new(1);
     scene.deploy(&format!("{X}{Y}"), json!({}));
     scene.publish("b", 0);

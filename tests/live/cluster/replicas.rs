@@ -41,7 +41,7 @@ fn wait_for(observer: &Observer, rounds: u64) {
 }
 
 #[test]
-fn devices_are_counted_on_whatever_their_messages_come_by() {
+fn topic_keyed_counts_survive_rescale_and_inject() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 2, PATIENCE);

@@ -9,7 +9,7 @@ use rarog_mqtt_tests::ports::free_port;
 use std::net::TcpStream;
 
 #[test]
-fn a_cluster_over_tls_loses_a_worker_and_its_leader_and_nothing_else() {
+fn tls_cluster_survives_worker_and_leader_loss() {
     // The long ping deadline rules out timeouts, so only a closed socket can reveal a dead process in time.
     let layout = Layout {
         secure: true,
@@ -38,7 +38,7 @@ fn files(options: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn who_is_not_trusted_hears_the_way_out() {
+fn tls_errors_suggest_fix() {
     let own = files(&[("--tls-client-ca-cert", "ca.pem")]);
     let layout = Layout { secure: true, coordinator_options: own.clone(), ..Layout::independent(1, &[0]) };
     let cluster = Cluster::start(&layout);

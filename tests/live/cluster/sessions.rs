@@ -25,7 +25,7 @@ fn lost_sessions(cluster: &Cluster, connections: usize) -> u64 {
 }
 
 #[test]
-fn a_lost_input_session_is_logged_and_counted() {
+fn lost_input_session_is_logged_and_counted() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
     cluster.wait_for_leader_or_alone();
     cluster.wait_for_workers(0, 1, PATIENCE);

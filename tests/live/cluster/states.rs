@@ -13,7 +13,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 #[test]
-fn windows_are_right_although_their_pipeline_moves_and_its_worker_drains() {
+fn windows_survive_migration_and_drain() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 4);
     let mut worker = scene.worker();
     for _ in 0..3 {
@@ -30,7 +30,7 @@ fn windows_are_right_although_their_pipeline_moves_and_its_worker_drains() {
 }
 
 #[test]
-fn copies_that_are_taken_while_a_pipeline_moves_are_not_taken_for_its_state() {
+fn checkpoint_exports_do_not_disturb_migration() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]), 4);
     let rest = scene.cluster.coordinator(0);
     let path = format!("/api/v1/cluster/pipelines/{}/sums/checkpoint", scene.group);
@@ -57,7 +57,7 @@ fn copies_that_are_taken_while_a_pipeline_moves_are_not_taken_for_its_state() {
 }
 
 #[test]
-fn a_worker_that_is_stopped_hands_its_windows_over() {
+fn stopped_worker_hands_over_windows() {
     let mut scene = Windowed::start(&Layout::raft(1, &[0, 0]), 5);
     let first = scene.worker();
     let at = scene.cluster.worker(&first);
@@ -70,7 +70,7 @@ fn a_worker_that_is_stopped_hands_its_windows_over() {
 }
 
 #[test]
-fn a_move_to_a_worker_that_hangs_goes_back_with_all_windows() {
+fn migration_to_hung_worker_rolls_back() {
     let mut scene = Windowed::start(&Layout::raft(1, &[0, 0]), 6);
     let source = scene.worker();
     let target = scene.other(&source);
@@ -90,7 +90,7 @@ fn a_move_to_a_worker_that_hangs_goes_back_with_all_windows() {
 }
 
 #[test]
-fn a_leader_that_dies_while_a_pipeline_moves_costs_no_window() {
+fn leader_death_during_migration_loses_no_window() {
     let mut scene = Windowed::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1]) }, 12);
     for pause_ms in [0, 10, 40] {
         let worker = scene.worker();
@@ -106,7 +106,7 @@ fn a_leader_that_dies_while_a_pipeline_moves_costs_no_window() {
 }
 
 #[test]
-fn a_newer_program_goes_on_with_the_windows_of_the_older_one() {
+fn upgrade_keeps_open_windows() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]).patient(), 5);
     let text = sums::program("mqtt_1", "in", "sums").replace("Sums", "Totals");
     let text = format!("{text}stream First = Reading\n    .limit(3)\n    .to(mqtt_1, topic: \"first\")\n");
@@ -121,7 +121,7 @@ fn a_newer_program_goes_on_with_the_windows_of_the_older_one() {
 }
 
 #[test]
-fn a_newer_program_that_cannot_be_started_leaves_the_older_one_with_its_windows() {
+fn failed_upgrade_keeps_old_program_and_windows() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]).patient(), 4);
     let text = sums::program("mqtt_1", "in", "sums");
     // No worker has this secret.
@@ -141,7 +141,7 @@ fn a_newer_program_that_cannot_be_started_leaves_the_older_one_with_its_windows(
 }
 
 #[test]
-fn a_broker_that_forbids_markers_leaves_the_replicas_that_there_are() {
+fn denied_markers_keep_existing_replicas() {
     let directory = fresh_directory();
     let rights = directory.join("rights");
     std::fs::write(&rights, "topic readwrite in\ntopic readwrite sums\n").expect("the directory is writable");
@@ -163,7 +163,7 @@ fn a_broker_that_forbids_markers_leaves_the_replicas_that_there_are() {
 }
 
 #[test]
-fn a_connector_that_moves_leaves_nothing_at_its_former_broker() {
+fn connector_change_removes_old_broker_sessions() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]), 1);
     let next = Broker::start();
     let rest = scene.cluster.coordinator(0);

@@ -30,7 +30,7 @@ fn wait_for_status(scene: &Windowed, wanted: &str) -> String {
 }
 
 #[test]
-fn windows_go_on_from_s3_when_their_worker_is_killed_and_wait_while_it_is_away() {
+fn s3_store_survives_failover_and_outage() {
     let folder = fresh_directory();
     let mut server = S3Server::start(&folder);
     let store = format!("s3://{BUCKET}/of/rarog");
@@ -54,7 +54,7 @@ fn windows_go_on_from_s3_when_their_worker_is_killed_and_wait_while_it_is_away()
 }
 
 #[test]
-fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_one() {
+fn shared_directory_failover_and_corruption_fallback() {
     let folder = fresh_directory();
     let store = format!("file://{}", folder.display());
     let mut scene = Windowed::start(&layout(&store, Vec::new()), 4);

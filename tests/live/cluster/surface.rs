@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
 #[test]
-fn answers_have_the_shapes_that_scripts_read() {
+fn rest_status_codes_and_error_bodies() {
     let cluster = Cluster::start(&Layout::independent(1, &[]));
     cluster.wait_for_leader_or_alone();
     let rest = cluster.coordinator(0);
@@ -51,7 +51,7 @@ fn answers_have_the_shapes_that_scripts_read() {
 
 /// Clients that hold a connection open after sending half a request, or that never read the response.
 #[test]
-fn slow_clients_keep_nobody_waiting() {
+fn slow_clients_do_not_block_others() {
     const EACH: usize = 100;
     let cluster = Cluster::start(&Layout::independent(1, &[0]));
     cluster.wait_for_leader_or_alone();
@@ -78,7 +78,7 @@ fn slow_clients_keep_nobody_waiting() {
 }
 
 #[test]
-fn health_answers_at_once_whatever_hangs() {
+fn health_responds_without_quorum() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
     cluster.wait_for_leader(PATIENCE);
     cluster.coordinators[1].pause();
@@ -100,7 +100,7 @@ fn health_answers_at_once_whatever_hangs() {
 }
 
 #[test]
-fn a_worker_by_itself_offers_metrics_on_a_port_of_their_own() {
+fn worker_serves_metrics_on_separate_port() {
     let metrics = free_port();
     let options = ["--metrics", "--metrics-port", &metrics.to_string()].map(String::from);
     let layout = Layout { worker_options: options.into(), ..Layout::independent(1, &[0]) };
@@ -117,7 +117,7 @@ fn a_worker_by_itself_offers_metrics_on_a_port_of_their_own() {
 }
 
 #[test]
-fn keys_are_asked_for_and_roles_are_kept() {
+fn api_key_is_required_and_not_logged() {
     let layout = Layout {
         coordinator_options: vec!["--api-key".into(), "hush".into()],
         worker_options: vec!["--api-key".into(), "hush".into()],

@@ -96,7 +96,7 @@ impl Plant {
 }
 
 #[test]
-fn rows_come_along_wherever_a_pipeline_goes() {
+fn rows_survive_migration_failover_and_rescale() {
     let mut plant = Plant::start(&found());
     let worker = plant.other_worker();
     rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
@@ -125,7 +125,7 @@ fn rows_come_along_wherever_a_pipeline_goes() {
 }
 
 #[test]
-fn every_worker_of_a_pipeline_has_all_rows() {
+fn rows_are_replicated_to_all_workers() {
     let mut plant = Plant::start(&found());
     for (workers, threads, round, least) in [("3", "1", 1, 100), ("2", "2", 3, 200), ("1", "2", 5, 300)] {
         for pipeline in ["found", "sites"] {
@@ -140,7 +140,7 @@ fn every_worker_of_a_pipeline_has_all_rows() {
 }
 
 #[test]
-fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
+fn query_tables_and_rebuild_edited_view() {
     let plant = Plant::start(&found());
     let cluster = &plant.cluster;
     let rest = plant.cluster.coordinator(0);
@@ -169,7 +169,7 @@ fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
 }
 
 #[test]
-fn a_recording_has_the_rows_and_the_answers() {
+fn recording_keeps_rows_and_enrich_responses() {
     let mut server = Redis::start();
     server.command(&["HSET", "s0", "team", "early"]);
     let asking = r#".enrich(teams, key: d.site, fields: [team], timeout: 1m, fallback: "none") .emit(team, enrich_status, enrich_latency_ms, "#;
@@ -208,7 +208,7 @@ fn a_recording_has_the_rows_and_the_answers() {
 }
 
 #[test]
-fn a_pipeline_moves_while_the_server_of_its_table_fails() {
+fn migration_while_table_source_fails() {
     let port = free_port();
     let _web = Web::start(port, |number| if number == 0 { "200 OK\n\n{\"site\":\"s0\"}" } else { "500 Broken" });
     let table = format!(

@@ -160,7 +160,7 @@ fn two_workers_keep_the_order_of_untimed_topics() {
 }
 
 #[test]
-fn edits_during_a_pause_lose_and_repeat_nothing() {
+fn edits_while_paused_are_exact() {
     for (workers, last) in [(1, &["in/a/+ in/b/0 new"][..]), (2, &["in/a/+", "in/b/0", "new"])] {
         let (mut scene, mut numbers) = Scene::start(workers, "");
         let settings = format!("workers = {workers}");
@@ -180,7 +180,7 @@ fn edits_during_a_pause_lose_and_repeat_nothing() {
 }
 
 #[test]
-fn edits_under_traffic_lose_and_repeat_nothing() {
+fn edits_under_traffic_are_exact() {
     for (workers, last) in [(1, &[BOTH][..]), (2, &["in/a/0", "in/b/0"])] {
         let (scene, mut numbers) = Scene::start(workers, "");
         numbers.publisher.publish_retained("in/a/0", r#"{"event_type":"E","n":0}"#);
@@ -200,7 +200,7 @@ fn edits_under_traffic_lose_and_repeat_nothing() {
 }
 
 #[test]
-fn sessions_that_become_ordered_are_joined_with_their_backlogs() {
+fn merged_sessions_keep_backlogs() {
     for (filters, state) in [(BOTH, "memory"), ("in/+/0", "checkpointed")] {
         let (scene, mut numbers) = Scene::start(2, "");
         let settings = format!("{TWO_WORKERS}\nstate = \"{state}\"");
@@ -224,7 +224,7 @@ fn sessions_that_become_ordered_are_joined_with_their_backlogs() {
 }
 
 #[test]
-fn a_crash_during_a_handover_repeats_nothing() {
+fn crash_during_handover_repeats_nothing() {
     let (mut scene, mut numbers) = Scene::start(2, "");
     let once = "stream Out = E.emit(n).to(b, topic: \"out\", delivery: \"exactly_once\")";
     scene.apply(BOTH, once, TWO_WORKERS);
@@ -248,7 +248,7 @@ fn a_crash_during_a_handover_repeats_nothing() {
 }
 
 #[test]
-fn a_broker_that_denies_markers_loses_nothing() {
+fn denied_markers_lose_nothing() {
     let acl = rarog_mqtt_tests::broker::fresh_directory().join("acl");
     fs::write(&acl, "topic in/#\ntopic out\ntopic windows\n").expect("it is writable");
     let (scene, mut numbers) = Scene::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
@@ -320,7 +320,7 @@ fn runs_and_standalone_workers_remove_edited_filters() {
 
 #[test]
 #[ignore = "needs a build of 0.3.0: ./test --long upgrade"]
-fn an_upgrade_joins_split_sessions() {
+fn upgrade_merges_split_sessions() {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     for state in ["checkpointed", "memory"] {
         let (mut scene, mut numbers) = Scene::start(2, "");

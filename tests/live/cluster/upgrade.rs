@@ -17,7 +17,7 @@ fn members(cluster: &mut Cluster) -> impl Iterator<Item = &mut Member> {
 
 #[test]
 #[ignore = "needs a build of 0.2.0: ./test --long upgrade"]
-fn a_rolling_upgrade_under_traffic_keeps_counts_exact() {
+fn rolling_upgrade_keeps_counts_exact() {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     let mut cluster = Cluster::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }.patient());
     for member in members(&mut cluster) {

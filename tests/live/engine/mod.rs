@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use worker::{Authority, PATIENCE, Worker, key, seed};
 
 #[test]
-fn the_seeds_program_runs_and_stops() {
+fn filter_pipeline_runs_and_stops() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let worker = Worker::start();
@@ -55,7 +55,7 @@ fn the_seeds_program_runs_and_stops() {
 }
 
 #[test]
-fn orders_that_were_overruled_are_refused() {
+fn stale_epochs_are_rejected() {
     let broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();
@@ -76,7 +76,7 @@ fn orders_that_were_overruled_are_refused() {
 }
 
 #[test]
-fn a_connector_that_nobody_answers_degrades_its_pipeline() {
+fn unreachable_connector_degrades_pipeline() {
     let worker = Worker::start();
     let authority = Authority::new();
     let order = worker::order(&program_without_connector(), free_port(), key(1), 1);
@@ -93,7 +93,7 @@ fn program_without_connector() -> String {
 }
 
 #[test]
-fn a_broker_that_restarts_costs_nothing() {
+fn broker_restart_loses_nothing() {
     const COUNT: u64 = 20_000;
     let mut broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
@@ -115,7 +115,7 @@ fn a_broker_that_restarts_costs_nothing() {
 }
 
 #[test]
-fn who_waits_for_a_broker_can_be_cut() {
+fn immediate_stop_aborts_blocked_graceful_stop() {
     let mut broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();
@@ -165,7 +165,7 @@ fn two_pipelines_share_a_connector() {
 }
 
 #[test]
-fn an_upgrade_loses_the_topics_that_it_does_not_read() {
+fn upgrade_unsubscribes_unused_topics() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let worker = Worker::start();
@@ -208,7 +208,7 @@ fn bury_moved(worker: &Worker, order: &InstallOrder, host: &str) {
 }
 
 #[test]
-fn a_session_at_a_former_broker_is_removed_unless_it_is_the_same_broker() {
+fn old_session_is_removed_only_if_broker_differs() {
     const COUNT: u64 = 5_000;
     let brokers = [Broker::start(), Broker::start()];
     let observer = Observer::subscribe(&brokers[1].uri(), "judge", "e2e/output", 1);
@@ -239,7 +239,7 @@ fn a_session_at_a_former_broker_is_removed_unless_it_is_the_same_broker() {
 }
 
 #[test]
-fn sessions_of_what_is_gone_are_removed() {
+fn deleted_pipeline_sessions_are_removed() {
     let broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();

@@ -34,7 +34,7 @@ fn is_running(phase: &Phase) -> bool {
 }
 
 #[test]
-fn windows_are_right_however_often_their_pipeline_moves() {
+fn windows_survive_repeated_migrations() {
     const COUNT: u64 = 40_000;
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
@@ -70,7 +70,7 @@ fn windows_are_right_however_often_their_pipeline_moves() {
 }
 
 #[test]
-fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
+fn memory_state_needs_no_checkpoint_and_can_migrate() {
     // The broker pauses delivery at 20 unacknowledged messages.
     let broker = Broker::with(&Settings { max_inflight: 20, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
@@ -92,7 +92,7 @@ fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
 }
 
 #[test]
-fn a_checkpoint_is_made_when_the_order_says_so() {
+fn order_sets_checkpoint_interval() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
     let worker = Worker::start();
@@ -111,7 +111,7 @@ fn a_checkpoint_is_made_when_the_order_says_so() {
 }
 
 #[test]
-fn a_newer_program_goes_on_with_the_windows_that_stay() {
+fn upgrade_keeps_unchanged_windows() {
     const COUNT: u64 = 4_500;
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
@@ -147,7 +147,7 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
 }
 
 #[test]
-fn a_pipeline_whose_broker_is_away_lets_go_when_nothing_is_under_way() {
+fn idle_pipeline_releases_during_broker_outage() {
     let mut broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();
@@ -160,7 +160,7 @@ fn a_pipeline_whose_broker_is_away_lets_go_when_nothing_is_under_way() {
 }
 
 #[test]
-fn a_pipeline_that_cannot_finish_is_not_released() {
+fn unconfirmed_outputs_block_release() {
     let mut broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();
@@ -177,7 +177,7 @@ fn a_pipeline_that_cannot_finish_is_not_released() {
 }
 
 #[test]
-fn a_state_that_is_damaged_is_refused() {
+fn corrupt_state_is_rejected() {
     let broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();

@@ -26,7 +26,7 @@ fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
 }
 
 #[test]
-fn replicas_divide_what_comes() {
+fn replicas_partition_input() {
     let key = Some("sensor_id");
     for (partition_key, divides_by_bins, routes_records) in
         [(key, true, true), (key, true, false), (key, false, false), (None, false, false)]
@@ -79,7 +79,7 @@ fn hot(seqs: std::ops::Range<u64>) -> Vec<u64> {
 }
 
 #[test]
-fn injected_events_give_back_what_they_cause() {
+fn inject_returns_resulting_outputs() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let worker = Worker::start();
@@ -108,7 +108,7 @@ fn injected_events_give_back_what_they_cause() {
 }
 
 #[test]
-fn a_pipeline_without_connectors_takes_injected_events() {
+fn inject_works_without_connectors() {
     let worker = Worker::start();
     let authority = Authority::new();
     let text = "stream Hot = SensorReading\n    .where(temperature > 50)\n    .emit(seq: seq)\n\

@@ -11,7 +11,7 @@ fn unhurried() -> Broker {
 }
 
 #[test]
-fn a_successor_loses_nothing_and_its_predecessor_stops() {
+fn takeover_loses_nothing_and_stops_old_owner() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
@@ -42,7 +42,7 @@ fn a_successor_loses_nothing_and_its_predecessor_stops() {
 }
 
 #[test]
-fn a_zombie_says_nothing_until_it_is_told_that_it_is_one() {
+fn zombie_emits_nothing_and_stops_when_superseded() {
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let zombie = Worker::start();
@@ -74,7 +74,7 @@ fn a_zombie_says_nothing_until_it_is_told_that_it_is_one() {
 }
 
 #[test]
-fn who_cannot_ask_waits_with_its_input_kept() {
+fn unconfirmed_owner_waits_without_losing_input() {
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let worker = Worker::start();

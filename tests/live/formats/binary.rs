@@ -38,7 +38,7 @@ fn values_round_trip_through_python() {
 }
 
 #[test]
-fn types_that_json_lacks_are_mapped() {
+fn non_json_types_are_mapped() {
     let time = "datetime(2026, 1, 31, 8, 0, 0, 250000, timezone.utc)";
     let common = format!("{time}, b'\\x00\\xff', {{7: None}}, float('nan'), True");
     let sent = python(&[
@@ -90,7 +90,7 @@ fn sequence_files_are_read_and_written() {
 }
 
 #[test]
-fn protobuf_is_read_with_a_proto_file_or_a_descriptor_set() {
+fn protobuf_schema_from_proto_or_descriptor_set() {
     let sent = python(&[
         "reading(at='2026-01-31T08:00:00Z', count=-5, celsius=21.1, bar=0, state='RUNNING', place={'hall': 'a'}, \
          samples=[1, -2], flags={'on': True}, raw='AP8=', note='n')",

@@ -44,7 +44,7 @@ fn routed_files_are_exactly_once_across_kills() {
 }
 
 #[test]
-fn values_stay_inside_their_segment_and_their_cell() {
+fn values_cannot_escape_path_segment_or_csv_cell() {
     let directory = Directory::new();
     let sites = ["../../escape", "..", "=1+1", "a,\"b\""];
     directory.write("in.jsonl", sites.map(|site| format!("{}\n", json!({"day": 1, "site": site, "n": -1}))).concat());

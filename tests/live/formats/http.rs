@@ -47,7 +47,7 @@ fn values_cannot_add_segments_parameters_or_headers() {
 }
 
 #[test]
-fn outputs_of_one_key_stay_in_order_across_retries() {
+fn retries_preserve_per_key_order() {
     for (operators, keys) in [(".to(web)", 1), (".partition_by(k).aggregate(k: k, n: last(n)).to(web)", 7)] {
         let is_refused = |number: usize| number % 50 == 3;
         let directory = Directory::new();

@@ -108,7 +108,7 @@ fn special_characters_round_trip_through_influxdb() {
 }
 
 #[test]
-fn batches_lose_only_the_refused_lines() {
+fn batch_drops_only_rejected_lines() {
     let server = InfluxDb::start();
     let line = |n: i64| {
         let (room, battery) = match n {

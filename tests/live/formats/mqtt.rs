@@ -56,7 +56,7 @@ fn null_body_clears_a_retained_message() {
 }
 
 #[test]
-fn deployment_carries_its_schema_and_tap_shows_the_payload() {
+fn deploy_includes_schema_and_tap_shows_payload() {
     let cluster = Cluster::start(&Layout::independent(1, &[0]));
     cluster.wait_for_workers(0, 1, PATIENCE);
     let directory = Directory::new();

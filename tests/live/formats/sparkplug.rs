@@ -104,7 +104,7 @@ fn aliases_follow_rebirths_across_workers_and_checkpoints() {
 }
 
 #[test]
-fn documented_program_requests_a_rebirth_and_keeps_aliases_across_a_restart() {
+fn requests_rebirth_and_keeps_aliases_across_restart() {
     let broker = Broker::start();
     let directory = Directory::new();
     let address = format!("host: \"127.0.0.1\", port: {}", broker.port());
@@ -131,7 +131,7 @@ fn documented_program_requests_a_rebirth_and_keeps_aliases_across_a_restart() {
 }
 
 #[test]
-fn aliases_serve_a_replay_and_survive_a_failover_and_a_rescale() {
+fn aliases_survive_replay_failover_and_rescale() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     cluster.wait_for_workers(0, 2, PATIENCE);
     let streams =

@@ -68,14 +68,14 @@ stream Found = Reading.from(bus, topic: "events", start: "earliest")
 }
 
 #[test]
-fn lookups_wait_for_the_backlog_of_a_kafka_table() {
+fn lookups_wait_for_kafka_table_backlog() {
     let kafka = kafka_with(&["rows", "events"], 1);
     let connector = format!("kafka(brokers: {:?})", kafka.address);
     assert_lookups_wait_for_rows(&connector, |topic, values| produce(&kafka, topic, 1, values));
 }
 
 #[test]
-fn lookups_wait_for_the_backlog_of_a_jetstream_table() {
+fn lookups_wait_for_jetstream_table_backlog() {
     let nats = LogServer::nats("");
     for name in ["rows", "events"] {
         nats.call("api", json!([format!("STREAM.CREATE.{name}"), {"name": name}]));
@@ -87,7 +87,7 @@ fn lookups_wait_for_the_backlog_of_a_jetstream_table() {
 }
 
 #[test]
-fn a_file_and_a_topic_are_merged_by_time() {
+fn file_and_topic_are_merged_by_time() {
     let payment = |id: u64| json!({"id": id, "card": id % 10, "ts": T0 + id});
     let kafka = kafka_with(&["payments"], 1);
     produce(&kafka, "payments", 1, vec![payment(105), payment(1000)]);
@@ -109,7 +109,7 @@ stream Judged = Payments.lookup(Baseline as b, on: card == b.card).where(id in [
 }
 
 #[test]
-fn three_workers_merge_partitions_for_operators_that_go_by_arrival() {
+fn workers_merge_partitions_for_order_sensitive_operators() {
     const EVENTS: u64 = 301;
     let kafka = kafka_with(&["in"], 3);
     produce(&kafka, "in", 3, (0..EVENTS).map(|n| json!({"k": n % 2, "n": n, "ts": T0 + n * 500})).collect());
@@ -131,7 +131,7 @@ stream Steps = In.partition_by(k).remember(step: n - (prev(n) ?? (k - 2))).emit(
 }
 
 #[test]
-fn an_outage_beyond_idle_makes_no_mqtt_session_late() {
+fn outage_longer_than_idle_causes_no_late_events() {
     const TOPICS: u64 = 4;
     const WINDOWS: u64 = 20;
     let cluster = start_cluster(2);

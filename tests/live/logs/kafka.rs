@@ -114,7 +114,7 @@ fn slow_partition_holds_event_time_but_not_records() {
 }
 
 #[test]
-fn backlog_gives_the_results_of_records_in_time_order() {
+fn backlog_is_processed_in_time_order() {
     const STREAMS: &str = r#"event E:
     v: int
     user: int
@@ -140,7 +140,7 @@ stream Pairs = E where v / 50 * 50 == v as a -> E where user == a.user as b .wit
 }
 
 #[test]
-fn records_without_a_timestamp_have_the_time_of_the_broker() {
+fn missing_timestamp_defaults_to_broker_time() {
     let kafka = Kafka::new(&[("in", 1)]);
     kafka.produce("in", [0, 10, 1000, 2000].map(|ms| json!({"time": T0 + ms, "value": {}})));
     let process = kafka.directory.connect(&kafka.program(EARLIEST, &counts("1h")), "");
@@ -164,7 +164,7 @@ fn offset_out_of_range_is_reported() {
 }
 
 #[test]
-fn new_partitions_and_topics_are_read_from_their_beginning() {
+fn new_partitions_and_topics_start_at_earliest() {
     let kafka = Kafka::new(&[("in", 1), ("other", 1)]);
     kafka.produce("in", [record(0, 0)]);
     let program =
@@ -216,7 +216,7 @@ fn limit(id: u64, most: u64) -> Value {
 }
 
 #[test]
-fn transactions_hide_records_and_their_markers_are_passed() {
+fn reads_committed_and_skips_transaction_markers() {
     let kafka = Kafka::new(&[("in", 1), ("limits", 1)]);
     for (ending, v) in [("commit", 1), ("abort", 2)] {
         kafka.call("produce", "limits", json!([[limit(1, v)], ending]));
@@ -232,7 +232,7 @@ fn transactions_hide_records_and_their_markers_are_passed() {
 }
 
 #[test]
-fn reading_starts_inside_a_batch_and_passes_gaps() {
+fn starts_mid_batch_and_skips_offset_gaps() {
     let kafka = Kafka::new(&[("in", 1)]);
     kafka.produce("in", (0..4).map(|v| record(0, v)));
     // To a consumer, aborted offsets are a gap like compacted ones.
@@ -264,7 +264,7 @@ fn tombstones_delete_rows_and_streams_skip_them() {
 }
 
 #[test]
-fn only_durable_progress_is_committed_and_the_checkpoint_wins() {
+fn commits_only_durable_offsets_and_prefers_checkpoint() {
     let kafka = Kafka::new(&[("in", 1)]);
     let unreachable =
         format!("connector hook = http(url: \"http://127.0.0.1:{}/\")\n{VALUES}.where(v > 1).to(hook)", free_port());
@@ -305,17 +305,17 @@ fn sums() -> Sums {
 }
 
 #[test]
-fn windows_arrive_once_across_kills_and_broker_restarts() {
+fn exactly_once_across_kills_and_broker_restarts() {
     sums().survive_kills_and_restarts();
 }
 
 #[test]
-fn windows_arrive_once_across_a_failover_and_rescaling() {
+fn exactly_once_across_failover_and_rescale() {
     sums().survive_a_failover_and_rescaling();
 }
 
 #[test]
-fn keys_and_headers_survive_a_checkpoint_and_follow_javas_partitioner() {
+fn outbox_keeps_keys_headers_and_java_partitioning() {
     let kafka = Kafka::new(&[("in", 2), ("out", 7)]);
     let input = |v: u64| json!({"partition": 1, "key": format!("user-{v}"), "time": T0, "headers": {"trace": format!("t{v}")}, "value": {"v": v}});
     kafka.produce("in", (0..40).map(input));
@@ -360,7 +360,7 @@ fn second_producer_fences_the_first() {
 }
 
 #[test]
-fn refused_outputs_do_not_affect_the_others() {
+fn rejected_outputs_do_not_affect_others() {
     for delivery in ["at_least_once", "exactly_once"] {
         let kafka = Kafka::new(&[("in", 1)]);
         kafka.call("create", "out-a", json!([1, {"max.message.bytes": "3000"}]));
@@ -384,7 +384,7 @@ fn refused_outputs_do_not_affect_the_others() {
 }
 
 #[test]
-fn replicas_without_a_key_divide_the_partitions() {
+fn keyless_replicas_split_partitions() {
     let kafka = Kafka::new(&[("in", 4), ("out", 1)]);
     let streams = "stream S = E.from(k, topic: \"%in\").emit(v, user: key(), p: partition()).to(k, topic: \"%out\")";
     let cluster = kafka.deploy(streams, "2");
@@ -407,7 +407,7 @@ fn replicas_without_a_key_divide_the_partitions() {
 }
 
 #[test]
-fn lag_is_shown_while_outputs_wait() {
+fn lag_is_reported_under_backpressure() {
     let kafka = Kafka::new(&[("in", 2)]);
     let port = free_port();
     let unreachable = format!(

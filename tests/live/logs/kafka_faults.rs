@@ -71,7 +71,7 @@ fn leader_changes_and_broker_failures_lose_nothing() {
 }
 
 #[test]
-fn fetch_that_cannot_be_used_is_reported_and_repeated() {
+fn failed_fetch_is_reported_and_retried() {
     let mut test = Loop::start("", "");
     test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
     test.write(0..50);

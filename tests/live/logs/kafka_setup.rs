@@ -37,7 +37,7 @@ fn tls_and_sasl_mechanisms_work() {
 }
 
 #[test]
-fn each_mistake_names_its_step_and_remedy() {
+fn misconfiguration_reports_step_and_fix() {
     let kafka = own_kafka();
     let plain = kafka.server.port;
     let secure = front(&kafka, Some("server"), None);
@@ -72,7 +72,7 @@ fn each_mistake_names_its_step_and_remedy() {
 }
 
 #[test]
-fn settings_that_would_be_ignored_or_unsafe_are_refused() {
+fn ignored_or_unsafe_settings_are_rejected() {
     for (parameters, cause) in [
         (r#"options: {"plugin.library.paths": "x"}"#, "option plugin.library.paths is not allowed"),
         (r#"options: {"isolation.level": "read_uncommitted"}"#, "option isolation.level is not allowed"),
@@ -111,7 +111,7 @@ fn allowed_hosts_apply_to_advertised_brokers() {
 }
 
 #[test]
-fn look_writes_a_program_that_runs() {
+fn look_generates_runnable_program() {
     let kafka = own_kafka();
     let (code, said) =
         command(&kafka.directory, &["look", &format!("kafka://{}", kafka.server.address), "--count", "1", "--program"]);

@@ -36,7 +36,7 @@ fn consume(server: &LogServer, stream: &str) -> Vec<Value> {
 }
 
 #[test]
-fn subjects_give_fields_and_types_and_overlapping_filters_deliver_once() {
+fn subject_captures_and_overlapping_filters() {
     const STREAMS: &str = r#"stream Sites = Reading.from(n, topic: "in.{site}.{rest...}").emit(v, site, rest, h: header("h"))
     .to(n, topic: "out.{site}.{rest...}", headers: {"h": h})
 stream Alarms = Alarm.from(n, topic: "in.*.*").emit(alarm: v)"#;
@@ -74,7 +74,7 @@ fn queue_group_shares_messages_and_reconnects() {
 }
 
 #[test]
-fn jetstream_resumes_from_its_acknowledgements_and_reports_gaps() {
+fn jetstream_resumes_from_acks_and_reports_gaps() {
     let server = with_streams(&["in"]);
     let directory = Directory::new();
     publish(&server, true, [("in.a", 1), ("in.b", 2)]);
@@ -103,7 +103,7 @@ fn jetstream_resumes_from_its_acknowledgements_and_reports_gaps() {
 }
 
 #[test]
-fn stream_is_a_table_and_refuses_single_outputs() {
+fn jetstream_table_and_rejected_outputs() {
     const STREAMS: &str = r#"table Limits = Limit.from(n, topic: "limits.{id}", load: 1h).key(id)
 stream S = E.from(n, topic: "in.a").lookup(Limits as l, on: id == l.id, outer: true).emit(id, most: l.v, text).to(n, topic: "{id}")"#;
     let server = with_streams(&["in", "limits", "out"]);
@@ -140,17 +140,17 @@ fn sums() -> Sums {
 }
 
 #[test]
-fn windows_arrive_once_across_kills_and_server_restarts() {
+fn exactly_once_across_kills_and_server_restarts() {
     sums().survive_kills_and_restarts();
 }
 
 #[test]
-fn windows_arrive_once_across_a_failover_and_rescaling() {
+fn exactly_once_across_failover_and_rescale() {
     sums().survive_a_failover_and_rescaling();
 }
 
 #[test]
-fn logins_and_tls_work_and_mistakes_are_named() {
+fn auth_tls_and_misconfiguration_errors() {
     let directory = Directory::new();
     let open = LogServer::nats("");
     let [operator, credentials]: [String; 2] =
@@ -187,7 +187,7 @@ fn logins_and_tls_work_and_mistakes_are_named() {
 }
 
 #[test]
-fn look_writes_a_program_that_runs() {
+fn look_generates_runnable_program() {
     let server = with_streams(&["in"]);
     let directory = Directory::new();
     publish(&server, true, [("in.north.level", 1), ("in.south.level", 2)]);

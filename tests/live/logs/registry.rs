@@ -44,7 +44,7 @@ fn framed(id: u64, body: &str) -> Value {
 }
 
 #[test]
-fn framed_payloads_of_all_formats_and_versions_are_decoded() {
+fn decodes_all_framed_formats_and_versions() {
     let (kafka, parameters) = with_registry(&[("in", 1)]);
     let old = register(&kafka, "in-value", json!({"schema": avro(json!([{"name": "v", "type": "int"}]))}));
     register(
@@ -86,7 +86,7 @@ fn framed_payloads_of_all_formats_and_versions_are_decoded() {
 }
 
 #[test]
-fn outputs_are_written_with_the_schema_of_their_subject() {
+fn outputs_use_subject_schema() {
     let (kafka, parameters) = with_registry(&[("in", 1), ("new", 1), ("proto", 1), ("strict", 1), ("plain", 1)]);
     let proto = register_proto(&kafka, "proto-value");
     register(&kafka, "strict-value", json!({"schema": avro(json!([{"name": "v", "type": "int"}]))}));
@@ -112,7 +112,7 @@ stream Plain = E.select(v).to(k, topic: "%plain")"#;
 }
 
 #[test]
-fn avro_values_keep_their_meaning_in_both_directions() {
+fn avro_values_round_trip() {
     let kafka = Kafka::new(&[("in", 1), ("out", 1)]);
     let logical = |ty: &str, name: &str| json!({"type": ty, "logicalType": name});
     let place = json!({"type": "record", "name": "Place", "fields": [{"name": "hall", "type": "string"}, {"name": "outer", "type": ["null", "Place"]}]});

@@ -52,7 +52,7 @@ fn deploy_and_restore(cluster: &Cluster, options: &[&str], backup: &str) {
 }
 
 #[test]
-fn two_workers_of_0_3_0_deliver_their_pending_outputs_once() {
+fn v0_3_pending_outputs_are_delivered_once() {
     assert_resumes(30, 20, |cluster| {
         let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
         for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
@@ -67,19 +67,19 @@ fn two_workers_of_0_3_0_deliver_their_pending_outputs_once() {
 }
 
 #[test]
-fn a_cluster_backup_of_0_3_0_restores() {
+fn restores_v0_3_cluster_backup() {
     assert_resumes(20, 20, |cluster| {
         rarog(cluster, &["restore", "--cluster", &format!("{STORED}/backups/cluster.backup")]);
     });
 }
 
 #[test]
-fn a_backup_of_two_workers_of_0_3_0_restores() {
+fn restores_v0_3_two_worker_backup() {
     assert_resumes(20, 20, |cluster| deploy_and_restore(cluster, &["--workers=2"], "workers.checkpoint"));
 }
 
 #[test]
-fn a_backup_of_two_replicas_of_0_3_0_restores() {
+fn restores_v0_3_two_replica_backup() {
     let options = ["--replicas=2", "--partition-key=k"];
     assert_resumes(10, 10, |cluster| deploy_and_restore(cluster, &options, "replicas.checkpoint"));
 }

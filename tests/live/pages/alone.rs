@@ -66,7 +66,7 @@ fn look_around(rest: &Rest, broker: &Broker) {
 }
 
 #[test]
-fn a_run_shows_its_pipelines_to_whoever_has_its_key() {
+fn run_ui_requires_key() {
     let broker = Broker::start();
     let path = program::write(broker.directory(), "ovens", &plant::program(&broker, "int"));
     let path = path.display().to_string();
@@ -83,7 +83,7 @@ fn a_run_shows_its_pipelines_to_whoever_has_its_key() {
 }
 
 #[test]
-fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
+fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     let directory = fresh_directory();
     let asking = format!(
         "connector load = generator(rate: 50)\nconnector erp = http(url: \"http://127.0.0.1:{}/{SECRET}\")\n\
@@ -116,7 +116,7 @@ fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
 }
 
 #[test]
-fn a_worker_shows_what_runs_on_it() {
+fn worker_ui_shows_pipelines() {
     let broker = Broker::start();
     let port = free_port();
     let state = broker.directory().join("state").display().to_string();
@@ -130,7 +130,7 @@ fn a_worker_shows_what_runs_on_it() {
 }
 
 #[test]
-fn the_page_of_the_demonstration_is_there_when_its_address_is_said() {
+fn demo_ui_is_ready_when_announced() {
     let directory = fresh_directory();
     let mut demo = Process::rarog(&directory, "demo", &["demo", "--rate", "200", "--ui-address", "0"]);
     let rest = announced(&mut demo);

@@ -19,7 +19,7 @@ fn log_in(rest: &Rest, key: &str) -> String {
 }
 
 #[test]
-fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
+fn ui_enforces_roles_and_csrf_protection() {
     let cluster = plant::cluster(1, true);
     plant::deploy(&cluster, &plant::program(&cluster.broker, "int"));
     let rest = cluster.coordinator(0);
@@ -82,7 +82,7 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
 }
 
 #[test]
-fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
+fn error_pages_and_content_security_policy() {
     let cluster = Cluster::start(&Layout::raft(1, &[]));
     let rest = cluster.coordinator(0);
     page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "No login is required"]);

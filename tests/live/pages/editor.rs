@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 const RAROG: &str = env!("CARGO_BIN_EXE_rarog");
 
 #[test]
-fn a_program_is_written_tried_deployed_and_explained() {
+fn edit_trial_deploy_and_explain() {
     let cluster = plant::cluster(1, false);
     let broker = Broker::start();
     let browser = Browser::start();
@@ -86,7 +86,7 @@ fn deploy(browser: &Browser, change: &str, state: &str) {
 }
 
 #[test]
-fn trials_read_the_file_open_no_connector_and_are_limited() {
+fn trials_are_sandboxed_and_limited() {
     let directory = rarog_mqtt_tests::broker::fresh_directory();
     let input = directory.join("e.csv");
     let output = directory.join("out.jsonl");
@@ -128,7 +128,7 @@ fn trials_read_the_file_open_no_connector_and_are_limited() {
 }
 
 #[test]
-fn a_trial_limits_its_memory_before_it_reads_its_request() {
+fn trial_limits_memory_before_reading_request() {
     let mut trial =
         Command::new(RAROG).arg("trial").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
     wait_until("the limit is set", PATIENCE, || {

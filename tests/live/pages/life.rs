@@ -15,7 +15,7 @@ fn flows(text: &str) -> bool {
 }
 
 #[test]
-fn a_pipeline_is_deployed_loses_its_worker_and_gets_a_dead_letter_again() {
+fn deploy_failover_and_dead_letter_replay() {
     let mut cluster = plant::cluster(2, false);
     let mut broker = Broker::start();
     let browser = Browser::start();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const PIPELINES: usize = 80;
 
 #[test]
-fn every_coordinator_knows_what_all_pipelines_do_and_a_failover_is_one_entry() {
+fn followers_show_all_metrics_and_group_failover_entries() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0, 1]).patient());
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.wait_for_workers(leader, 2, PATIENCE);

@@ -72,7 +72,7 @@ fn now_ms() -> u64 {
 }
 
 #[test]
-fn waiting_messages_cancel_absences_and_begin_runs_at_their_arrival() {
+fn backlog_cancels_absences_and_starts_runs_on_arrival() {
     let home = &mut Home::start();
     let program = doors("idle: 1h", r#".to(broker, topic: "out", delivery: "exactly_once")"#);
     let mut process = home.run("5", &program, true);
@@ -88,7 +88,7 @@ fn waiting_messages_cancel_absences_and_begin_runs_at_their_arrival() {
 }
 
 #[test]
-fn absences_wait_for_a_backlog_larger_than_the_brokers_window() {
+fn absences_wait_for_backlog_beyond_inflight_limit() {
     let windowed = format!(".partition_by(name) .window(1s) .aggregate(name) {TO_OUT}");
     for (watermark, rest) in
         [("idle: 1h", &*windowed), ("idle: 1h, out_of_order: 1s", TO_OUT), ("idle: 1h, per: name", TO_OUT)]
@@ -112,7 +112,7 @@ fn absences_wait_for_a_backlog_larger_than_the_brokers_window() {
 }
 
 #[test]
-fn waiting_messages_cancel_absences_after_a_second_restart() {
+fn backlog_cancels_absences_after_second_restart() {
     let home = &mut Home::start();
     let mut other = Broker::start();
     let program = format!(
@@ -158,7 +158,7 @@ fn overdue_absences_fire_without_further_messages() {
 }
 
 #[test]
-fn a_quiet_topic_without_timestamps_delays_nothing() {
+fn idle_untimed_topic_delays_nothing() {
     let home = &mut Home::start();
     let program = r#"stream Doors = Door .from(broker, topic: "door") .watermark(idle: 1h)
 stream Motions = Motion .from(broker, topic: "motion") .watermark(idle: 1h)
@@ -174,7 +174,7 @@ stream Still = Motions as m -> not Motions .within(200ms) .emit(what: "still") .
 }
 
 #[test]
-fn rows_and_deletions_that_waited_apply_to_the_events_after_them() {
+fn backlog_rows_and_deletions_apply_in_order() {
     for (out_of_order, has_checkpoints) in [("0s", true), ("1s", true), ("0s", false)] {
         let home = &mut Home::start();
         let program = format!(

@@ -4,7 +4,7 @@ use crate::live::run::{run, stop};
 use rarog_mqtt_tests::{Broker, Settings};
 
 #[test]
-fn a_url_of_the_command_line_wins_and_the_declared_password_stays() {
+fn connector_flag_overrides_url_but_keeps_password() {
     let user = ("falcon".to_owned(), "fire".to_owned());
     let broker = Broker::with(&Settings { user: Some(user), ..Settings::default() });
     let text = r#"connector broker = mqtt(host: "127.0.0.1", port: 1, username: "falcon", password: "fire")

@@ -43,7 +43,7 @@ fn gathering(requests: usize) -> (Web, String) {
 }
 
 #[test]
-fn keys_are_asked_for_together_and_once() {
+fn requests_are_concurrent_and_deduplicated() {
     let (web, connector) = gathering(3);
     let (outputs, _) = enriched(&connector, "cache_ttl: 1h, timeout: 1m", &[1, 2, 1, 3], 4);
     assert_eq!(outputs, json!([[1, "x", "ok"], [2, "x", "ok"], [1, "x", "cached"], [3, "x", "ok"]]));
@@ -62,13 +62,13 @@ fn whole_floats_are_sent_as_integers() {
 }
 
 #[test]
-fn a_silent_server_gives_the_fallback() {
+fn timeout_uses_fallback() {
     let (_web, connector) = gathering(100);
     assert_eq!(enriched(&connector, r#"timeout: 200ms, fallback: "?""#, &[1], 1).0, json!([[1, "?", "timeout"]]));
 }
 
 #[test]
-fn results_keep_their_order_when_answers_do_not() {
+fn out_of_order_responses_keep_output_order() {
     let server = Postgres::start();
     let query = "select 'n' || $1::int as name from pg_sleep($1::int / 10.0) where $1::int <> 2";
     let (outputs, _) = enriched(
@@ -81,7 +81,7 @@ fn results_keep_their_order_when_answers_do_not() {
 }
 
 #[test]
-fn a_record_without_answer_and_fallback_is_a_dead_letter() {
+fn miss_without_fallback_is_dead_letter() {
     let server = Redis::start();
     server.command(&["HSET", "1", "name", "hash"]);
     server.command(&["SET", "3", r#"{"name":"text"}"#]);

@@ -33,7 +33,7 @@ fn publish(broker: &Broker, readings: std::ops::Range<u64>) {
 }
 
 #[test]
-fn another_program_of_the_same_name_ends_and_takes_nothing() {
+fn different_program_with_same_name_is_rejected() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let first = running(&broker, "first", &hot(&broker, "a"), &[]);
@@ -55,7 +55,7 @@ fn another_program_of_the_same_name_ends_and_takes_nothing() {
 }
 
 #[test]
-fn the_same_program_takes_over_by_whatever_path() {
+fn same_program_takes_over_via_symlink() {
     let broker = Broker::start();
     let path = hot(&broker, "a");
     symlink(broker.directory().join("a"), broker.directory().join("link")).expect("a link can be made");
@@ -68,7 +68,7 @@ fn the_same_program_takes_over_by_whatever_path() {
 }
 
 #[test]
-fn programs_at_different_brokers_may_have_one_name() {
+fn names_are_scoped_per_broker() {
     let here = Broker::start();
     let there = Broker::start();
     let both = [&here, &there].map(|broker| running(broker, "run", &hot(broker, "a"), &[]));

@@ -60,7 +60,7 @@ fn passwords_come_from_variables_and_files() {
 }
 
 #[test]
-fn variables_stand_in_topics_beside_fields() {
+fn topics_mix_variables_and_fields() {
     let broker = Broker::start();
     let text = format!(
         "connector broker = mqtt(host: \"127.0.0.1\", port: {})\nstream Out = Reading\n    \
@@ -79,7 +79,7 @@ fn variables_stand_in_topics_beside_fields() {
 }
 
 #[test]
-fn a_secret_in_a_url_is_in_no_message() {
+fn url_secret_is_not_logged() {
     let directory = fresh_directory();
     let web = Web::start(0, |_| "404 Not Found");
     let port = free_port();
@@ -113,7 +113,7 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_cluster_never_learns_the_passwords_of_its_workers() {
+fn secrets_stay_on_workers() {
     let broker = guarded();
     let directory = fresh_directory();
     let secrets = fresh_directory();

@@ -51,7 +51,7 @@ table Devices = Device {rest}
 }
 
 #[test]
-fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them() {
+fn retained_rows_load_first_and_empty_payloads_delete() {
     for has_checkpoints in [false, true] {
         let mut plant = Plant::start();
         for n in 0..500 {
@@ -102,7 +102,7 @@ fn is_followed(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
 }
 
 #[test]
-fn a_file_is_followed() {
+fn file_table_refreshes() {
     let plant = Plant::start();
     let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
     fs::write(&path, "id,most\na,1\nb,2\nc,3\n")
@@ -112,7 +112,7 @@ fn a_file_is_followed() {
 }
 
 #[test]
-fn a_database_is_followed_over_its_restart() {
+fn database_table_refreshes_across_restart() {
     let mut server = Postgres::start();
     server.sql("create table devices (id text, most int); insert into devices values ('a', 1), ('b', 2), ('c', 3)");
     is_followed(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
@@ -123,7 +123,7 @@ fn a_database_is_followed_over_its_restart() {
 }
 
 #[test]
-fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
+fn http_table_keeps_rows_on_bad_responses() {
     let answer = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
     let port = free_port();
     let given = answer.clone();
@@ -147,7 +147,7 @@ fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
 }
 
 #[test]
-fn lookups_go_on_when_a_table_is_not_loaded_in_time() {
+fn lookups_continue_after_load_timeout() {
     let mut plant = Plant::start();
     let port = free_port();
     let _web = Web::start(port, |_| "503 Starting");
@@ -160,7 +160,7 @@ fn lookups_go_on_when_a_table_is_not_loaded_in_time() {
 }
 
 #[test]
-fn rows_expire_while_nothing_comes() {
+fn rows_expire_while_idle() {
     let mut plant = Plant::start();
     let _process = run(
         &plant.broker,
@@ -173,7 +173,7 @@ fn rows_expire_while_nothing_comes() {
 }
 
 #[test]
-fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
+fn retained_rows_reload_after_edit_or_qos_0() {
     let mut plant = Plant::start();
     let state = plant.broker.directory().join("state").display().to_string();
     let start = |plant: &Plant, condition: &str, qos: u8| {
@@ -195,7 +195,7 @@ fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
 }
 
 #[test]
-fn intervals_of_a_fetched_table_end_although_its_rows_are_old() {
+fn change_intervals_fire_despite_old_rows() {
     let plant = Plant::start();
     let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
     let write = |rows: &str| {
@@ -213,7 +213,7 @@ fn intervals_of_a_fetched_table_end_although_its_rows_are_old() {
 }
 
 #[test]
-fn only_a_new_table_without_rows_is_reported() {
+fn empty_table_warns_only_on_first_load() {
     let mut plant = Plant::start();
     let state = plant.broker.directory().join("state").display().to_string();
     let program = plant.program(r#".from(broker, topic: "devices/{id}") .key(id)"#);
@@ -226,7 +226,7 @@ fn only_a_new_table_without_rows_is_reported() {
 }
 
 #[test]
-fn a_clear_survives_a_restart() {
+fn clear_survives_restart() {
     let mut plant = Plant::start();
     let state = plant.broker.directory().join("state").display().to_string();
     let program = plant.program(r#".from(broker, topic: "devices") .key(id) .clear_when(most == 0)"#);
@@ -245,7 +245,7 @@ fn a_clear_survives_a_restart() {
 }
 
 #[test]
-fn rows_with_a_future_date_are_kept() {
+fn future_dated_rows_are_kept() {
     for (timestamp, renewed) in [("", 1), (", timestamp: null", 2)] {
         let mut plant = Plant::start();
         plant.publisher.publish_retained("devices/a", r#"{"most":1,"until":"2200-01-01T00:00:00Z"}"#);
@@ -266,7 +266,7 @@ fn rows_with_a_future_date_are_kept() {
 }
 
 #[test]
-fn a_refresh_replaces_future_rows_and_keeps_scheduled_versions() {
+fn refresh_replaces_future_rows_and_keeps_scheduled_versions() {
     let mut plant = Plant::start();
     let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
     let write = |a: &str, b: u32, marker: u32| {
@@ -289,7 +289,7 @@ fn a_refresh_replaces_future_rows_and_keeps_scheduled_versions() {
 }
 
 #[test]
-fn database_columns_are_fields_whatever_their_names_and_dates() {
+fn columns_with_reserved_names_and_extreme_values() {
     let server = Postgres::start();
     let plant = Plant::start();
     server.sql(

@@ -28,7 +28,7 @@ fn publish(broker: &Broker, records: &[&str]) {
 }
 
 #[test]
-fn each_record_goes_to_its_own_topic_and_is_kept_there() {
+fn templated_topics_with_retain() {
     let broker = Broker::start();
     let process = run(&broker, "topics", &program(&broker, "alerts/{floor}/{sensor}"), &[]);
     let observer = Observer::subscribe(&broker.uri(), "judge", "alerts/#", 1);
@@ -54,7 +54,7 @@ fn each_record_goes_to_its_own_topic_and_is_kept_there() {
 }
 
 #[test]
-fn a_value_that_makes_no_topic_is_a_dead_letter_and_holds_nobody_up() {
+fn invalid_topic_value_is_dead_lettered() {
     let broker = Broker::start();
     let dead = broker.directory().join("dead.jsonl");
     let options = ["--dead-letters", dead.to_str().expect("text")];

@@ -4,7 +4,7 @@ use crate::live::run::{PATIENCE, run, stop};
 use rarog_mqtt_tests::{Broker, Publisher, program};
 
 #[test]
-fn a_run_that_could_use_nothing_ends_with_code_1() {
+fn only_invalid_input_exits_with_code_1() {
     let broker = Broker::start();
     let text = program::seed("broker", broker.port(), "in", "out");
     let publish = |payload: &str| {

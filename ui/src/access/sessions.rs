@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn sessions_end_when_they_rest_or_their_key_has_too_many() {
+    async fn sessions_expire_and_are_evicted_per_key() {
         let sessions = Sessions::new();
         let admin = sessions.begin(Secret::new("admin"));
         let first = sessions.begin(Secret::new("viewer"));

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_stand_at_their_times_and_have_gaps_where_nothing_is_known() {
+    fn lines_align_with_time_axis_and_show_gaps() {
         let history = History { from: Moment(60_000), until: Moment(120_000), step_ms: 12_000, ..History::default() };
         let chart = Chart {
             title: "",

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_stays_text() {
+    fn highlighting_escapes_html() {
         let shown = coloured("# <b>\nstream S = E.where(x == \"</pre>\") // ä").into_string();
         let expected = "<span class=\"faint\"># &lt;b&gt;\n</span><span class=\"keyword\">stream</span> S = E.<span class=\"call\">where</span>\
                         (x == <span class=\"literal\">&quot;&lt;/pre&gt;&quot;</span>)<span class=\"faint\"> // ä</span>";

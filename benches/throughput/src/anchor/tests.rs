@@ -254,7 +254,7 @@ fn queries(events: &[&Event]) -> Vec<String> {
 }
 
 #[test]
-fn anchors_give_the_rows_of_their_models() {
+fn anchors_match_models() {
     for workload in WORKLOADS {
         let mut found = 0;
         for seed in 0..5 {
@@ -275,7 +275,7 @@ fn anchors_give_the_rows_of_their_models() {
 }
 
 #[test]
-fn what_an_anchor_cannot_take_is_an_error() {
+fn malformed_input_is_rejected() {
     let hot = named("w1").expect("a workload");
     assert!(run_on(hot, &b"{}\n"[..], false).is_err());
     assert!(run_on(hot, &br#"{"type":"SensorReading""#[..], false).is_err());

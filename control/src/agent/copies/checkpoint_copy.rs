@@ -132,7 +132,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[test]
-    fn every_damaged_byte_and_every_cut_is_found() {
+    fn detects_corruption_and_truncation() {
         let id = CheckpointId { epoch: 3, chunk: 7 };
         let content = Bytes::from_static(b"content");
         let segments = vec![SegmentId::of(b"segment")];
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_named_by_their_bytes() {
+    fn segments_are_content_addressed() {
         let id = SegmentId::of(b"segment");
         assert_eq!((id.to_string().parse(), id == SegmentId::of(b"other")), (Ok(id), false));
         assert!("+0000000000000000000000000000000".parse::<SegmentId>().is_err());

@@ -213,7 +213,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[tokio::test]
-    async fn segments_are_left_out_only_if_the_checkpoint_goes_on_from_theirs() {
+    async fn known_segments_are_skipped_only_for_incremental_checkpoint() {
         let store = CopyStore::in_memory();
         let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
         let segments = [&b"a"[..], b"b", b"c"].map(|bytes| Segment::new(Bytes::from_static(bytes)));

@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_is_damaged_holds_up_no_others() {
+    async fn corrupt_copy_does_not_fail_batch() {
         let copies = open(&Arc::default());
         let mut damaged = copy(1, 6, &[]).to_vec();
         *damaged.last_mut().expect("the data is not empty") ^= 1;
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_epoch_refuses_nobody() {
+    async fn corrupt_epoch_file_does_not_fence() {
         let disk = Arc::new(MemoryDisk::new());
         open(&disk).find(key(), 3).await.expect("the disk works");
         let name = disk.list().expect("memory can be read").pop().expect("the entry exists");
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_are_kept_and_found_again_newest_first() {
+    async fn keeps_two_newest_checkpoints() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         for chunk in [5, 90, 100] {
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_placement_stores_nothing_once_a_newer_one_has_asked() {
+    async fn find_fences_older_placements() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         store(&copies, vec![copy(1, 5, &[])]).await;
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_comes_again_too_late_stays_where_it_was() {
+    async fn resent_fenced_copy_is_kept() {
         let copies = open(&Arc::new(MemoryDisk::new()));
         store(&copies, vec![copy(1, 5, &[])]).await;
         let found = copies.find(key(), 3).await.expect("the disk works");
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn segments_stay_as_long_as_a_checkpoint_names_them() {
+    async fn segments_are_kept_while_referenced() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         let [shared, own] = [&b"shared"[..], b"own"].map(|bytes| Segment::new(Bytes::from_static(bytes)));
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_segment_that_is_needed_again_stays() {
+    async fn deleted_segment_can_be_stored_again() {
         let copies = open(&Arc::new(MemoryDisk::new()));
         let again = Segment::new(Bytes::from_static(b"again"));
         for round in [0, 10] {
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_left_of_a_pipeline_that_is_gone() {
+    async fn forget_deletes_all_pipeline_files() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         let segment = Segment::new(Bytes::from_static(b"own"));
@@ -586,7 +586,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_have_goes_and_what_is_newer_stays() {
+    async fn removes_only_outdated_checkpoints() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         store(&copies, vec![copy(2, 1, &[]), copy(2, 2, &[])]).await;
@@ -602,7 +602,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_segment_is_found_out_and_stored_again() {
+    async fn corrupt_segment_is_detected_and_replaced() {
         let disk = Arc::new(MemoryDisk::new());
         let copies = open(&disk);
         let [first, second] = [&b"first"[..], b"second"].map(|bytes| Segment::new(Bytes::from_static(bytes)));
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_copy_does_not_hide_the_others() {
+    async fn open_skips_corrupt_copy() {
         let disk = Arc::new(MemoryDisk::new());
         store(&open(&disk), vec![copy(1, 1, &[]), copy(1, 2, &[])]).await;
         let newest = file_name(&key(), CheckpointId { epoch: 1, chunk: 2 });

@@ -610,7 +610,7 @@ mod tests {
     use tokio::sync::{Semaphore, watch};
 
     #[tokio::test]
-    async fn who_comes_back_gets_what_is_pending() {
+    async fn returning_peer_receives_pending_checkpoint() {
         let peer =
             |name: &str| PeerWorker { worker: WorkerId::new(name), url: String::new(), api_key: None, stays: true };
         let (peers, others) = watch::channel(vec![peer("w2"), peer("w3")]);

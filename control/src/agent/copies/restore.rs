@@ -245,7 +245,7 @@ mod tests {
     use bytes::Bytes;
 
     #[tokio::test(start_paused = true)]
-    async fn the_checkpoint_before_is_taken_if_the_newest_is_damaged_and_not_if_nobody_answers() {
+    async fn falls_back_on_corruption_but_not_on_outage() {
         let shared = Arc::new(MemoryObjects::default());
         let name = WorkerId::new("memory://");
         let copies = ObjectCopies::new(name.clone(), shared.clone(), Arc::new(SystemEntropy));

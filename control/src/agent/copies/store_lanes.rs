@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_longest_is_first_and_the_newest_of_each_goes() {
+    fn lane_is_fifo_and_keeps_newest_per_pipeline() {
         let mut lane = StoreLane::default();
         for (name, chunk) in [("b", 1), ("a", 1), ("b", 2)] {
             lane.add(checkpoint(name, chunk));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn of_those_with_segments_some_go_at_a_time_and_one_of_each_pipeline() {
+    fn large_checkpoints_have_limited_concurrency() {
         let mut lane = StoreLane::default();
         lane.add(checkpoint("a", 1));
         let first = lane.take_batch(true);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_get_through_goes_in_parts() {
+    fn batch_size_shrinks_after_failure() {
         let mut lane = StoreLane::default();
         for number in 0..8 {
             lane.add(checkpoint(&format!("p{number}"), 1));

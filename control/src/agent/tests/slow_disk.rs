@@ -66,7 +66,7 @@ impl Disk for HeldDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pings_do_not_wait_for_the_disk_and_what_waits_is_written_at_once() {
+async fn slow_disk_batches_writes_and_does_not_block_pings() {
     const PIPELINES: usize = 200;
     let pipes = Pipes::new();
     let (hold, held) = channel();

@@ -51,7 +51,7 @@ async fn take_over(count: u64) -> (f64, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "it measures; docs/testing.md has the command"]
-async fn taking_over_many_pipelines_costs_each_the_same() {
+async fn taking_over_scales_linearly() {
     let mut each = Vec::new();
     for count in COUNTS {
         let (seconds, bytes) = take_over(count).await;

@@ -13,7 +13,7 @@ fn round_trip<T: Serialize + DeserializeOwned>(response: &Value) -> Value {
 }
 
 #[test]
-fn workers_of_0_1_0_have_no_has_key() {
+fn v0_1_workers_omit_has_key() {
     let worker = json!({
         "id": "w", "address": "http://w", "status": "ready", "since": TIME, "pipelines_running": 1, "max_pipelines": 9,
         "cpu_cores": 2, "assigned_pipelines": ["p"], "events_processed": 3, "instance": ID, "home": null,
@@ -28,7 +28,7 @@ fn workers_of_0_1_0_have_no_has_key() {
 }
 
 #[test]
-fn groups_of_0_1_0_get_default_settings() {
+fn v0_1_groups_get_default_settings() {
     let mut group = json!({
         "id": ID, "name": "g", "status": "running", "pipeline_count": 1, "sources": {"p": ""}, "revision": 1,
         "routes": [{"from_pipeline": "_external", "to_pipeline": "p", "event_types": ["*"], "mqtt_topic": null}],
@@ -48,7 +48,7 @@ fn groups_of_0_1_0_get_default_settings() {
 }
 
 #[test]
-fn graphs_and_restores_of_0_1_0_deserialize() {
+fn v0_1_graphs_and_restores_deserialize() {
     let mut graph = json!({
         "nodes": [], "edges": [], "sources": [], "sinks": [], "event_times": null, "at_ns": null,
         "operators": [{"id": 0, "stream": null, "operation": "A", "inputs": [], "metrics": null}],

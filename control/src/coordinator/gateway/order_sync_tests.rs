@@ -82,7 +82,7 @@ fn steps(sync: &mut OrderSync, state: &ClusterState) -> Vec<OrderStep> {
 }
 
 #[test]
-fn an_empty_worker_is_told_what_is_placed_there_once() {
+fn new_placements_are_sent_once() {
     let state = state(&[("a", "w", 1), ("b", "v", 1)]);
     let mut sync = OrderSync::default();
     assert_eq!(steps(&mut sync, &state), [OrderStep::Install(key("a"))]);
@@ -90,7 +90,7 @@ fn an_empty_worker_is_told_what_is_placed_there_once() {
 }
 
 #[test]
-fn what_it_holds_is_compared() {
+fn held_placements_are_diffed() {
     let state = state(&[("a", "w", 1), ("b", "v", 2), ("c", "w", 3)]);
     let mut sync = OrderSync::new(&[held("a", 1), held("b", 1), held("c", 2), held("d", 4)]);
     let expected = [
@@ -103,13 +103,13 @@ fn what_it_holds_is_compared() {
 }
 
 #[test]
-fn what_is_placed_on_another_process_of_the_worker_is_not_its_own() {
+fn placements_of_other_instance_are_ignored() {
     let state = state(&[("a", "w", 1)]);
     assert_eq!(OrderSync::default().steps(&state, &id("w"), Uuid::from_u128(2)), []);
 }
 
 #[test]
-fn a_pending_migration_asks_for_the_state_and_a_failed_one_takes_that_back() {
+fn migration_sends_release_and_failure_reinstalls() {
     let mut state = state(&[("a", "w", 1)]);
     let mut sync = OrderSync::new(&[held("a", 1)]);
     let migration = migrate(&mut state, "a", MigrationStatus::Pending);
@@ -120,7 +120,7 @@ fn a_pending_migration_asks_for_the_state_and_a_failed_one_takes_that_back() {
 }
 
 #[test]
-fn one_that_handed_its_state_over_rests_until_it_runs_elsewhere() {
+fn released_placement_is_kept_until_successor_runs() {
     let mut state = state(&[("a", "w", 1)]);
     let mut sync = OrderSync::new(&[held("a", 1)]);
     placement(&mut state, "a").phase = Phase::Released;
@@ -165,7 +165,7 @@ fn connector() -> ConnectorSpec {
 }
 
 #[test]
-fn a_session_at_a_former_broker_is_removed_when_its_pipeline_runs_at_the_new_one() {
+fn moved_session_is_removed_once_pipeline_runs() {
     let mut state = state(&[("a", "w", 1)]);
     bury(&mut state, &["w"], &["c@old", "d@old"], &["in"]);
     let client = ClientSession { connector: connector(), filters: vec!["in".into()] };
@@ -178,7 +178,7 @@ fn a_session_at_a_former_broker_is_removed_when_its_pipeline_runs_at_the_new_one
 }
 
 #[test]
-fn sessions_to_be_removed_go_round_among_the_live_workers() {
+fn session_cleanups_rotate_among_live_workers() {
     let mut state = ClusterState::default();
     bury(&mut state, &["u", "v", "w"], &["c1", "c2", "c3", "c4"], &[]);
     state.workers.get_mut(&id("u")).expect("created above").status = WorkerStatus::Unhealthy;

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_newer_socket_of_a_process_takes_the_place_of_the_older() {
+    async fn newer_socket_replaces_older() {
         let sockets = Arc::new(SocketRegistry::default());
         let now = Instant::now();
         let first = open(&sockets, "w", 1, now);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whatever_changes_is_signalled() {
+    async fn changes_bump_revision() {
         let sockets = Arc::new(SocketRegistry::default());
         let now = Instant::now();
         let mut watch = sockets.watch();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_of_heartbeats_falls_silent_and_is_forgotten() {
+    async fn rest_heartbeats_time_out_and_are_evicted() {
         let sockets = Arc::new(SocketRegistry::default());
         let now = Instant::now();
         sockets.beat(&WorkerId::new("old"), WorkerMetrics::default(), DEADLINE, now);

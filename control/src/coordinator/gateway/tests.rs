@@ -172,7 +172,7 @@ fn held(epoch: u64) -> Vec<HeldPlacement> {
 }
 
 #[tokio::test]
-async fn a_worker_is_welcomed_and_told_what_is_placed_there() {
+async fn worker_receives_welcome_and_orders() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -190,7 +190,7 @@ async fn a_worker_is_welcomed_and_told_what_is_placed_there() {
 }
 
 #[tokio::test]
-async fn a_worker_that_leaves_is_told_when_nobody_can_take_what_it_runs() {
+async fn last_leaving_worker_receives_alone() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -207,7 +207,7 @@ async fn a_worker_that_leaves_is_told_when_nobody_can_take_what_it_runs() {
 }
 
 #[tokio::test]
-async fn what_a_worker_holds_is_not_ordered_again_and_its_news_is_reported() {
+async fn held_placements_are_reported_not_reinstalled() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(1) }).await;
     client.welcome().await;
@@ -222,7 +222,7 @@ async fn what_a_worker_holds_is_not_ordered_again_and_its_news_is_reported() {
 }
 
 #[tokio::test]
-async fn those_who_may_not_join_are_told_why() {
+async fn rejections_carry_error_codes() {
     let bench = GatewayBench::new().await;
     let refusal = async |hello| bench.call(hello).await.refusal().await;
     assert_eq!(refusal(Hello { protocol: PROTOCOL + 1, ..hello(1) }).await, "protocol");
@@ -234,7 +234,7 @@ async fn those_who_may_not_join_are_told_why() {
 }
 
 #[tokio::test]
-async fn a_key_is_looked_at_before_a_frame_and_strangers_may_send_little() {
+async fn unauthenticated_clients_have_small_read_limit() {
     let bench = GatewayBench::new().await;
     let many = vec![held(3).remove(0); 2000];
     let large = Hello { held: many, cluster: Some(CLUSTER), ..hello(1) };
@@ -271,7 +271,7 @@ async fn a_key_is_looked_at_before_a_frame_and_strangers_may_send_little() {
 }
 
 #[tokio::test]
-async fn a_process_that_knows_orders_from_before_its_restart_is_the_newer_one() {
+async fn restarted_worker_is_new_instance() {
     let bench = GatewayBench::new().await;
     bench.call(hello(1)).await.welcome().await;
     let mut client = bench.call(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(2) }).await;
@@ -281,7 +281,7 @@ async fn a_process_that_knows_orders_from_before_its_restart_is_the_newer_one() 
 }
 
 #[tokio::test]
-async fn a_newer_process_supersedes_the_older() {
+async fn newer_instance_supersedes_older() {
     let bench = GatewayBench::new().await;
     let mut older = bench.call(Hello { held: held(3), ..hello(1) }).await;
     older.welcome().await;
@@ -290,7 +290,7 @@ async fn a_newer_process_supersedes_the_older() {
 }
 
 #[tokio::test]
-async fn a_worker_that_is_removed_while_it_runs_registers_anew() {
+async fn removed_worker_reregisters() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -305,7 +305,7 @@ async fn a_worker_that_is_removed_while_it_runs_registers_anew() {
 }
 
 #[tokio::test]
-async fn a_worker_that_was_drained_to_the_end_keeps_its_socket() {
+async fn drained_worker_keeps_socket() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -323,7 +323,7 @@ async fn a_worker_that_was_drained_to_the_end_keeps_its_socket() {
 }
 
 #[tokio::test]
-async fn a_socket_counts_until_it_ends() {
+async fn closed_socket_is_unregistered() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -334,7 +334,7 @@ async fn a_socket_counts_until_it_ends() {
 }
 
 #[tokio::test]
-async fn a_silent_worker_is_seen_as_silent_until_it_is_heard() {
+async fn silent_worker_recovers_on_next_frame() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;
@@ -347,7 +347,7 @@ async fn a_silent_worker_is_seen_as_silent_until_it_is_heard() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_understood_ends_its_socket_alone() {
+async fn invalid_frame_closes_only_its_socket() {
     let bench = GatewayBench::new().await;
     let mut good = bench.call(hello(1)).await;
     good.welcome().await;
@@ -364,7 +364,7 @@ async fn what_cannot_be_understood_ends_its_socket_alone() {
 }
 
 #[tokio::test]
-async fn the_owner_is_told_after_a_read() {
+async fn ownership_check_uses_linearizable_read() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(Hello { held: held(3), ..hello(1) }).await;
     client.welcome().await;
@@ -412,7 +412,7 @@ async fn reports_wait_for_a_leader() {
 }
 
 #[tokio::test]
-async fn without_a_majority_pongs_say_so() {
+async fn pong_reports_lost_quorum() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(Hello { held: held(3), ..hello(1) }).await;
     client.welcome().await;
@@ -428,7 +428,7 @@ async fn without_a_majority_pongs_say_so() {
 }
 
 #[tokio::test]
-async fn heartbeat_frames_are_answered_as_ever() {
+async fn heartbeat_protocol_is_supported() {
     let bench = GatewayBench::new().await;
     let mut client = bench.connect(FRAMES_PATH).await;
     client.send(&json!({"type": "Heartbeat", "events_processed": 1, "pipelines_running": 0})).await;
@@ -465,7 +465,7 @@ async fn heartbeat_frames_are_answered_as_ever() {
 }
 
 #[tokio::test]
-async fn a_hub_that_closes_lets_everybody_go() {
+async fn closing_gateway_disconnects_workers() {
     let bench = GatewayBench::new().await;
     let mut client = bench.call(hello(1)).await;
     client.welcome().await;

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_hidden_goes_to_no_other_server() {
+    fn redacted_secrets_are_bound_to_server() {
         let params = [("url", "https://hooks.example/T0/S"), ("token", "hush")];
         let stored = ConnectorSpec {
             name: "hook".into(),

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_says_how_many_workers_are_fit() {
+    fn status_reflects_worker_counts() {
         for (total, ready, unhealthy, expected) in [
             (0, 0, 0, HealthStatus::NoWorkers),
             (2, 0, 2, HealthStatus::Critical),

@@ -181,7 +181,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn lines_are_read() {
+    fn parses_event_lines() {
         let event = |line: &str| read(line).map(|event| event.map(|it| (it.event_type, Value::Object(it.fields))));
         for (line, fields) in [
             ("A { i: 1, s: \"x\" }", json!({"i": 1, "s": "x"})),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_bounded() {
+    fn request_size_is_bounded() {
         let long = "x".repeat(BATCH_CALL_BYTES / 2);
         let events: Vec<String> = [&long, &long, &long, "y", "z"].map(|event: &str| event.to_owned()).into();
         let calls = calls(&events);

@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replay_page_skips_no_letter_of_any_replica() {
+    fn replay_page_has_no_gaps() {
         let page = |ids: &[u64], has_more| {
             let entries = ids.iter().map(|id| Letter { id: *id, ..Letter::default() }).collect();
             ((0, Uuid::nil()), LetterList { entries, has_more, ..LetterList::default() })

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_measured_counts_until_the_state_has_outgrown_it() {
+    fn measurement_is_used_until_state_outgrows_it() {
         let restored = |bytes, took_ms| Some(RestoredState { bytes, took_ms });
         for (bytes, restored, seconds, is_estimate) in [
             (1_000, None, 0.1, true),

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_placement_is_overtaken_once_with_its_checkpoint() {
+    fn catch_up_adopts_newer_placement_once() {
         let (mut fixture, key) = deployed();
         let known = SeenPlacement { pipeline: key.clone(), epoch: 1, is_running: true, checkpoint: None };
         assert_eq!(catch_up(&mut fixture, 1, &known), CommandOutcome::Unchanged);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_was_given_twice_is_replaced() {
+    fn duplicate_epoch_is_replaced() {
         let (mut fixture, key) = deployed();
         catch_up(
             &mut fixture,
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_rescale_invalidates_the_checkpoint() {
+    fn unknown_rescale_invalidates_checkpoint() {
         let (mut fixture, key) = deployed();
         let pipeline = PipelineKey { incarnation: 2, replica: 1, ..key.clone() };
         catch_up(&mut fixture, 2, &SeenPlacement { pipeline, epoch: 1, is_running: true, checkpoint: None });

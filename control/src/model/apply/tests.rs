@@ -57,7 +57,7 @@ fn deploy_with(fixture: &mut Fixture, settings: PipelineSettings, seen: u64) -> 
 }
 
 #[test]
-fn placements_of_lost_changes_are_older_than_those_behind_them() {
+fn renewed_placements_supersede_lost_epochs() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     fixture.run_all();
@@ -73,7 +73,7 @@ fn placements_of_lost_changes_are_older_than_those_behind_them() {
 }
 
 #[test]
-fn settings_that_a_worker_has_to_know_make_a_new_placement() {
+fn runtime_settings_renew_placement() {
     let mut fixture = Fixture::with_workers(1);
     let given = |state| PipelineSettings { state, ..PipelineSettings::default() };
     let a = key(1, "a", 0);
@@ -102,7 +102,7 @@ fn settings_that_a_worker_has_to_know_make_a_new_placement() {
 }
 
 #[test]
-fn nobody_goes_on_from_a_checkpoint_that_a_state_in_memory_has_overtaken() {
+fn in_memory_run_discards_checkpoint() {
     let mut fixture = Fixture::with_workers(1);
     let a = key(1, "a", 0);
     deploy_with(&mut fixture, PipelineSettings::default(), 0);
@@ -121,7 +121,7 @@ fn nobody_goes_on_from_a_checkpoint_that_a_state_in_memory_has_overtaken() {
 }
 
 #[test]
-fn a_last_checkpoint_counts_only_if_no_other_placement_may_have_begun() {
+fn final_checkpoint_requires_direct_local_successor() {
     for (through, is_overruled) in [(vec![], false), (vec![2, 1], true)] {
         let mut fixture = Fixture::with_workers(2);
         deploy_with(&mut fixture, PipelineSettings::default(), 0);
@@ -154,7 +154,7 @@ fn id_of_first(fixture: &Fixture) -> Uuid {
 }
 
 #[test]
-fn four_groups_land_on_four_workers_in_turn() {
+fn groups_are_spread_across_workers() {
     let mut fixture = Fixture::with_workers(4);
     fixture.deploy_filters(4);
     let keys: Vec<_> = (1..=4).map(|n| fixture.filter(n)).collect();
@@ -162,7 +162,7 @@ fn four_groups_land_on_four_workers_in_turn() {
 }
 
 #[test]
-fn deploying_the_same_again_changes_nothing() {
+fn deploy_is_idempotent() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     let before = fixture.state.groups.clone();
@@ -180,7 +180,7 @@ fn deploying_the_same_again_changes_nothing() {
 }
 
 #[test]
-fn what_cannot_run_is_not_deployed() {
+fn invalid_groups_are_rejected() {
     let mut fixture = Fixture::with_workers(1);
     let mut refused = |pipelines: Vec<PipelineSpec>, facts: ProgramFacts| {
         let facts = [("a".into(), facts)].into();
@@ -197,7 +197,7 @@ fn what_cannot_run_is_not_deployed() {
 }
 
 #[test]
-fn another_program_keeps_the_incarnation_and_the_worker() {
+fn program_update_keeps_incarnation_and_worker() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy(1, group("g", vec![pipeline("a"), pipeline("b")]));
     fixture.run_all();
@@ -216,7 +216,7 @@ fn another_program_keeps_the_incarnation_and_the_worker() {
 }
 
 #[test]
-fn another_number_of_replicas_is_a_new_incarnation_beside_the_old_one() {
+fn replica_change_creates_new_incarnation() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy(1, group("g", vec![replicated("a", 2)]));
     fixture.run_all();
@@ -239,7 +239,7 @@ fn another_number_of_replicas_is_a_new_incarnation_beside_the_old_one() {
 }
 
 #[test]
-fn an_incarnation_is_never_given_twice() {
+fn incarnations_are_not_reused() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a"), pipeline("b")]));
     record(&mut fixture, &key(1, "a", 0), &["a-src"]);
@@ -251,7 +251,7 @@ fn an_incarnation_is_never_given_twice() {
 }
 
 #[test]
-fn what_a_deleted_group_has_made_is_buried() {
+fn delete_creates_session_tombstones() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     record(&mut fixture, &key(1, "a", 0), &["src", "out"]);
@@ -265,7 +265,7 @@ fn what_a_deleted_group_has_made_is_buried() {
 }
 
 #[test]
-fn sessions_that_are_not_named_any_more_are_buried_and_come_back_when_they_are() {
+fn tombstones_track_recorded_sessions() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     let a = key(1, "a", 0);
@@ -279,7 +279,7 @@ fn sessions_that_are_not_named_any_more_are_buried_and_come_back_when_they_are()
 }
 
 #[test]
-fn a_session_stays_a_tombstone_at_the_broker_that_its_pipeline_has_left() {
+fn broker_change_leaves_tombstone() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     let a = key(1, "a", 0);
@@ -308,7 +308,7 @@ fn a_session_stays_a_tombstone_at_the_broker_that_its_pipeline_has_left() {
 }
 
 #[test]
-fn a_pipeline_whose_state_nobody_took_runs_where_it_was_under_a_higher_epoch() {
+fn stranded_pipeline_restarts_on_source() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -325,7 +325,7 @@ fn a_pipeline_whose_state_nobody_took_runs_where_it_was_under_a_higher_epoch() {
 }
 
 #[test]
-fn who_keeps_the_state_of_a_pipeline_may_have_it_back_while_it_is_drained() {
+fn draining_state_holder_can_take_pipeline_back() {
     let mut fixture = Fixture::with_workers(3);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -343,7 +343,7 @@ fn who_keeps_the_state_of_a_pipeline_may_have_it_back_while_it_is_drained() {
 }
 
 #[test]
-fn a_move_is_refused_when_something_newer_was_decided() {
+fn move_with_stale_epoch_is_rejected() {
     let mut fixture = Fixture::with_workers(3);
     fixture.deploy_filters(1);
     let a = fixture.filter(1);
@@ -357,7 +357,7 @@ fn a_move_is_refused_when_something_newer_was_decided() {
 }
 
 #[test]
-fn one_move_that_was_overruled_does_not_hold_the_others_back() {
+fn rejected_move_does_not_block_others() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(2);
     let a = fixture.filter(1);
@@ -369,7 +369,7 @@ fn one_move_that_was_overruled_does_not_hold_the_others_back() {
 }
 
 #[test]
-fn nothing_is_placed_where_it_cannot_run() {
+fn ineligible_targets_are_rejected() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     let a = fixture.filter(1);
@@ -383,7 +383,7 @@ fn nothing_is_placed_where_it_cannot_run() {
 }
 
 #[test]
-fn losing_a_worker_is_one_command() {
+fn worker_loss_and_failover_are_atomic() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -403,7 +403,7 @@ fn losing_a_worker_is_one_command() {
 }
 
 #[test]
-fn a_report_completes_the_migration() {
+fn running_report_completes_migration() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     let a = fixture.filter(1);
@@ -423,7 +423,7 @@ fn a_report_completes_the_migration() {
 }
 
 #[test]
-fn the_placement_changes_when_the_state_has_arrived() {
+fn released_report_moves_placement() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -439,7 +439,7 @@ fn the_placement_changes_when_the_state_has_arrived() {
 }
 
 #[test]
-fn a_state_whose_target_is_gone_stays_where_it_was() {
+fn migration_fails_if_target_is_lost() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -457,7 +457,7 @@ fn a_state_whose_target_is_gone_stays_where_it_was() {
 }
 
 #[test]
-fn a_newer_decision_ends_a_migration() {
+fn newer_decision_aborts_migration() {
     let mut fixture = Fixture::with_workers(3);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -475,7 +475,7 @@ fn a_newer_decision_ends_a_migration() {
 }
 
 #[test]
-fn a_new_process_finds_its_placements_unconfirmed() {
+fn new_instance_does_not_inherit_placements() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy_filters(1);
     fixture.run_all();
@@ -490,7 +490,7 @@ fn a_new_process_finds_its_placements_unconfirmed() {
 }
 
 #[test]
-fn a_drained_process_does_not_come_back_and_the_next_one_does() {
+fn drained_instance_cannot_reregister() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy_filters(1);
     fixture.set_status(1, WorkerStatus::Draining);
@@ -513,7 +513,7 @@ fn a_drained_process_does_not_come_back_and_the_next_one_does() {
 }
 
 #[test]
-fn connectors_are_kept_while_they_are_used_and_renew_what_names_them() {
+fn connector_in_use_blocks_removal_and_renews_on_update() {
     let mut fixture = Fixture::with_workers(1);
     fixture.done(Change::PutConnector { spec: connector("mqtt_1"), replace: false });
     let again = Change::PutConnector { spec: connector("mqtt_1"), replace: false };
@@ -538,7 +538,7 @@ fn connectors_are_kept_while_they_are_used_and_renew_what_names_them() {
 }
 
 #[test]
-fn a_cluster_has_one_identity_and_knows_its_coordinators() {
+fn cluster_forms_once_and_tracks_coordinators() {
     let mut fixture = Fixture::with_workers(0);
     assert_eq!(fixture.done(Change::Form { cluster: id(u128::MAX) }), CommandOutcome::Unchanged);
     assert_eq!(fixture.refused(Change::Form { cluster: id(1) }), CommandRefusal::Formed(id(u128::MAX)));

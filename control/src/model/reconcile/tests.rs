@@ -81,7 +81,7 @@ impl Cluster {
 }
 
 #[test]
-fn nothing_is_done_when_all_is_well_or_nothing_is_known() {
+fn healthy_or_unknown_workers_cause_no_changes() {
     let mut cluster = Cluster::of(3, 3);
     assert_eq!(cluster.pass(), []);
     for number in 1..=3 {
@@ -91,7 +91,7 @@ fn nothing_is_done_when_all_is_well_or_nothing_is_known() {
 }
 
 #[test]
-fn losing_a_worker_is_one_command_with_all_its_moves() {
+fn worker_loss_is_one_command() {
     let mut cluster = Cluster::of(4, 8);
     cluster.lose(2);
     let changes = cluster.pass();
@@ -105,7 +105,7 @@ fn losing_a_worker_is_one_command_with_all_its_moves() {
 }
 
 #[test]
-fn two_workers_that_are_lost_together_do_not_get_each_others_pipelines() {
+fn failover_skips_other_lost_workers() {
     let mut cluster = Cluster::of(3, 3);
     cluster.lose(1);
     cluster.lose(2);
@@ -114,7 +114,7 @@ fn two_workers_that_are_lost_together_do_not_get_each_others_pipelines() {
 }
 
 #[test]
-fn without_a_target_a_placement_stays_and_counts_again_when_its_process_is_back() {
+fn placement_is_kept_without_failover_target() {
     let mut cluster = Cluster::of(1, 1);
     cluster.lose(1);
     cluster.pass();
@@ -126,7 +126,7 @@ fn without_a_target_a_placement_stays_and_counts_again_when_its_process_is_back(
 }
 
 #[test]
-fn what_nobody_could_take_goes_to_the_first_worker_that_comes() {
+fn orphans_move_to_first_live_worker() {
     let mut cluster = Cluster::of(1, 2);
     cluster.lose(1);
     cluster.pass();
@@ -138,7 +138,7 @@ fn what_nobody_could_take_goes_to_the_first_worker_that_comes() {
 }
 
 #[test]
-fn groups_that_wait_for_workers_are_placed_when_one_comes() {
+fn unplaced_groups_are_placed_on_join() {
     let mut cluster = Cluster::seen(Fixture::with_workers(0));
     cluster.fixture.deploy_filters(2);
     assert_eq!(cluster.pass(), []);
@@ -149,7 +149,7 @@ fn groups_that_wait_for_workers_are_placed_when_one_comes() {
 }
 
 #[test]
-fn a_new_process_of_a_worker_gets_its_pipelines_anew() {
+fn restarted_worker_gets_its_pipelines_back() {
     let mut cluster = Cluster::of(2, 2);
     cluster.fixture.register(1, 77);
     cluster.see(1, Liveness::Unknown);
@@ -167,7 +167,7 @@ fn a_new_process_of_a_worker_gets_its_pipelines_anew() {
 }
 
 #[test]
-fn a_join_moves_the_fewest_and_the_hottest_once() {
+fn join_moves_hottest_pipeline() {
     let mut cluster = Cluster::of(3, 6);
     cluster.observed.rates.insert(cluster.fixture.filter(4), 10.0);
     cluster.join(4, 4);
@@ -181,7 +181,7 @@ fn a_join_moves_the_fewest_and_the_hottest_once() {
 }
 
 #[test]
-fn a_join_waits_for_pipelines_that_are_on_the_move() {
+fn rebalance_waits_for_migrating_pipelines() {
     let mut cluster = Cluster::of(2, 4);
     cluster.lose(2);
     cluster.pass();
@@ -205,7 +205,7 @@ fn a_join_waits_for_pipelines_that_are_on_the_move() {
 }
 
 #[test]
-fn what_cannot_be_moved_in_time_stays() {
+fn rebalance_gives_up_after_timeout() {
     let mut cluster = Cluster::seen(Fixture::with_workers(1));
     cluster.fixture.deploy_filters(2);
     cluster.join(2, 2);
@@ -216,7 +216,7 @@ fn what_cannot_be_moved_in_time_stays() {
 }
 
 #[test]
-fn affinity_is_kept_and_restored_by_a_join() {
+fn rebalance_respects_affinity() {
     let mut fixture = Fixture::with_workers(1);
     let to = |name: &str, number| PipelineSpec { worker_affinity: Some(worker(number).to_string()), ..pipeline(name) };
     fixture.deploy(1, group("g", vec![to("a", 1), to("b", 1), to("c", 1), to("d", 2), pipeline("e")]));
@@ -230,7 +230,7 @@ fn affinity_is_kept_and_restored_by_a_join() {
 }
 
 #[test]
-fn a_state_goes_along_when_a_worker_is_drained() {
+fn drain_hands_over_state() {
     let (mut cluster, a) = Cluster::stateful(2);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     assert!(matches!(&cluster.pass()[..], [Change::Release { to, .. }] if *to == worker(2)));
@@ -243,7 +243,7 @@ fn a_state_goes_along_when_a_worker_is_drained() {
 }
 
 #[test]
-fn a_drained_worker_goes_when_its_successors_run_or_have_had_their_time() {
+fn drain_waits_for_successors_until_timeout() {
     let mut cluster = Cluster::of(2, 2);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     assert!(matches!(&cluster.pass()[..], [Change::Place { moves }] if moves.len() == 1));
@@ -255,7 +255,7 @@ fn a_drained_worker_goes_when_its_successors_run_or_have_had_their_time() {
 }
 
 #[test]
-fn what_nobody_can_take_keeps_its_drained_worker() {
+fn drain_without_target_keeps_worker() {
     let mut cluster = Cluster::of(1, 1);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     assert_eq!(cluster.pass(), []);
@@ -265,7 +265,7 @@ fn what_nobody_can_take_keeps_its_drained_worker() {
 }
 
 #[test]
-fn a_worker_that_dies_while_it_is_drained_loses_its_pipelines_like_any_other() {
+fn worker_lost_during_drain_fails_over() {
     let (mut cluster, a) = Cluster::stateful(3);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     cluster.pass();
@@ -288,7 +288,7 @@ fn release(cluster: &mut Cluster, a: &PipelineKey) {
 }
 
 #[test]
-fn a_planned_move_is_given_up_when_its_target_dies_before_the_state_has_come() {
+fn migration_aborts_if_target_dies_before_handover() {
     let (mut cluster, a) = Cluster::stateful(2);
     release(&mut cluster, &a);
     cluster.lose(2);
@@ -302,7 +302,7 @@ fn a_planned_move_is_given_up_when_its_target_dies_before_the_state_has_come() {
 }
 
 #[test]
-fn a_planned_move_goes_back_to_its_source_when_its_target_dies_or_is_silent() {
+fn migration_rolls_back_if_target_dies_or_times_out() {
     for dies in [true, false] {
         let (mut cluster, a) = Cluster::stateful(3);
         release(&mut cluster, &a);
@@ -321,7 +321,7 @@ fn a_planned_move_goes_back_to_its_source_when_its_target_dies_or_is_silent() {
 }
 
 #[test]
-fn a_state_that_its_target_loses_goes_on_at_its_source_also_while_that_is_drained() {
+fn migration_rolls_back_to_draining_source() {
     for dies in [true, false] {
         let (mut cluster, a) = Cluster::stateful(3);
         cluster.fixture.set_status(1, WorkerStatus::Draining);
@@ -345,7 +345,7 @@ fn a_state_that_its_target_loses_goes_on_at_its_source_also_while_that_is_draine
 }
 
 #[test]
-fn a_worker_that_is_about_to_end_hands_over_and_stays_in_the_lists() {
+fn leaving_worker_hands_over_and_stays_registered() {
     let (mut cluster, a) = Cluster::stateful(2);
     let instance = cluster.fixture.state.workers[&worker(1)].instance;
     cluster.fixture.done(Change::Leave { worker: worker(1), instance });
@@ -361,7 +361,7 @@ fn a_worker_that_is_about_to_end_hands_over_and_stays_in_the_lists() {
 }
 
 #[test]
-fn a_pipeline_that_fails_everywhere_does_not_go_round_for_ever() {
+fn failing_pipeline_does_not_migrate_forever() {
     let (mut cluster, a) = Cluster::stateful(2);
     let failed = || Phase::Failed { reason: "no such file".into() };
     cluster.fixture.set_status(1, WorkerStatus::Draining);
@@ -380,7 +380,7 @@ fn a_pipeline_that_fails_everywhere_does_not_go_round_for_ever() {
 }
 
 #[test]
-fn a_worker_that_does_not_take_a_state_is_not_asked_all_the_time() {
+fn failed_handover_is_retried_after_delay() {
     let (mut cluster, a) = Cluster::stateful(2);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     cluster.pass();
@@ -392,7 +392,7 @@ fn a_worker_that_does_not_take_a_state_is_not_asked_all_the_time() {
 }
 
 #[test]
-fn a_state_whose_source_dies_as_well_is_not_waited_for() {
+fn state_on_dead_source_is_not_awaited() {
     let (mut cluster, a) = Cluster::stateful(3);
     release(&mut cluster, &a);
     cluster.fixture.report(&a, Phase::Released);
@@ -405,7 +405,7 @@ fn a_state_whose_source_dies_as_well_is_not_waited_for() {
 }
 
 #[test]
-fn a_planned_move_goes_back_when_the_pipeline_fails_at_its_target() {
+fn migration_rolls_back_if_pipeline_fails_on_target() {
     let mut cluster = Cluster::of(2, 1);
     let a = cluster.fixture.filter(1);
     let to = cluster.fixture.move_to(&a, 2, Some(MigrationReason::Manual));
@@ -416,7 +416,7 @@ fn a_planned_move_goes_back_when_the_pipeline_fails_at_its_target() {
 }
 
 #[test]
-fn a_source_that_does_not_hand_over_keeps_its_pipeline() {
+fn handover_timeout_keeps_source_placement() {
     let (mut cluster, a) = Cluster::stateful(2);
     release(&mut cluster, &a);
     cluster.fixture.now_ms += RELEASE_LIMIT_MS + 1;
@@ -425,7 +425,7 @@ fn a_source_that_does_not_hand_over_keeps_its_pipeline() {
 }
 
 #[test]
-fn an_old_incarnation_ends_when_the_new_one_has_run_for_a_while() {
+fn old_incarnation_retires_after_delay() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     fixture.run_all();
@@ -453,7 +453,7 @@ fn of_incarnation(incarnation: u64, replica: u16) -> PipelineKey {
 }
 
 #[test]
-fn new_replicas_begin_when_the_old_ones_have_ended_behind_their_subscriptions() {
+fn rescale_orders_subscribe_release_and_start() {
     let (mut cluster, old) = Cluster::stateful(3);
     rescale(&mut cluster, 2);
     let [first, second] = [0, 1].map(|replica| of_incarnation(2, replica));
@@ -478,7 +478,7 @@ fn new_replicas_begin_when_the_old_ones_have_ended_behind_their_subscriptions() 
 }
 
 #[test]
-fn a_replica_that_fails_with_messages_waiting_is_waited_for() {
+fn rescale_waits_for_failed_predecessor() {
     let (mut cluster, old) = Cluster::stateful(3);
     rescale(&mut cluster, 2);
     let new = of_incarnation(2, 1);
@@ -498,7 +498,7 @@ fn a_replica_that_fails_with_messages_waiting_is_waited_for() {
 }
 
 #[test]
-fn nobody_marks_before_all_new_replicas_have_subscribed() {
+fn marker_waits_for_all_subscriptions() {
     let (mut cluster, old) = Cluster::stateful(3);
     rescale(&mut cluster, 2);
     cluster.fixture.report(&old, Phase::Running);
@@ -519,7 +519,7 @@ fn nobody_marks_before_all_new_replicas_have_subscribed() {
 }
 
 #[test]
-fn a_new_replica_that_has_failed_leaves_its_part_to_those_that_follow() {
+fn failed_replica_blocks_next_rescale() {
     let (mut cluster, old) = Cluster::stateful(3);
     rescale(&mut cluster, 2);
     cluster.fixture.report(&old, Phase::Running);
@@ -542,7 +542,7 @@ fn a_new_replica_that_has_failed_leaves_its_part_to_those_that_follow() {
 }
 
 #[test]
-fn replicas_that_have_not_begun_hand_nothing_over() {
+fn unstarted_rescale_is_replaced_or_reverted() {
     let (mut cluster, old) = Cluster::stateful(3);
     rescale(&mut cluster, 2);
     cluster.fixture.report(&old, Phase::Running);
@@ -562,7 +562,7 @@ fn replicas_that_have_not_begun_hand_nothing_over() {
 }
 
 #[test]
-fn workers_that_are_only_watched_get_ready_and_no_pipelines() {
+fn monitored_workers_get_no_pipelines() {
     let mut cluster = Cluster::of(1, 1);
     let worker_2 = |protocol| Change::Register {
         worker: worker(2),
@@ -583,7 +583,7 @@ fn workers_that_are_only_watched_get_ready_and_no_pipelines() {
 }
 
 #[test]
-fn migrations_are_forgotten_after_an_hour() {
+fn old_migrations_are_pruned() {
     let mut cluster = Cluster::of(2, 1);
     cluster.lose(1);
     cluster.pass();
@@ -596,7 +596,7 @@ fn migrations_are_forgotten_after_an_hour() {
 }
 
 #[test]
-fn a_rebalance_can_be_asked_for() {
+fn manual_rebalance_spreads_pipelines() {
     let mut cluster = Cluster::of(2, 4);
     cluster.lose(2);
     cluster.pass();
@@ -610,7 +610,7 @@ fn a_rebalance_can_be_asked_for() {
 }
 
 #[test]
-fn a_pipeline_that_killed_its_worker_stays_and_its_neighbours_move() {
+fn pipeline_that_killed_worker_is_not_failed_over() {
     let mut cluster = Cluster::of(1, 3);
     let [killer, failed] = [1, 2].map(|number| cluster.fixture.filter(number));
     cluster.fixture.report(&killer, Phase::endangering("no memory"));

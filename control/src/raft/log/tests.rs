@@ -153,7 +153,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_durable_is_lost_wherever_a_crash_comes(steps in prop::collection::vec(step(), 1..16), seed: u64) {
+    fn durable_writes_survive_any_crash(steps in prop::collection::vec(step(), 1..16), seed: u64) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("no thread is made");
         let whole = Arc::new(MemoryDisk::new());
         runtime.block_on(take_until_failure(&whole, &steps));
@@ -178,7 +178,7 @@ proptest! {
 }
 
 #[test]
-fn both_ways_of_writing_leave_the_same() {
+fn flush_modes_are_equivalent() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("no thread is made");
     for flush in [Flush::Thread, Flush::Inline] {
         let disk = Arc::new(MemoryDisk::new());
@@ -202,7 +202,7 @@ fn both_ways_of_writing_leave_the_same() {
 }
 
 #[test]
-fn batches_for_other_nodes_have_a_limit() {
+fn replication_batches_are_limited() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("no thread is made");
     let mut log = RaftLog::open(Arc::new(MemoryDisk::new()), Flush::Inline).expect("it is new");
     let name = "x".repeat(3 << 20);
@@ -218,7 +218,7 @@ fn batches_for_other_nodes_have_a_limit() {
 }
 
 #[test]
-fn a_gap_is_damage() {
+fn index_gap_is_corruption() {
     let disk = Arc::new(MemoryDisk::new());
     let mut records = Vec::new();
     for index in [0, 2] {

@@ -12,7 +12,7 @@ fn row(layout: &CsvLayout, row: &str) -> String {
 }
 
 #[test]
-fn fields_are_numbers_or_texts() {
+fn infers_numbers_and_strings() {
     use DecimalMark::{Comma, Point, Unknown};
     for (mark, cell, expected) in [
         (Point, "21.5", "21.5"),
@@ -50,7 +50,7 @@ fn fields_are_numbers_or_texts() {
 }
 
 #[test]
-fn columns_of_numbers_may_have_thousands() {
+fn numeric_columns_accept_thousands_separators() {
     use DecimalMark::{Comma, Point, Unknown};
     for (mark, cell, expected) in [
         (Point, "1,234.25", "1234.25"),
@@ -103,7 +103,7 @@ fn quotes_blanks_and_widths() {
 }
 
 #[test]
-fn rows_end_at_line_breaks_outside_of_quotes_whatever_the_pieces() {
+fn row_boundaries_are_independent_of_input_splits() {
     let text = "a,\"b\nc\"\r\n\"x\"\"\n\",1\rlast, \"y\" \n5\" pipe\n";
     let expected = ["a,\"b\nc\"", "\"x\"\"\n\",1", "last, \"y\" ", "5\" pipe"];
     for size in 1..=text.len() {
@@ -169,7 +169,7 @@ fn layouts_are_guessed() {
 }
 
 #[test]
-fn a_program_knows_its_header() {
+fn required_fields_identify_header() {
     for (text, names, columns, expected) in [
         ("#group,false,true\n,result,_time,_value\n,,1,2\n", &["_time", "_value"][..], 4, r#"{"_time":1,"_value":2}"#),
         ("Meter;DE1\nFrom;1.5.\nTime;kWh\n1;2,5\n", &["time", "kwh"], 2, r#"{"Time":1,"kWh":2.5}"#),
@@ -186,14 +186,14 @@ fn a_program_knows_its_header() {
 }
 
 #[test]
-fn a_header_that_comes_again_is_no_row() {
+fn repeated_header_is_skipped() {
     let layout = CsvLayout::new(b';', ["event_type", "Temp. (°C)"]);
     assert_eq!(row(&layout, "Event Type;Temp. (°C)"), "nothing");
     assert_eq!(row(&layout, "event type;21"), r#"{"event_type":"event type","Temp. (°C)":21}"#);
 }
 
 #[test]
-fn whole_numbers_have_no_fraction_and_frames_are_no_rows() {
+fn integer_columns_and_table_borders() {
     let mut layout = CsvLayout::new(b'|', ["", "n", ""]);
     layout.columns[1].content = CellContent::Integer;
     for (cell, expected) in [("1.500", "1500"), ("2,000,000", "2000000"), ("12E4", "12E4"), ("1.5", "1.5"), ("7", "7")]
@@ -205,7 +205,7 @@ fn whole_numbers_have_no_fraction_and_frames_are_no_rows() {
 }
 
 #[test]
-fn days_of_a_spreadsheet_are_local_times() {
+fn serial_dates_become_local_times() {
     let CsvGuess { layout, begin, .. } =
         guess("at;n\n46143,41667;46143\n46144;46144\n", true, &WantedColumns::default())
             .expect("a table")
@@ -219,7 +219,7 @@ fn days_of_a_spreadsheet_are_local_times() {
 }
 
 #[test]
-fn times_that_may_be_dates_are_texts() {
+fn date_like_timestamps_stay_strings() {
     let mut layout = CsvLayout::new(b';', ["at"]);
     layout.columns[0].content = CellContent::Time;
     for (cell, expected) in [
@@ -236,14 +236,14 @@ fn times_that_may_be_dates_are_texts() {
 }
 
 #[test]
-fn columns_of_one_name_are_numbered_however_many_there_are() {
+fn duplicate_column_names_are_numbered() {
     let names = |header: &str| guessed(&format!("{header}\n")).3;
     assert_eq!(names("a,a_2,a,a,b,a_2"), "a|a_2|a_3|a_4|b|a_2_2");
     assert!(names(&"a,".repeat(100_000)).ends_with("a_100000|column_100001"));
 }
 
 #[test]
-fn texts_without_a_header_are_refused_and_short_ones_wait() {
+fn missing_header_fails_and_short_input_is_incomplete() {
     let refused = guess("s1,20\ns2,21\n", true, &WantedColumns::default()).expect_err("there is no header");
     assert!(refused.contains("line 1 contains values") && refused.contains("s1,20"), "{refused}");
     assert!(guess("2026-01-01T08:00:00Z;s1;x\n", true, &WantedColumns::default()).is_err());

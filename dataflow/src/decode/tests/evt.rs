@@ -124,7 +124,7 @@ fn event(random: &mut Random) -> (Value, String) {
 }
 
 #[test]
-fn events_are_read_as_what_they_were_written_for() {
+fn random_events_round_trip() {
     let mut random = Random(11);
     for round in 0..20_000 {
         let (wanted, line) = event(&mut random);
@@ -136,7 +136,7 @@ fn events_are_read_as_what_they_were_written_for() {
 }
 
 #[test]
-fn mutated_lines_are_an_event_refused_or_nothing() {
+fn mutated_lines_are_parsed_rejected_or_skipped() {
     let mut random = Random(12);
     for _ in 0..20_000 {
         let mut line: Vec<char> = event(&mut random).1.chars().collect();

@@ -14,7 +14,7 @@ fn text(text: &str) -> Value {
 }
 
 #[test]
-fn the_type_comes_from_event_type_else_type() {
+fn event_type_takes_precedence_over_type() {
     let decoder = Decoder::new(&plan(&[Of::any("A", &["i", "type", "event_type", "data"])]));
     let input = r#"{"event_type":"A","i":1}
 {"type":"A","i":2}
@@ -54,7 +54,7 @@ fn the_type_comes_from_event_type_else_type() {
 }
 
 #[test]
-fn the_time_comes_from_the_first_that_applies() {
+fn time_field_precedence() {
     let fields = [("s", Type::Str), ("at", Type::Time), ("later", Type::Time)];
     let decoder = Decoder::new(&plan(&[Of::any("A", &[]), Of::declared("D", &fields, &["at"])]));
     for (line, time) in [
@@ -100,7 +100,7 @@ fn times_and_words(of: Of, text: &str) -> (Vec<i64>, Vec<Vec<Value>>, Vec<String
 }
 
 #[test]
-fn times_are_read_in_the_notation_of_their_event() {
+fn timestamps_use_declared_format() {
     let fields = [("at", Type::Time), ("until", Type::Time), ("all", Type::Array(Type::Time.into()))];
     let times = TimeNotation { unit: Some(TimeUnit::Seconds), zone: Some("Europe/Berlin".into()), format: None };
     let of = Of { times, whole: true, ..Of::declared("D", &fields, &["at", "until", "all"]) };
@@ -119,7 +119,7 @@ fn times_are_read_in_the_notation_of_their_event() {
 }
 
 #[test]
-fn a_time_may_be_a_field_of_an_object() {
+fn nested_time_field() {
     let nested = || Of { time_field: Some("meta.sent.at"), ..Of::any("A", &["i"]) };
     let text = r#"{"type":"A","i":1,"meta":{"sent":{"at":"1970-01-01T00:00:05Z"}},"ts":9}
 {"type":"A","i":2,"meta":{"sent":{"at":null}},"ts":9}
@@ -138,7 +138,7 @@ fn a_time_may_be_a_field_of_an_object() {
 }
 
 #[test]
-fn a_time_that_cannot_be_read_is_said_once_or_is_a_dead_letter_where_it_matters() {
+fn invalid_timestamp_warns_once_or_rejects() {
     let text = r#"{"type":"A","ts":5}
 {"type":"A","timestamp":"2023-08-20T11:09:07"}
 {"type":"A","timestamp":"2023-08-20T11:09:08","ts":6}
@@ -160,7 +160,7 @@ fn a_time_that_cannot_be_read_is_said_once_or_is_a_dead_letter_where_it_matters(
 }
 
 #[test]
-fn records_that_cannot_be_used_leave_nothing() {
+fn rejected_records_are_rolled_back() {
     let fields = [("at", Type::Time), ("f", Type::Float), ("n", Type::Int), ("tags", Type::Array(Type::Str.into()))];
     let decoder = Decoder::new(&plan(&[Of::declared("D", &fields, &["f"])]));
     let deep = |depth: usize| format!(r#"{{"type":"D","x":{}{}}}"#, "[".repeat(depth), "]".repeat(depth));
@@ -199,7 +199,7 @@ fn records_that_cannot_be_used_leave_nothing() {
 }
 
 #[test]
-fn types_that_nobody_reads_move_the_clock_and_are_checked() {
+fn unread_types_are_validated_and_advance_clock() {
     let unread = Of { read: false, ..Of::declared("U", &[("at", Type::Time), ("n", Type::Int)], &[]) };
     let decoder = Decoder::new(&plan(&[Of::any("A", &["i"]), unread]));
     let input = "{\"type\":\"U\",\"at\":5,\"ts\":9}\n{\"type\":\"V\",\"ts\":6}\n{\"type\":\"A\",\"ts\":4}\n{\"type\":\"U\",\"n\":true}\n";
@@ -211,7 +211,7 @@ fn types_that_nobody_reads_move_the_clock_and_are_checked() {
 }
 
 #[test]
-fn lines_without_a_time_have_that_of_the_line_before() {
+fn missing_timestamp_is_inherited() {
     let decoder = Decoder::new(&plan(&[Of::any("A", &[])]));
     let mut carry_chain = crate::decode::TimeCarryChain::default();
     let chunks = [
@@ -239,7 +239,7 @@ fn lines_without_a_time_have_that_of_the_line_before() {
 }
 
 #[test]
-fn texts_are_spans_of_the_chunk_and_escaped_ones_are_not() {
+fn decodes_plain_and_escaped_strings() {
     let decoder = Decoder::new(&plan(&[Of::declared("D", &[("s", Type::Str)], &["s", "x"])]));
     let input = "{\"type\":\"D\",\"s\":\"plain é\",\"x\":\"a\\nb\"}\n{\"s\":\"\\u00e9\\\"\",\"type\":\"D\"}\n{\"type\":\"D\",\"x\":\"z\"}";
     let decoded = lines(&decoder, input.as_bytes());
@@ -248,7 +248,7 @@ fn texts_are_spans_of_the_chunk_and_escaped_ones_are_not() {
 }
 
 #[test]
-fn what_is_not_utf8_is_a_dead_letter_with_its_bytes() {
+fn invalid_utf8_dead_letter_keeps_bytes() {
     let decoder = Decoder::new(&plan(&[Of::any("A", &["s"])]));
     let input = b"{\"type\":\"A\",\"s\":\"\xff\"}\n{\"type\":\"A\",\"s\":\"\xc3\xa9\"}\n\xff\n";
     let decoded = lines(&decoder, input);
@@ -259,7 +259,7 @@ fn what_is_not_utf8_is_a_dead_letter_with_its_bytes() {
 }
 
 #[test]
-fn whole_records_are_the_object_with_the_fields() {
+fn whole_records_exclude_envelope() {
     let of = Of { whole: true, ..Of::declared("D", &[("f", Type::Float)], &[]) };
     let decoder = Decoder::new(&plan(&[of]));
     let input = r#"{"type":"D","f":1,"o":{"p":null}}
@@ -273,7 +273,7 @@ fn whole_records_are_the_object_with_the_fields() {
 }
 
 #[test]
-fn messages_have_a_topic_and_arrive() {
+fn messages_use_topic_and_arrival_time() {
     let decoder = Decoder::new(&plan(&[Of::any("A", &["i"])]));
     let now = 1_700_000_000 * NS;
     let list: [(&[u8], Option<&str>); 14] = [
@@ -314,7 +314,7 @@ fn messages_have_a_topic_and_arrive() {
 }
 
 #[test]
-fn lines_of_evt_become_records() {
+fn decodes_evt_lines() {
     let decoder =
         Decoder::new(&plan(&[Of::any("A", &["i", "field_0"]), Of::declared("D", &[("f", Type::Float)], &["f"])]));
     let input = b"# x\nA { i: 1 }\n@100 A(7)\nD { f: x }\n\nD { f: 2 }\nnonsense\n{\"type\":\"A\",\"i\":3,\"ts\":4}\n{\"i\":4}\n{\nA { i: \xff }\nBATCH 200\n{\"type\":\"A\",\"ts\":4}";
@@ -335,7 +335,7 @@ fn lines_of_evt_become_records() {
 }
 
 #[test]
-fn fields_of_a_topic_do_not_count_for_the_size_of_a_message() {
+fn size_limit_excludes_topic_fields() {
     let event: std::sync::Arc<str> = "A".into();
     let mut plan = plan(&[Of::any("A", &["device"])]);
     let topic = rarog_lang::topic::TopicPattern::parse("tele/{device}").ok();

@@ -302,7 +302,7 @@ fn check_messages(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) {
 }
 
 #[test]
-fn lines_and_messages_are_what_the_reference_says() {
+fn decoder_matches_reference() {
     let mut random = Random(1);
     let mut records = 0;
     for _ in 0..20 {

@@ -47,7 +47,7 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn records_go_to_the_owner_of_their_key_in_every_message_form() {
+fn records_are_routed_by_key_in_all_forms() {
     for k in 0..12 {
         let one = vec![Value::Int(k)];
         let two = vec![Value::Int(k), Value::Int(k + 1)];
@@ -77,7 +77,7 @@ fn records_go_to_the_owner_of_their_key_in_every_message_form() {
 }
 
 #[test]
-fn a_dead_letter_goes_only_to_the_owner_of_its_key() {
+fn dead_letters_are_routed_by_key() {
     for k in 0..12 {
         let bad = format!(r#"{{"k":{k},"v":"x"}}"#);
         for (from, topic, payload, key) in [

@@ -275,7 +275,7 @@ mod tests {
 
     /// Values round-trip for every pair of types, also after trimming.
     #[test]
-    fn cells_hold_what_was_appended() {
+    fn appended_values_round_trip() {
         let text = |text: &str| Value::Str(text.into());
         let parts = [
             vec![Value::Int(1), Value::Null, Value::Int(3)],
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_the_same_across_types() {
+    fn key_equality_across_types() {
         let cells = |values: Vec<Value>| {
             let mut cells = Cells::default();
             cells.append(&from_values(values.clone()), &(0..values.len() as u32).collect::<Vec<_>>());

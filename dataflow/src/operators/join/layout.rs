@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_are_looked_up_by_what_they_share_with_those_found() {
+    fn lookup_order_follows_shared_keys() {
         let chain = join(3, vec![equal((0, 0), (1, 0)), equal((1, 1), (2, 1))], None);
         let layout = JoinLayout::new(&chain);
         let order = |route: &[LookupStep]| route.iter().map(|step| (step.input, step.index)).collect::<Vec<_>>();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_asked_as_soon_as_they_can_be() {
+    fn conditions_are_pushed_down() {
         let residual = Expr::And(Box::new(less((0, 1), (2, 1))), Box::new(less((0, 2), (1, 2))));
         let layout = JoinLayout::new(&join(3, vec![], Some(residual)));
         let asked: Vec<_> = layout.routes[0].iter().map(|step| step.condition.clone()).collect();

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_leaves_no_room_behind_and_a_steady_flow_is_not_moved() {
+    fn shrinks_after_burst_but_not_in_steady_state() {
         let mut flood: Vec<u64> = (0..100_000).collect();
         trim(&mut flood, 99_990);
         assert_eq!(flood, (99_990..100_000).collect::<Vec<_>>());

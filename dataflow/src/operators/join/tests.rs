@@ -324,7 +324,7 @@ fn in_canonical_order(mut lines: Vec<String>, model: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn joins_give_what_their_definition_says() {
+fn joins_match_model() {
     let mut random = Random(11);
     let mut total = 0;
     for round in 0..60 {

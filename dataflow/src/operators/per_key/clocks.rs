@@ -428,7 +428,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_too_many_keys_those_are_forgotten_that_were_silent_longest() {
+    fn evicts_least_recently_seen_keys() {
         const SPEAKER: u64 = 100;
         let mut clocks = KeyClocks::new(vec![true], 10, 10, 10);
         // One key keeps sending, which advances time. Each round also adds a key that is seen once.

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_capture_is_kept_once_until_the_last_has_let_it_go() {
+    fn shared_record_lives_until_last_release() {
         let mut pool = RecordPool::new(1, false, true);
         let first = pool.take(0, 7, |_, cell| *cell = Value::Int(5), || Value::Null);
         let again = pool.take(1, 7, |_, _| panic!("already stored"), || Value::Null);

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_come_and_gone_leaves_nothing() {
+    fn retractions_leave_no_rounding_error() {
         for float in [0.1, -7.25, f64::MAX, f64::MIN_POSITIVE, 5e-324] {
             let changes = [(1e300, 1), (float, 1), (0.3, 2), (1e300, -1), (0.3, -2)];
             assert_eq!(result(AggregateFn::Sum, &changes), Value::Float(float));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variance_of_large_numbers_keeps_its_digits() {
+    fn variance_is_numerically_stable() {
         assert_eq!(
             result(AggregateFn::Variance, &[(1e12 + 1.0, 1), (1e12 + 2.0, 1), (1e12 + 3.0, 1)]),
             Value::Float(1.0)

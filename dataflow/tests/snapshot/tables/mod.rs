@@ -138,7 +138,7 @@ fn check(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn tables_lookups_and_views_are_what_a_new_computation_gives() {
+fn tables_lookups_and_views_match_recomputation() {
     if let Some(seed) = number("RAROG_SEED") {
         return drop(check(seed));
     }

@@ -131,19 +131,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_come_behind_what_they_read() {
+    fn dependencies_come_first() {
         let order = order(&[vec![2], vec![], vec![1], vec![]]);
         assert_eq!(order.streams, [1, 3, 2, 0]);
         assert!(order.circles.is_empty());
     }
 
     #[test]
-    fn streams_of_one_depth_are_in_the_order_of_the_text() {
+    fn equal_depth_keeps_source_order() {
         assert_eq!(super::order(&[vec![4], vec![2], vec![], vec![], vec![]]).streams, [2, 3, 4, 0, 1]);
     }
 
     #[test]
-    fn a_circle_begins_with_the_first_declared() {
+    fn cycle_starts_at_first_declaration() {
         let found = order(&[vec![], vec![3], vec![1], vec![2], vec![4], vec![1]]);
         assert_eq!(found.circles, [vec![1, 3, 2], vec![4]]);
     }

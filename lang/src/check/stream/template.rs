@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_names_in_braces() {
+    fn parses_placeholders() {
         let found =
             |text: &str| next_field(text).map(|field| (field.before.len(), field.path.to_owned(), field.takes_rest));
         assert_eq!(found("a/{b}/c"), Some((2, "b".into(), false)));

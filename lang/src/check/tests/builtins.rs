@@ -18,7 +18,7 @@ fn assert_values(cases: &str) {
 }
 
 #[test]
-fn calendar_functions_follow_clock_changes() {
+fn calendar_functions_handle_dst() {
     assert_values(
         r#"[year(@2025-12-31T23:30:00Z), year(@2025-12-31T23:30:00Z, time_zone: "Europe/Berlin")] => [2025,2026]
         [month(@2026-02-01), day(@2026-02-01), weekday(@2026-02-01), weekday(@2026-02-02)] => [2,1,7,1]
@@ -71,7 +71,7 @@ fn json_and_bytes_convert() {
 }
 
 #[test]
-fn positions_and_addresses_are_located() {
+fn geo_and_network_functions() {
     assert_values(
         r#"[round(atan2(1, -1), 4), round(asin(1), 4), acos(2), atan(0)] => [2.3562,1.5708,null,0.0]
         [round(distance(0, 179.5, 0, -179.5)), round(distance(90, 0, -90, 0)), distance(91, 0, 0, 0)] => [111195,20015114,null]

@@ -7,7 +7,7 @@ use crate::check::scope::EmptyScope;
 use crate::value::Value;
 
 #[test]
-fn names_are_given_once_per_name_space() {
+fn duplicate_names_are_rejected() {
     declared_errors(
         "event A: x: int\nstream A = B\npattern A = B -> C\nfn f(): 1\nlet f = 2\ntype A = int\ntype A = str\n\
          connector A = console()\ncontext A\ncontext A\nconnector A = console()\n",
@@ -18,7 +18,7 @@ fn names_are_given_once_per_name_space() {
 }
 
 #[test]
-fn second_declarations_are_checked_too() {
+fn duplicate_declarations_are_checked() {
     declared_errors(
         "fn f(): nope\nfn f(): nope2\nlet f = nope3\n",
         &[("E0207", "nope"), ("E0201", "f"), ("E0207", "nope2"), ("E0201", "f"), ("E0207", "nope3")],
@@ -26,7 +26,7 @@ fn second_declarations_are_checked_too() {
 }
 
 #[test]
-fn events_inherit() {
+fn invalid_inheritance_is_rejected() {
     declared_errors("event A extends Nope: x: int\n", &[("E0202", "Nope")]);
     declared_errors(
         "event B extends C: y: int\nevent C extends B: z: int\nevent D extends B: x: int\n",
@@ -38,7 +38,7 @@ fn events_inherit() {
 }
 
 #[test]
-fn types_are_known_and_finite() {
+fn unknown_and_recursive_types_are_rejected() {
     declared_errors(
         "event A: x: Strng, y: [Nope], z: {str: Nop}\n",
         &[("E0209", "Strng"), ("E0209", "Nope"), ("E0209", "Nop")],
@@ -55,7 +55,7 @@ fn types_are_known_and_finite() {
 }
 
 #[test]
-fn types_that_grow_without_bound_are_refused() {
+fn type_size_is_limited() {
     let mut text = String::from("type T0: a: int, b: int\n");
     for i in 1..100 {
         text += &format!("type T{i}: a: T{0}, b: T{0}\n", i - 1);
@@ -66,7 +66,7 @@ fn types_that_grow_without_bound_are_refused() {
 }
 
 #[test]
-fn what_is_inherited_has_a_limit() {
+fn inherited_fields_are_limited() {
     let mut text = String::from("event E0: f0: int\n");
     for i in 1..2000 {
         text += &format!("event E{i} extends E{}: f{i}: int\n", i - 1);
@@ -102,7 +102,7 @@ fn connectors_are_checked() {
 }
 
 #[test]
-fn connectors_carry_constants() {
+fn connector_params_are_folded() {
     let outcome = outcome(
         "let host = 'broker-' + to_string(N)\nconst N = 3\nconnector A = mqtt(host: host)\n",
         "",
@@ -112,14 +112,14 @@ fn connectors_carry_constants() {
 }
 
 #[test]
-fn warnings_do_not_refuse() {
+fn config_and_global_var_only_warn() {
     let outcome = outcome("config: x\nvar v = 1\nconfig mqtt { a: 1 }\n", "", &mut EmptyScope);
     let codes: Vec<&str> = outcome.problems.iter().map(|problem| problem.code).collect();
     assert_eq!(codes, ["W0101", "W0103", "W0101"]);
 }
 
 #[test]
-fn registered_connectors_are_read_by_the_same_rules() {
+fn registered_connectors_are_validated() {
     let read = |kind: &str, params: &[(&str, &str)]| registered_connector(&kinds(), "c", kind, params.iter().copied());
     let mqtt = read("mqtt", &[("host", "h"), ("port", "1883"), ("password", "1234"), ("keep_alive", "30s")]);
     let text = |text: &str| Value::Str(text.into());

@@ -6,7 +6,7 @@ use crate::plan::{BinOp, Body, Builtin, Expr, UnOp};
 use crate::value::{Type, Value};
 
 #[test]
-fn unknown_names_and_members_are_reported_at_themselves() {
+fn unknown_name_spans() {
     expression_errors("nope > 1 and ok", &[("E0206", "nope")]);
     expression_errors("p.agee + 1", &[("E0206", "agee")]);
     expression_errors("s.length > 1", &[("E0206", "length")]);
@@ -18,7 +18,7 @@ fn unknown_names_and_members_are_reported_at_themselves() {
 }
 
 #[test]
-fn nothing_follows_from_what_was_refused() {
+fn errors_do_not_cascade() {
     for expr in ["not nope", "nope.a.b[1] + 2 < 's'", "len(nope) > 1 and nope", "nope.upper() + 'x'"] {
         let outcome = outcome("", expr, &mut Record::closed());
         assert_eq!(outcome.errors().iter().filter(|(code, _)| *code != "E0206").count(), 0, "{expr}");
@@ -28,7 +28,7 @@ fn nothing_follows_from_what_was_refused() {
 }
 
 #[test]
-fn functions_are_no_values() {
+fn functions_are_not_values() {
     let declarations = "fn twice(n: int) -> int: n * 2\nlet half = n => n / 2";
     for (expr, place) in [
         ("twice > 1", "twice"),
@@ -46,7 +46,7 @@ fn functions_are_no_values() {
 }
 
 #[test]
-fn globals_come_after_fields_and_before_fields_of_undeclared_events() {
+fn global_and_field_precedence() {
     let i = Expr::Column(0);
     let limit = Expr::Const(Value::Int(5));
     for (open, expr, expected) in [(false, "i", &i), (true, "limit", &limit), (true, "other", &Expr::Column(99))] {
@@ -57,7 +57,7 @@ fn globals_come_after_fields_and_before_fields_of_undeclared_events() {
 }
 
 #[test]
-fn constants_are_folded_to_what_they_are_at_run_time() {
+fn constants_are_folded() {
     let declarations = "const N = 3\nlet W = 2 * N + 0.5\nlet NAME = 'a' + \"b\"\nfn twice(n): n * 2\nlet T = twice(N)";
     for (expr, text) in [
         ("1 + 2 * 3", "7"),
@@ -93,13 +93,13 @@ fn constants_are_folded_to_what_they_are_at_run_time() {
 }
 
 #[test]
-fn what_would_make_the_plan_large_is_not_folded() {
+fn large_values_are_not_folded() {
     let outcome = outcome("", "range(100000)", &mut Record::closed());
     assert!(matches!(outcome.typed().expr, Expr::Call(Builtin::RangeFn, _)));
 }
 
 #[test]
-fn null_tests_and_negations_are_lowered_to_what_the_plan_has() {
+fn null_tests_and_negations_are_desugared() {
     let x = || Box::new(Expr::Column(11));
     for (expr, expected) in [
         ("x is null", Expr::IsNull(x())),
@@ -116,7 +116,7 @@ fn null_tests_and_negations_are_lowered_to_what_the_plan_has() {
 }
 
 #[test]
-fn lambdas_have_slots_of_their_own() {
+fn nested_lambdas_use_distinct_slots() {
     let outcome = outcome("", "map(xs, v => any(xs, w => w > v + i))", &mut Record::closed());
     let sum = Expr::Binary(BinOp::Add, Box::new(Expr::Local(0)), Box::new(Expr::Column(0)));
     let test = Expr::Binary(BinOp::Gt, Box::new(Expr::Local(1)), Box::new(sum));
@@ -127,7 +127,7 @@ fn lambdas_have_slots_of_their_own() {
 }
 
 #[test]
-fn arguments_are_sorted_by_parameter() {
+fn arguments_bind_to_parameters() {
     let declarations = "fn near(a: float, b: float, tol: float) -> bool: abs(a - b) <= tol";
     let call = |expr| outcome(declarations, expr, &mut Record::closed());
     let i = Expr::Column(0);
@@ -155,20 +155,20 @@ fn arguments_are_sorted_by_parameter() {
 }
 
 #[test]
-fn map_keys_and_lambda_parameters_are_given_once() {
+fn duplicate_keys_and_params_are_rejected() {
     expression_errors("{a: 1, b: 2, a: 3}", &[("E0217", "a")]);
     expression_errors("map(xs, (v, v) => v)", &[("E0303", "map"), ("E0217", "v")]);
 }
 
 #[test]
-fn a_user_function_replaces_a_builtin() {
+fn user_function_shadows_builtin() {
     let outcome = outcome("fn now() -> int: 5\nfn upper(a, b): a", "now() + upper(1, 2)", &mut Record::closed());
     assert_eq!(outcome.errors(), []);
     assert!(matches!(&outcome.typed().expr, Expr::Binary(BinOp::Add, a, _) if **a == Expr::CallFn(0, vec![])));
 }
 
 #[test]
-fn chains_may_be_as_long_as_the_parser_allows() {
+fn long_chains_are_accepted() {
     let sum = vec!["x"; 1000].join(" + ");
     let members = format!("x{}", ".a".repeat(990));
     let methods = format!("s{}", ".trim()".repeat(990));
@@ -179,7 +179,7 @@ fn chains_may_be_as_long_as_the_parser_allows() {
 }
 
 #[test]
-fn expressions_may_nest_as_deeply_as_the_parser_allows() {
+fn deep_nesting_is_accepted() {
     let nested = |open: &str, close: &str| format!("{}x{}", open.repeat(60), close.repeat(60));
     for expr in [
         nested("[", "]"),
@@ -197,7 +197,7 @@ fn expressions_may_nest_as_deeply_as_the_parser_allows() {
 }
 
 #[test]
-fn help_lines_say_what_to_do() {
+fn help_messages() {
     for (expr, help) in [
         ("temperature", "known here: i, j, f, s, ok, t, d, xs, …"),
         ("wrods", "did you mean `words`?"),

@@ -19,7 +19,7 @@ fn statements_are_lowered_to_slots() {
 }
 
 #[test]
-fn a_range_that_is_run_over_stays_a_range() {
+fn loop_range_is_not_materialized() {
     let outcome = outcome("fn f(): \n    for i in 0..1000000:\n        i\n", "", &mut Record::closed());
     assert!(matches!(&outcome.functions[0].body[0], Stmt::For(0, Expr::Range(..), _)));
 }
@@ -76,7 +76,7 @@ fn loops_and_conditions() {
 }
 
 #[test]
-fn declared_types_are_kept_to() {
+fn type_annotations_are_enforced() {
     declared_errors("let n: int = 'a'\n", &[("E0301", "n")]);
     declared_errors("fn f(): \n    let n: bool = 1\n    n\n", &[("E0301", "n")]);
     declared_errors("fn f() -> int: 'a'\n", &[("E0301", "f")]);
@@ -94,7 +94,7 @@ fn declared_types_are_kept_to() {
 }
 
 #[test]
-fn recursion_is_for_functions_only() {
+fn recursive_globals_are_rejected() {
     declared_errors(
         "fn even(n): if n == 0 then true else odd(n - 1)\nfn odd(n): if n == 0 then false else even(n - 1)\n",
         &[],
@@ -110,14 +110,14 @@ fn recursion_is_for_functions_only() {
 }
 
 #[test]
-fn emitting_functions_stand_in_process_only() {
+fn emitting_functions_require_process() {
     let text = "fn out(n):\n    emit Alert(n: n, n2: n + 1, n)\nfn both(n):\n    out(n)\n    out(n)\nlet g = both(1)\n";
     let outcome = outcome(text, "both(i) == 1", &mut Record::closed());
     assert_eq!(outcome.errors(), [("E0217", "n"), ("E0308", "both"), ("E0308", "both")]);
 }
 
 #[test]
-fn emitted_items_have_names_and_keep_only_the_literal_null() {
+fn emit_item_names_and_literal_null() {
     let outcome =
         outcome("fn f(n, m):\n    emit X(n, m.k, a: null, b: 1 / 0)\n    emit X(n + 1)\n", "", &mut Record::closed());
     assert_eq!(outcome.errors(), [("E0304", "n + 1")]);
@@ -129,7 +129,7 @@ fn emitted_items_have_names_and_keep_only_the_literal_null() {
 }
 
 #[test]
-fn bound_lambdas_are_called_and_counted() {
+fn bound_lambda_calls_and_inlining_limit() {
     declared_errors("fn f(n):\n    let add = (a, b) => a + b + n\n    add(1, add(2, 3))\n", &[]);
     declared_errors("fn f(n):\n    let add = (a, b) => a + b\n    add(1)\n", &[("E0303", "add")]);
     declared_errors("fn f(n):\n    let add = (a, b) => a + b\n    add\n", &[("E0306", "add")]);
@@ -145,7 +145,7 @@ fn bound_lambdas_are_called_and_counted() {
 }
 
 #[test]
-fn a_global_has_a_limit() {
+fn global_size_is_limited() {
     let mut text = String::from("let a0 = 'abcdefgh'\n");
     for i in 1..60 {
         text += &format!("let a{i} = a{0} + a{0}\n", i - 1);
@@ -155,7 +155,7 @@ fn a_global_has_a_limit() {
 }
 
 #[test]
-fn a_map_may_lack_fields_of_a_struct() {
+fn partial_map_converts_to_struct() {
     let text = "type P: x: int, name: str\nfn f(p: P) -> str: p.name ?? 'none'\n";
     assert_eq!(outcome(text, "f({x: 1}) + f({})", &mut Record::closed()).errors(), []);
     let wrong = outcome(text, "f([1])", &mut Record::closed());
@@ -163,7 +163,7 @@ fn a_map_may_lack_fields_of_a_struct() {
 }
 
 #[test]
-fn all_constants_of_a_program_share_one_budget() {
+fn constants_share_step_budget() {
     let doubled = |number: usize| format!("fn f{number}(x): f{0}(x) + f{0}(x)\n", number - 1);
     let mut text: String = "fn f0(x): x\n".to_owned() + &(1..=14).map(doubled).collect::<String>();
     for number in 0..200 {

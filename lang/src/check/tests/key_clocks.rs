@@ -27,7 +27,7 @@ fn clocks(text: &str) -> Vec<(Vec<String>, Vec<String>)> {
 }
 
 #[test]
-fn a_key_is_known_by_the_fields_that_it_comes_from() {
+fn clock_is_identified_by_input_columns() {
     let first = format!("stream S = A .watermark(per: k) .partition_by(k) {COUNTED} .emit(k, n)\n");
     let per_k = ".watermark(per: k) .partition_by(k)";
     for (text, columns, streams) in [
@@ -62,7 +62,7 @@ fn a_key_is_known_by_the_fields_that_it_comes_from() {
 }
 
 #[test]
-fn who_lacks_the_key_is_told() {
+fn missing_key_is_reported() {
     let first = format!("stream S = A .watermark(per: k) .partition_by(k) {COUNTED} .emit(k, n)\n");
     for (text, code, message) in [
         (format!("stream S = A .watermark(per: k) {COUNTED} .emit(n)"), "E0513", "among the keys of the window"),

@@ -15,7 +15,7 @@ fn program(connector: &str, output: &str) -> String {
 }
 
 #[test]
-fn outputs_are_held_in_checkpoints_if_they_are_to_arrive_once() {
+fn exactly_once_requires_checkpoints() {
     let once = "delivery: \"exactly_once\"";
     let often = "delivery: \"at_least_once\"";
     for (of_connector, of_output, expected) in
@@ -30,7 +30,7 @@ fn outputs_are_held_in_checkpoints_if_they_are_to_arrive_once() {
 }
 
 #[test]
-fn a_delivery_that_a_connector_cannot_promise_is_refused() {
+fn unsupported_delivery_is_rejected() {
     let mqtt = "mqtt(host: \"h\")";
     assert_eq!(errors(&program(mqtt, ", delivery: \"twice\"")), [("E0305", "\"twice\"".to_owned())]);
     assert_eq!(errors(&program(mqtt, ", delivery: 1")), [("E0305", "1".to_owned())]);

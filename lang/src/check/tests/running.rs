@@ -12,7 +12,7 @@ fn value(declarations: &str, expr: &str) -> String {
 }
 
 #[test]
-fn statements_do_what_the_text_says() {
+fn statements_evaluate_correctly() {
     let loops = "fn f(n: int) -> int:
     var acc = 0
     for i in 0..n:
@@ -83,7 +83,7 @@ fn statements_do_what_the_text_says() {
 }
 
 #[test]
-fn a_lambda_bound_twice_keeps_its_own_slots() {
+fn inlined_lambdas_keep_their_slots() {
     let program = "fn f(a, b):
     let one = x => x + a
     let y = 1000

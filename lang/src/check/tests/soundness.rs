@@ -142,7 +142,7 @@ fn choices(fields: usize, count: usize) -> Vec<Vec<usize>> {
 }
 
 #[test]
-fn operators_have_the_types_of_their_values() {
+fn operator_types_are_sound() {
     let fields = fields();
     let mut differences = Vec::new();
     for operator in
@@ -165,7 +165,7 @@ fn operators_have_the_types_of_their_values() {
 }
 
 #[test]
-fn functions_have_the_types_of_their_values() {
+fn function_types_are_sound() {
     let fields = fields();
     let mut differences = Vec::new();
     for (name, arguments) in signatures() {
@@ -180,7 +180,7 @@ fn functions_have_the_types_of_their_values() {
 }
 
 #[test]
-fn declared_types_take_what_conversion_can_take() {
+fn static_conversions_match_runtime() {
     let fields = &fields()[..9];
     let array_of = |element: Type| Type::Array(Box::new(element));
     let map_of = |element: Type| Type::Map(Box::new(Type::Str), Box::new(element));

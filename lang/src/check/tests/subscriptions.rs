@@ -18,7 +18,7 @@ fn plan(text: &str) -> Plan {
 }
 
 #[test]
-fn idle_of_a_reader_is_that_of_the_sources_behind_it() {
+fn idle_timeout_propagates_upstream() {
     let second = 1_000_000_000;
     let from = "stream In = Beat .from(b, topic: \"beats\")";
     for (text, expected) in [
@@ -37,7 +37,7 @@ fn idle_of_a_reader_is_that_of_the_sources_behind_it() {
 }
 
 #[test]
-fn streams_that_read_different_topics_of_one_event_are_told_apart() {
+fn differing_subscriptions_add_filters() {
     let filters = |text: &str| plan(text).nodes.iter().filter(|node| matches!(node.op, Op::Filter(_))).count();
     let stream = |name: &str, topic: &str| format!("stream {name} = R .from(b, topic: \"{topic}\") .emit(x)\n");
     for (text, expected) in [
@@ -53,7 +53,7 @@ fn streams_that_read_different_topics_of_one_event_are_told_apart() {
 }
 
 #[test]
-fn a_topic_says_what_its_messages_are() {
+fn topic_determines_untyped_event() {
     for (topic, filter, untyped) in [
         ("a/b", "a/b", UntypedMessage::OwnEvent),
         ("a/+", "a/+", UntypedMessage::LastPart),
@@ -70,7 +70,7 @@ fn a_topic_says_what_its_messages_are() {
 }
 
 #[test]
-fn a_path_is_read_as_it_is_served() {
+fn http_path_matches_literally() {
     for (path, came, expected) in [
         ("in", "/in", true),
         ("/in", "/in", true),
@@ -85,7 +85,7 @@ fn a_path_is_read_as_it_is_served() {
 }
 
 #[test]
-fn wrong_topics_and_formats_are_refused() {
+fn invalid_topics_and_formats_are_reported() {
     for (from, code, message) in [
         ("topic: \"a/x{d}\"", "E0305", "{name} must be a whole level"),
         ("topic: \"{d}/{d}\"", "E0305", "d names two topic levels"),

@@ -3,7 +3,7 @@
 use super::{expression_errors, expression_type};
 
 #[test]
-fn operators_have_types() {
+fn operator_result_types() {
     for (expr, ty) in [
         ("i + j", "int"),
         ("i / j", "int"),
@@ -67,7 +67,7 @@ fn operators_have_types() {
 }
 
 #[test]
-fn operators_refuse_what_does_not_fit() {
+fn operator_type_errors() {
     for (expr, place) in [
         ("i + s", "+"),
         ("s + i", "+"),
@@ -115,7 +115,7 @@ fn operators_refuse_what_does_not_fit() {
 }
 
 #[test]
-fn functions_have_types() {
+fn function_return_types() {
     for (expr, ty) in [
         ("abs(i)", "int"),
         ("abs(d)", "duration"),
@@ -175,7 +175,7 @@ fn functions_have_types() {
 }
 
 #[test]
-fn functions_refuse_wrong_calls_at_their_name() {
+fn invalid_calls_are_rejected() {
     for (expr, code, place) in [
         ("sqrt(s)", "E0301", "sqrt"),
         ("abs(t)", "E0301", "abs"),

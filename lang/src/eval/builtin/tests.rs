@@ -64,7 +64,7 @@ fn numbers() {
 }
 
 #[test]
-fn rounding_goes_half_away_from_zero() {
+fn rounds_half_away_from_zero() {
     for (x, down, up, near) in [(2.5, 2, 3, 3), (-2.5, -3, -2, -3), (0.49999999999999994, 0, 1, 0), (-0.5, -1, 0, -1)] {
         check(Floor, &[float(x)], int(down));
         check(Ceil, &[float(x)], int(up));
@@ -89,7 +89,7 @@ fn rounding_goes_half_away_from_zero() {
 }
 
 #[test]
-fn extremes_are_of_one_kind() {
+fn min_max_and_clamp() {
     check(Min, &[int(3), float(2.5), int(7)], float(2.5));
     check(Max, &[int(1), float(2.5)], float(2.5));
     for args in [[int(2), float(2.0)], [float(2.0), int(2)]] {
@@ -113,7 +113,7 @@ fn extremes_are_of_one_kind() {
 }
 
 #[test]
-fn lengths_and_ends() {
+fn basic_collection_functions() {
     check(Len, &[text("bébé🙂")], int(5));
     check(Len, &[ints(&[1, 2])], int(2));
     check(Len, &[map(&[("a", NULL)])], int(1));
@@ -155,7 +155,7 @@ fn sorting_and_uniqueness() {
 }
 
 #[test]
-fn sums_skip_what_is_no_number() {
+fn sum_skips_non_numbers() {
     check(Sum, &[list(&[int(1), NULL, text("5"), int(2)])], int(3));
     check(Sum, &[list(&[int(1), float(0.5)])], float(1.5));
     check(Sum, &[list(&[])], int(0));
@@ -197,7 +197,7 @@ fn elements_and_entries() {
 }
 
 #[test]
-fn texts() {
+fn string_functions() {
     check(Trim, &[text(" \t\u{a0}x y\u{2003}\n")], text("x y"));
     check(Lower, &[text("ÀBÇ")], text("àbç"));
     check(Upper, &[text("straße")], text("STRASSE"));
@@ -295,7 +295,7 @@ fn conversions() {
 }
 
 #[test]
-fn kinds() {
+fn type_tests_and_coalesce() {
     let values = [NULL, YES, int(1), float(1.0), text(""), Value::Time(0), Value::Duration(0), ints(&[]), map(&[])];
     let names = ["null", "bool", "int", "float", "string", "timestamp", "duration", "array", "map"];
     let questions = [(IsNull, 0), (IsBool, 1), (IsInt, 2), (IsFloat, 3), (IsString, 4), (IsArray, 7), (IsMap, 8)];
@@ -324,7 +324,7 @@ const SEEING: &[Builtin] =
     &[Push, Set, TypeOf, IsNull, IsInt, IsFloat, IsString, IsBool, IsArray, IsMap, Coalesce, IfNull];
 
 #[test]
-fn a_null_argument_gives_null_except_where_it_is_asked_for() {
+fn strict_functions_propagate_null() {
     let samples = [int(1), text("a"), ints(&[1]), Value::Duration(1)];
     for &(function, count) in STRICT {
         for at in 0..count {
@@ -346,7 +346,7 @@ fn odd_values() -> Vec<Value> {
 }
 
 #[test]
-fn no_function_fails_on_any_kinds() {
+fn arbitrary_arguments_do_not_panic() {
     let values = odd_values();
     let mut known = 0;
     let mut run = |function, args: &[Value]| known += usize::from(call(function, &mut args.to_vec()) != NULL);

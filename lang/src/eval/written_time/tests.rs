@@ -18,7 +18,7 @@ fn shown(ns: Result<i64, TimeProblem>) -> Result<String, TimeProblem> {
 }
 
 #[test]
-fn numbers_have_the_unit_that_is_named_or_that_their_size_tells() {
+fn explicit_and_inferred_units() {
     use TimeUnit::{Microseconds, Milliseconds, Nanoseconds, Seconds};
     for (unit, number, expected) in [
         (None, "0", Ok("1970-01-01T00:00:00Z")),
@@ -61,7 +61,7 @@ fn numbers_have_the_unit_that_is_named_or_that_their_size_tells() {
 }
 
 #[test]
-fn texts_may_differ_from_rfc_3339_in_the_usual_ways() {
+fn parses_rfc3339_variants() {
     let without = TimeReader::default();
     let with = reader(None, Some(BERLIN), None);
     for (text, expected) in [
@@ -113,7 +113,7 @@ fn local_times_need_a_zone() {
 }
 
 #[test]
-fn what_is_no_time_is_said_to_be_none() {
+fn invalid_times_are_rejected() {
     let reader = reader(None, Some(BERLIN), None);
     for (text, problem) in [
         ("", Form),
@@ -145,7 +145,7 @@ fn what_is_no_time_is_said_to_be_none() {
 }
 
 #[test]
-fn a_format_reads_texts_and_numbers_of_its_digits() {
+fn custom_format_parses_strings_and_numbers() {
     let german = reader(None, Some(BERLIN), Some("%d.%m.%Y %H:%M"));
     assert_eq!(shown(german.text("20.08.2023 11:09")).as_deref(), Ok("2023-08-20T09:09:00Z"));
     assert_eq!(shown(german.text("31.08.2023 24:00")).as_deref(), Ok("2023-08-31T22:00:00Z"));
@@ -166,7 +166,7 @@ fn a_format_reads_texts_and_numbers_of_its_digits() {
 }
 
 #[test]
-fn notations_that_read_nothing_are_refused() {
+fn invalid_notations_are_rejected() {
     for (zone, format, part) in [
         (Some("Europe/Berln"), None, "unknown time zone"),
         (None, Some("%d.%m.%Y %H:%M"), "time_zone:"),
@@ -186,7 +186,7 @@ fn notations_that_read_nothing_are_refused() {
 
 proptest! {
     #[test]
-    fn every_time_reads_back_in_every_decimal_unit(ns in any::<i64>(), unit in prop::sample::select(TimeUnit::NAMES[1..].to_vec())) {
+    fn round_trips_in_all_decimal_units(ns in any::<i64>(), unit in prop::sample::select(TimeUnit::NAMES[1..].to_vec())) {
         let (_, unit) = unit;
         let scale = 10_i128.pow(unit.size().1);
         let whole = i128::from(ns).div_euclid(scale);
@@ -197,7 +197,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_the_reader_fail(text in ".{0,40}", digits in "[0-9TZ:+. eE\\[\\]UTC-]{0,40}") {
+    fn reader_does_not_panic(text in ".{0,40}", digits in "[0-9TZ:+. eE\\[\\]UTC-]{0,40}") {
         let format = reader(None, Some(BERLIN), Some("%d.%m.%Y %H:%M%.f"));
         let plain = reader(None, Some(BERLIN), None);
         let _ = (format.text(&text), format.text(&digits), plain.text(&text), plain.text(&digits), plain.number(&digits));

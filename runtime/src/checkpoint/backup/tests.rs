@@ -67,7 +67,7 @@ fn restored(file: &[u8], replicas: u16, routing: KeyRouting) -> Result<Vec<Optio
 }
 
 #[test]
-fn any_routing_restores_into_any_number_of_replicas_that_route_by_bins() {
+fn restores_any_routing_into_bin_routed_replicas() {
     for backup in [
         unlabelled("g/p", 0..4),
         file(&[copy(&layout(0, 2, Bins), [0, 2]), copy(&layout(1, 2, Bins), [1, 3])]),
@@ -101,7 +101,7 @@ fn legacy_replicas_accept_only_their_own_copies() {
 }
 
 #[test]
-fn a_single_copy_warns_and_leaves_other_replicas_alone() {
+fn partial_backup_warns_and_skips_other_replicas() {
     let first = copy(&layout(0, 2, Bins), [0, 2]);
     assert_eq!(restored(&first, 1, Bins).unwrap(), [Some(vec![0, 2])]);
     assert_eq!(restored(&first, 2, Bins).unwrap(), [Some(vec![0, 2]), None]);
@@ -111,7 +111,7 @@ fn a_single_copy_warns_and_leaves_other_replicas_alone() {
 }
 
 #[test]
-fn keys_of_other_replicas_are_discarded_only_by_force() {
+fn discarding_foreign_keys_requires_force() {
     for (single, replica) in [(copy(&layout(0, 2, Bins), [0, 2]), 1), (unlabelled("g/p#0", [0, 1]), 0)] {
         let target = layout(replica, 2, Bins);
         assert!(matches!(share(&single, &target, false, false), Err(BackupError::ForeignKeys(_))));
@@ -143,7 +143,7 @@ fn incomplete_and_mixed_backups_are_refused() {
 }
 
 #[test]
-fn every_damaged_byte_and_every_truncation_is_detected() {
+fn detects_corruption_and_truncation() {
     let backup = file(&[copy(&layout(0, 2, Bins), [0]), copy(&layout(1, 2, Bins), [1])]);
     for at in 0..backup.len() {
         let mut damaged = backup.clone();

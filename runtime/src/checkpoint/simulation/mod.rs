@@ -19,7 +19,7 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn random_schedules_keep_the_invariants() {
+fn invariants_hold_for_random_schedules() {
     let all = 0..setting("RAROG_SCHEDULES").unwrap_or(DEFAULT_SCHEDULES);
     for seed in setting("RAROG_SCHEDULE_SEED").map_or(all, |seed| seed..seed + 1) {
         let verdict = catch_unwind(|| SimulatedPipeline::new(seed, None).run()).ok();

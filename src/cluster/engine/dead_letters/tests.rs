@@ -37,7 +37,7 @@ fn pages(letters: &DeadLetterFolder, selection: &Selection, limit: usize) -> Vec
 }
 
 #[test]
-fn the_newest_are_kept_and_the_others_counted() {
+fn keeps_newest_and_counts_evicted() {
     let folder = std::env::temp_dir().join(format!("rarog-letters-{}", std::process::id()));
     for seed in 0..4 {
         let mut chance = Chance(seed);
@@ -96,7 +96,7 @@ fn the_newest_are_kept_and_the_others_counted() {
 }
 
 #[test]
-fn a_letter_that_is_damaged_is_passed_over() {
+fn damaged_lines_are_skipped() {
     let folder = std::env::temp_dir().join(format!("rarog-letters-cut-{}", std::process::id()));
     let id = Uuid::from_u128(7);
     let add = |raw: &str| {

@@ -185,7 +185,7 @@ mod tests {
     use rarog_control::model::ids::Uuid;
 
     #[tokio::test]
-    async fn links_of_other_versions_epochs_and_attempts_are_refused() {
+    async fn rejects_mismatched_version_epoch_or_attempt() {
         let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
         let link = WorkerLink::new(Box::new(tokio::io::empty()));
         let mut secondaries = Secondaries::default();

@@ -13,7 +13,7 @@ fn setting(variable: &str, default: usize) -> usize {
 }
 
 #[test]
-fn results_are_exact_after_faults_in_a_row() {
+fn results_are_exact_after_consecutive_faults() {
     let faults = setting("RAROG_KILLS", 6);
     let count = setting("RAROG_PIPELINE_WORKERS", 3);
     let mut scene = Scene::start(&Layout { secure: true, ..Layout::raft(1, &vec![0; count]) }, count, 1);
@@ -44,7 +44,7 @@ fn results_are_exact_after_faults_in_a_row() {
 }
 
 #[test]
-fn it_runs_without_coordinators() {
+fn runs_without_coordinators() {
     let mut scene = Scene::start(&Layout::raft(1, &[0, 0, 0]).patient(), 3, 1);
     scene.wait_for_workers(3, "");
     scene.cluster.coordinators[0].kill();
@@ -55,7 +55,7 @@ fn it_runs_without_coordinators() {
 }
 
 #[test]
-fn stateless_pipeline_loses_nothing_with_its_reader() {
+fn stateless_pipeline_survives_secondary_death() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &[1]);
     rarog(&cluster, &["rescale", &name(1), "--workers", "2", "--wait"]);
     let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", PATIENCE).0);

@@ -23,7 +23,7 @@ fn reading(key: &str, v: u64) -> Value {
 }
 
 #[test]
-fn files_of_a_glob_are_shared_and_a_hot_key_is_named() {
+fn glob_is_split_across_workers_and_hot_key_is_reported() {
     let append = |folder: &str, values: std::ops::Range<u64>| {
         for file in 0..4 {
             let key = |v: u64| if v.is_multiple_of(3) { format!("k{}", v % 100) } else { "busy".into() };
@@ -95,7 +95,7 @@ stream Beats = timer(200ms).emit(tick).to(mqtt_1, topic: "out/beats")
 "#;
 
 #[test]
-fn wall_clock_drives_untimed_events_and_memory_state_is_rescaled() {
+fn untimed_events_use_wall_clock_and_memory_state_rescales() {
     let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
     cluster.wait_for_workers(0, 3, PATIENCE);
     assert_eq!(cluster.register_connector(0, 1).status, 201);

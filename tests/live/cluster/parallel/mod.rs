@@ -12,7 +12,7 @@ use scene::{Scene, UNITS};
 use serde_json::{Value, json};
 
 #[test]
-fn workers_share_the_work_and_show_as_one_pipeline() {
+fn workers_share_load_as_one_pipeline() {
     let mut scene = Scene::start(&Layout::independent(1, &[0, 0, 0]).patient(), 3, 2);
     let workers = scene.wait_for_workers(3, "");
     wait_until("every worker has input and state", PATIENCE, || {
@@ -43,7 +43,7 @@ fn workers_share_the_work_and_show_as_one_pipeline() {
 }
 
 #[test]
-fn rescaling_and_moves_repeat_nothing() {
+fn rescale_and_migration_emit_no_duplicates() {
     let mut scene = Scene::start(&Layout::independent(1, &[0, 0, 0, 0]).patient(), 1, 1);
     for (workers, threads) in [(1, 2), (2, 1), (3, 2), (1, 1), (3, 1)] {
         scene.rarog(&format!("rescale p --workers {workers} --threads {threads} --wait"));

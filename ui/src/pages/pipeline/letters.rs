@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_of_the_manual_is_explained() {
+    fn reasons_match_manual() {
         let manual =
             include_str!("../../../../docs/dead-letters.md").split("\n## ").nth(1).expect("it begins with the reasons");
         let reasons: Vec<&str> =

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn events_that_no_source_gives_on_are_noticed() {
+    fn detects_input_that_no_source_emits() {
         let of = |seconds, batches, events_in| {
             let mut reading = PipelineGraph { events_in: Some(events_in), ..reading(seconds, batches) };
             reading.operators[0].stream = None;
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_come_from_two_readings_of_one_placement() {
+    fn load_needs_two_samples_of_same_placement() {
         let before = reading(1, 10);
         let now = reading(3, 30);
         let alone = OperatorLoad { state_bytes: Some(7), lag_ms: Some(900), ..OperatorLoad::default() };

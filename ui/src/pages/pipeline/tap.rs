@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_wherever_they_are_cut() {
+    fn parses_events_across_chunk_boundaries() {
         let record = |n: usize| format!("data: {{\"timestamp\":\"2026-01-01T00:00:00Z\",\"data\":{{\"ä\":{n}}}}}\n\n");
         let text =
             (0..12).map(record).collect::<String>() + ":\n\nevent: warning\ndata: {\"missed\":3}\n\n" + &record(12);

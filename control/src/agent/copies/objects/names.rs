@@ -82,7 +82,7 @@ mod tests {
     use crate::model::ids::Uuid;
 
     #[test]
-    fn objects_tell_whose_they_are() {
+    fn object_names_round_trip() {
         let key = PipelineKey { incarnation: 3, ..PipelineKey::new(Uuid::from_u128(7), "a.b-c_d", 2) };
         let id = CheckpointId { epoch: 4, chunk: 5 };
         let upload = SegmentUpload { epoch: 6, number: 1 };

@@ -50,7 +50,7 @@ fn objects(store: &MemoryObjects, kind: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_checkpoints_are_kept_and_found_newest_first_by_every_worker() {
+async fn keeps_two_newest_checkpoints() {
     let shared = Arc::new(MemoryObjects::default());
     let first = worker(&shared, 1);
     for chunk in [5, 90, 100] {
@@ -66,7 +66,7 @@ async fn two_checkpoints_are_kept_and_found_newest_first_by_every_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_checkpoint_is_found_or_overruled_whenever_a_successor_looks() {
+async fn racing_checkpoint_is_found_or_fenced() {
     let mut found_it = 0;
     let mut overruled = 0;
     for head_start_ms in 0..80 {
@@ -96,7 +96,7 @@ async fn a_checkpoint_is_found_or_overruled_whenever_a_successor_looks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_are_judged_pipeline_by_pipeline() {
+async fn batch_is_fenced_per_pipeline() {
     let shared = Arc::new(MemoryObjects::default());
     let old = worker(&shared, 1);
     let new = worker(&shared, 1);
@@ -110,7 +110,7 @@ async fn batches_are_judged_pipeline_by_pipeline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them() {
+async fn shared_segments_are_deleted_when_unreferenced() {
     let shared = Arc::new(MemoryObjects::default());
     let old = worker(&shared, 1);
     let new = worker(&shared, 1);
@@ -139,7 +139,7 @@ async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_placement_that_was_replaced_removes_nothing() {
+async fn superseded_placement_deletes_nothing() {
     let shared = Arc::new(MemoryObjects::default());
     let old = worker(&shared, 1);
     let new = worker(&shared, 1);
@@ -157,7 +157,7 @@ async fn a_placement_that_was_replaced_removes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_or_mute_costs_time_alone() {
+async fn recovers_after_store_outage() {
     let shared = Arc::new(MemoryObjects::default());
     let copies = worker(&shared, 1);
     let segment = segment(b"segment");
@@ -173,7 +173,7 @@ async fn a_store_that_is_away_or_mute_costs_time_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pipelines_that_are_gone_leave_nothing_and_other_clusters_are_left_alone() {
+async fn forget_deletes_only_own_cluster_objects() {
     let shared = Arc::new(MemoryObjects::default());
     let copies = worker(&shared, 1);
     let other = worker(&shared, 2);
@@ -193,7 +193,7 @@ async fn pipelines_that_are_gone_leave_nothing_and_other_clusters_are_left_alone
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_object_is_found_out() {
+async fn detects_corrupt_object() {
     let shared = Arc::new(MemoryObjects::default());
     let copies = worker(&shared, 1);
     store(&copies, 1, 1, &[]).await;

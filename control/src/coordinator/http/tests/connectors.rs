@@ -5,7 +5,7 @@ use crate::model::spec::ConnectorSpec;
 use serde_json::json;
 
 #[tokio::test]
-async fn the_same_again_changes_nothing() {
+async fn create_is_idempotent() {
     let cluster = Cluster::with_workers(0);
     let first = cluster.post("/connectors", broker()).await;
     assert_eq!(first.status, 201, "{first:?}");
@@ -22,7 +22,7 @@ async fn the_same_again_changes_nothing() {
 }
 
 #[tokio::test]
-async fn hidden_secrets_that_come_back_are_kept() {
+async fn update_keeps_redacted_secrets() {
     let cluster = Cluster::with_workers(0);
     cluster.post("/connectors", broker()).await;
     let mut shown = cluster.get("/connectors/mqtt_1").await.body;
@@ -59,7 +59,7 @@ async fn hidden_secrets_that_come_back_are_kept() {
 }
 
 #[test]
-fn headers_and_paths_of_webhooks_do_not_show() {
+fn webhook_headers_and_paths_are_redacted() {
     let params =
         [("headers", "Authorization: Bearer S"), ("url", "https://u:S@hooks.example/S?key=S"), ("method", "PUT")];
     let spec = ConnectorSpec {
@@ -73,7 +73,7 @@ fn headers_and_paths_of_webhooks_do_not_show() {
 }
 
 #[tokio::test]
-async fn programs_show_their_secrets_to_those_who_may_deploy_alone() {
+async fn program_secrets_require_operator_role() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
     let keys = ApiKeys::none().with_json(keys).expect("the input is valid");
     let cluster = Cluster::new(1, |rest| rest.keys = keys);
@@ -97,7 +97,7 @@ async fn programs_show_their_secrets_to_those_who_may_deploy_alone() {
 }
 
 #[tokio::test]
-async fn wrong_ones_are_refused_before_anything_is_stored() {
+async fn invalid_connectors_are_rejected() {
     let cluster = Cluster::with_workers(0);
     let with = |name: &str, kind: &str, params: Value| json!({"name": name, "connector_type": kind, "params": params});
     let host = || json!({"host": "h"});
@@ -123,7 +123,7 @@ async fn wrong_ones_are_refused_before_anything_is_stored() {
 }
 
 #[tokio::test]
-async fn they_are_listed_and_removed() {
+async fn lists_and_deletes_connectors() {
     let cluster = Cluster::with_workers(1);
     let id = cluster.deploy("g").await;
     let list = cluster.get("/connectors?limit=1").await.body;

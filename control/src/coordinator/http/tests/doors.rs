@@ -14,7 +14,7 @@ fn shaped(answer: &Answer, status: u16, what: &str) {
 }
 
 #[tokio::test]
-async fn every_error_has_the_same_shape() {
+async fn errors_share_one_format() {
     let cluster = Cluster::with_workers(0);
     for (method, path, status) in [
         ("GET", "//", 404),
@@ -38,7 +38,7 @@ async fn every_error_has_the_same_shape() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_none_are_refused() {
+async fn invalid_bodies_are_rejected() {
     let cluster = Cluster::with_workers(1);
     let send = |content_type: Option<&'static str>, body: Vec<u8>| {
         let mut request = Request::post(format!("{CLUSTER_BASE}/connectors"));
@@ -77,7 +77,7 @@ async fn bodies_that_are_none_are_refused() {
 }
 
 #[tokio::test]
-async fn garbage_is_refused_everywhere() {
+async fn all_endpoints_reject_malformed_json() {
     let cluster = Cluster::with_workers(1);
     let group = cluster.deploy("g").await;
     for path in [
@@ -113,7 +113,7 @@ fn keyed(method: &str, path: &str, key: Option<&str>, body: Option<Value>) -> Re
 }
 
 #[tokio::test]
-async fn keys_open_what_their_role_may() {
+async fn api_keys_enforce_roles() {
     let file = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"}]}"#;
     let keys = ApiKeys::none().with_admin("a").and_then(|keys| keys.with_json(file)).expect("valid keys");
     let cluster = Cluster::new(1, |rest| rest.keys = keys);
@@ -143,7 +143,7 @@ async fn keys_open_what_their_role_may() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_come_at_a_rate() {
+async fn writes_are_rate_limited() {
     let cluster = Cluster::new(1, |rest| rest.rate = RateLimit::new(1));
     let from = |peer: &str| {
         let mut request = request("POST", "/validate", Some(json!({"source": ""})));
@@ -164,7 +164,7 @@ async fn changes_come_at_a_rate() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_are_kept_out_unless_they_are_named() {
+async fn cors_allows_only_listed_origins() {
     let from = |method: &str, origin: &str| {
         let mut request = request(method, "/workers", None);
         request.headers_mut().insert("origin", origin.parse().expect("a valid header value"));
@@ -191,7 +191,7 @@ async fn pages_of_other_origins_are_kept_out_unless_they_are_named() {
 }
 
 #[tokio::test]
-async fn who_wants_the_leader_itself_is_told_where_it_is() {
+async fn no_forward_header_returns_leader_address() {
     let cluster = Cluster::with_workers(0);
     let direct = || {
         let mut request = request("GET", "/workers", None);
@@ -209,7 +209,7 @@ async fn who_wants_the_leader_itself_is_told_where_it_is() {
 }
 
 #[tokio::test]
-async fn pages_of_others_change_nothing_and_read_nothing_that_only_lacks_a_key() {
+async fn cross_origin_writes_and_dns_rebinding_are_blocked() {
     let cluster = Cluster::with_workers(1);
     let call = async |method: &str, path: &str, host: &str| {
         let mut request = request(method, path, None);

@@ -5,7 +5,7 @@ use crate::model::state::ClientSession;
 use serde_json::json;
 
 #[tokio::test]
-async fn a_group_is_deployed_and_shown() {
+async fn deploys_and_lists_group() {
     let cluster = Cluster::with_workers(2);
     cluster.post("/connectors", broker()).await;
     let made = cluster.post("/pipeline-groups", group("g")).await;
@@ -26,7 +26,7 @@ async fn a_group_is_deployed_and_shown() {
 }
 
 #[tokio::test]
-async fn a_pipeline_never_runs_twice() {
+async fn redeploy_does_not_duplicate_pipeline() {
     let cluster = Cluster::with_workers(2);
     let id = cluster.deploy("g").await;
     let again = cluster.post("/pipeline-groups", group("g")).await;
@@ -49,7 +49,7 @@ async fn a_pipeline_never_runs_twice() {
 }
 
 #[tokio::test]
-async fn without_a_worker_nothing_is_stored() {
+async fn deploy_without_workers_is_rejected() {
     let cluster = Cluster::with_workers(0);
     cluster.post("/connectors", broker()).await;
     let refused = cluster.post("/pipeline-groups", group("g")).await;
@@ -65,7 +65,7 @@ async fn without_a_worker_nothing_is_stored() {
 }
 
 #[tokio::test]
-async fn everything_that_is_wrong_with_all_programs_is_said() {
+async fn deploy_reports_all_compile_errors() {
     let cluster = Cluster::with_workers(1);
     cluster.post("/connectors", broker()).await;
     let wrong = PROGRAM.replace("temperature > ", "temprature > ");
@@ -87,7 +87,7 @@ async fn everything_that_is_wrong_with_all_programs_is_said() {
 }
 
 #[tokio::test]
-async fn replicas_of_what_keeps_state_need_a_key() {
+async fn stateful_replicas_require_partition_key() {
     let cluster = Cluster::with_workers(2);
     cluster.post("/connectors", broker()).await;
     let source = PROGRAM.replace(".where(temperature > 50.0)", ".distinct(sensor_id)");
@@ -104,7 +104,7 @@ async fn replicas_of_what_keeps_state_need_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn placements_are_waited_for() {
+async fn deploy_waits_for_placements() {
     let cluster = Cluster::with_workers(1);
     cluster.post("/connectors", broker()).await;
     cluster.stubborn();
@@ -123,7 +123,7 @@ async fn placements_are_waited_for() {
 }
 
 #[tokio::test]
-async fn wrong_specs_are_refused_by_name() {
+async fn invalid_specs_are_rejected() {
     let cluster = Cluster::with_workers(1);
     let spec = |change: fn(&mut Value)| {
         let mut spec = group("g");
@@ -148,7 +148,7 @@ async fn wrong_specs_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_group_is_torn_down() {
+async fn deletes_group() {
     let cluster = Cluster::with_workers(1);
     let id = cluster.deploy("g").await;
     let path = format!("/pipeline-groups/{id}");
@@ -161,7 +161,7 @@ async fn a_group_is_torn_down() {
 }
 
 #[tokio::test]
-async fn lists_come_in_pages_in_the_order_of_deployment() {
+async fn list_is_paginated_in_deploy_order() {
     let cluster = Cluster::with_workers(1);
     for name in ["c", "a", "b"] {
         cluster.deploy(name).await;
@@ -177,7 +177,7 @@ async fn lists_come_in_pages_in_the_order_of_deployment() {
 }
 
 #[tokio::test]
-async fn one_pipeline_gets_more_replicas() {
+async fn rescales_one_pipeline() {
     let cluster = Cluster::with_workers(2);
     cluster.post("/connectors", broker()).await;
     let pipelines = ["a", "b"].map(|name| json!({"name": name, "source": PROGRAM, "worker_affinity": "worker-2"}));
@@ -203,7 +203,7 @@ async fn one_pipeline_gets_more_replicas() {
 }
 
 #[tokio::test]
-async fn the_list_says_how_many_sessions_are_left_at_brokers() {
+async fn list_counts_pending_session_removals() {
     let cluster = Cluster::with_workers(1);
     cluster.deploy("g").await;
     let left = async || cluster.get("/pipeline-groups").await.body["sessions_to_remove"].as_u64();

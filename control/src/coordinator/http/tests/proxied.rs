@@ -50,7 +50,7 @@ async fn with_worker() -> (Cluster, SeenRequests) {
 }
 
 #[tokio::test]
-async fn an_event_goes_to_the_worker_of_its_pipeline() {
+async fn injected_event_follows_routes() {
     let (cluster, seen) = with_worker().await;
     cluster.post("/connectors", broker()).await;
     let pipelines = ["first", "second", "third"].map(|name| json!({"name": name, "source": PROGRAM}));
@@ -78,7 +78,7 @@ async fn an_event_goes_to_the_worker_of_its_pipeline() {
 }
 
 #[tokio::test]
-async fn what_the_worker_cannot_do_is_a_bad_gateway() {
+async fn worker_failure_returns_bad_gateway() {
     let (cluster, _) = with_worker().await;
     let group = cluster.deploy("g").await;
     let inject = format!("/pipeline-groups/{group}/inject");
@@ -98,7 +98,7 @@ async fn what_the_worker_cannot_do_is_a_bad_gateway() {
 }
 
 #[tokio::test]
-async fn replicas_get_what_belongs_to_them() {
+async fn replicas_are_chosen_by_key_or_round_robin() {
     let (cluster, seen) = with_worker().await;
     cluster.post("/connectors", broker()).await;
     let pipeline = json!({"name": "p", "source": PROGRAM, "replicas": 3, "partition_key": "k"});
@@ -126,7 +126,7 @@ async fn replicas_get_what_belongs_to_them() {
 }
 
 #[tokio::test]
-async fn old_replicas_get_events_until_the_new_ones_have_their_state() {
+async fn old_replicas_receive_events_during_rescale() {
     let (cluster, _) = with_worker().await;
     cluster.deploy("g").await;
     let state = cluster.state();
@@ -142,7 +142,7 @@ async fn old_replicas_get_events_until_the_new_ones_have_their_state() {
 }
 
 #[tokio::test]
-async fn operators_are_shown_by_the_worker() {
+async fn operator_graph_is_proxied() {
     let (cluster, _) = with_worker().await;
     let group = cluster.deploy("g").await;
     let graph = cluster.get(&format!("/pipeline-groups/{group}/topology")).await;
@@ -156,7 +156,7 @@ async fn operators_are_shown_by_the_worker() {
 }
 
 #[tokio::test]
-async fn batches_are_divided_among_pipelines() {
+async fn batch_is_split_by_pipeline() {
     let (cluster, seen) = with_worker().await;
     cluster.post("/connectors", broker()).await;
     let pipelines = ["first", "second"].map(|name| json!({"name": name, "source": PROGRAM}));
@@ -180,7 +180,7 @@ async fn batches_are_divided_among_pipelines() {
 }
 
 #[tokio::test]
-async fn what_a_pipeline_puts_out_is_handed_on_piece_by_piece() {
+async fn logs_are_streamed_unbuffered() {
     let cluster = Cluster::with_workers(0);
     let seen = Arc::new(tokio::sync::Notify::new());
     let logs = {

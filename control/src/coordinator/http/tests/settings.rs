@@ -25,7 +25,7 @@ async fn cluster() -> Cluster {
 }
 
 #[tokio::test]
-async fn settings_are_shown_and_stay_when_replicas_are_added() {
+async fn settings_survive_rescale() {
     let cluster = cluster().await;
     let given = json!({"state": "memory", "partition_key": "sensor_id"});
     let made = cluster.post("/pipeline-groups", with(sums("10s"), given.clone())).await;
@@ -41,7 +41,7 @@ async fn settings_are_shown_and_stay_when_replicas_are_added() {
 }
 
 #[tokio::test]
-async fn settings_that_cannot_be_are_refused_with_those_that_can() {
+async fn invalid_settings_list_alternatives() {
     let cluster = cluster().await;
     let once = json!({"name": "p", "source": PROGRAM.replace("\"out\"", "\"out\", delivery: \"exactly_once\"")});
     for (pipeline, settings, expected) in [
@@ -58,7 +58,7 @@ async fn settings_that_cannot_be_are_refused_with_those_that_can() {
 }
 
 #[tokio::test]
-async fn required_state_is_taken_only_by_who_says_so() {
+async fn required_state_needs_explicit_opt_out() {
     let cluster = cluster().await;
     let replace = async |group: Value| cluster.post("/pipeline-groups?replace=true", group).await;
     assert_eq!(replace(with(sums("10s"), json!({"state": "required"}))).await.status, 201);

@@ -6,7 +6,7 @@ use crate::model::state::{MigrationReason, WorkerStatus};
 use serde_json::json;
 
 #[tokio::test]
-async fn health_has_its_keys_with_and_without_a_leader() {
+async fn health_is_served_without_leader() {
     let cluster = Cluster::with_workers(2);
     cluster.deploy("g").await;
     for weather in [Weather::Fair, Weather::NoLeader] {
@@ -26,7 +26,7 @@ async fn health_has_its_keys_with_and_without_a_leader() {
 }
 
 #[tokio::test]
-async fn readiness_is_being_able_to_write() {
+async fn readiness_requires_leader() {
     let cluster = Cluster::with_workers(0);
     for (path, without) in
         [("//ready", 503), ("//health/ready", 503), ("//health/live", 200), ("//health/started", 200)]
@@ -41,7 +41,7 @@ async fn readiness_is_being_able_to_write() {
 }
 
 #[tokio::test]
-async fn without_a_leader_reads_are_old_and_changes_are_refused() {
+async fn no_leader_serves_stale_reads_and_rejects_writes() {
     let cluster = Cluster::with_workers(1);
     let group = cluster.deploy("g").await;
     let fresh = cluster.get("/topology").await;
@@ -90,7 +90,7 @@ async fn entry(cluster: &Cluster) -> Value {
 }
 
 #[tokio::test]
-async fn an_entry_names_the_old_worker_while_its_pipeline_moves() {
+async fn moving_pipeline_shows_old_worker() {
     let cluster = Cluster::with_workers(2);
     cluster.deploy("g").await;
     let on = |worker: &str, status: &str| json!({"name": "p", "worker_id": worker, "worker_address": format!("http://{worker}:9000"), "status": status});
@@ -125,7 +125,7 @@ async fn an_entry_names_the_old_worker_while_its_pipeline_moves() {
 }
 
 #[tokio::test]
-async fn who_cannot_take_records_is_degraded() {
+async fn degraded_and_failed_phases_are_shown() {
     let cluster = Cluster::with_workers(1);
     cluster.deploy("g").await;
     let key = only_key(&cluster);
@@ -149,7 +149,7 @@ async fn who_cannot_take_records_is_degraded() {
 }
 
 #[tokio::test]
-async fn a_pipeline_is_moved_by_request() {
+async fn manual_migration_moves_pipeline() {
     let cluster = Cluster::with_workers(2);
     let group = cluster.deploy("g").await;
     let path = format!("/pipelines/{group}/p/migrate");
@@ -174,7 +174,7 @@ async fn a_pipeline_is_moved_by_request() {
 }
 
 #[tokio::test]
-async fn sums_fit() {
+async fn summary_and_metrics_match_state() {
     let cluster = Cluster::with_workers(2);
     cluster.deploy("g").await;
     let summary = cluster.get("/summary").await.body;
@@ -213,7 +213,7 @@ async fn sums_fit() {
 }
 
 #[tokio::test]
-async fn programs_are_judged_and_drawn() {
+async fn validates_and_graphs_programs() {
     let cluster = Cluster::with_workers(0);
     cluster.post("/connectors", broker()).await;
     let right = cluster.post("/validate", json!({"source": PROGRAM})).await;
@@ -237,7 +237,7 @@ async fn programs_are_judged_and_drawn() {
 }
 
 #[tokio::test]
-async fn the_load_is_spread_by_request() {
+async fn rebalance_spreads_pipelines() {
     let cluster = Cluster::with_workers(1);
     for name in ["a", "b", "c", "d"] {
         cluster.deploy(name).await;

@@ -12,7 +12,7 @@ fn registration(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_worker_registers_and_sends_heartbeats() {
+async fn worker_registers_and_sends_heartbeats() {
     let cluster = Cluster::with_workers(1);
     let answer = cluster.post("/workers/register", registration("w")).await;
     assert_eq!(answer.status, 201);
@@ -38,7 +38,7 @@ async fn a_worker_registers_and_sends_heartbeats() {
 }
 
 #[tokio::test]
-async fn wrong_registrations_are_refused() {
+async fn invalid_registrations_are_rejected() {
     let cluster = Cluster::with_workers(0);
     for (key, value) in [
         ("worker_id", json!("a b")),
@@ -72,7 +72,7 @@ async fn wrong_registrations_are_refused() {
 }
 
 #[tokio::test]
-async fn a_registration_takes_no_place_of_a_connected_worker() {
+async fn rest_registration_cannot_replace_connected_worker() {
     let cluster = Cluster::with_workers(1);
     let group = cluster.deploy("g").await;
     let worker = WorkerId::new("worker-1");
@@ -108,7 +108,7 @@ async fn a_registration_takes_no_place_of_a_connected_worker() {
 }
 
 #[tokio::test]
-async fn a_removed_worker_is_gone() {
+async fn deletes_worker() {
     let cluster = Cluster::with_workers(1);
     assert_eq!(cluster.call("DELETE", "/workers/worker-1", None).await.body, json!({"deleted": true}));
     let gone = cluster.call("DELETE", "/workers/worker-1", None).await;
@@ -116,7 +116,7 @@ async fn a_removed_worker_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_drained() {
+async fn drains_worker() {
     let cluster = Cluster::with_workers(2);
     let group = cluster.deploy("g").await;
     let source = cluster.worker_of(&group);

@@ -78,7 +78,7 @@ fn pattern(seed: &mut u64) -> Sequence {
 }
 
 #[test]
-fn followers_match_as_runs_of_their_own() {
+fn followers_match_independent_runs() {
     let mut seed = 7;
     let mut matches = 0;
     let mut with_followers = 0;
@@ -114,7 +114,7 @@ fn followers_match_as_runs_of_their_own() {
 
 /// This keeps the cost per record independent of the number of runs.
 #[test]
-fn what_runs_have_in_common_is_held_once() {
+fn shared_captures_are_stored_once() {
     let context = context(sequence("A+ B C"), 0);
     let rarog_lang::plan::Op::Sequence(plan) = &context.node().op else { panic!("the node is a sequence") };
     let mut operator = Operation::new(&plan.clone(), &context).unwrap();
@@ -134,7 +134,7 @@ fn what_runs_have_in_common_is_held_once() {
 }
 
 #[test]
-fn runs_that_wait_for_another_value_are_tried_once() {
+fn equivalent_runs_share_one_leader() {
     let mut pattern = sequence("A A");
     event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Ne, Box::new(column(1)), Box::new(Expr::Of(0, 1))));
     pattern.skip = Some(MatchSkip::ToLast(1));
@@ -148,7 +148,7 @@ fn runs_that_wait_for_another_value_are_tried_once() {
 }
 
 #[test]
-fn the_oldest_runs_go_when_a_key_has_captured_too_much() {
+fn capture_limit_drops_oldest_runs() {
     let mut pattern = sequence("A A+ B");
     // Each run compares against a different first number, so none can follow another.
     event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Gt, Box::new(column(0)), Box::new(Expr::Of(0, 0))));

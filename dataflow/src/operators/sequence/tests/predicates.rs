@@ -101,7 +101,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn conditions_in_place_say_what_the_interpreter_says(
+    fn fast_path_matches_interpreter(
         condition in conditions(),
         columns in proptest::collection::vec(proptest::collection::vec(values(), 2), 2),
         captured in proptest::collection::vec(values(), 2),

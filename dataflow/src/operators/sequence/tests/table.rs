@@ -80,12 +80,12 @@ fn groups() {
 }
 
 #[test]
-fn one_member_of_a_group_takes_a_record_in_copies_too() {
+fn or_captures_once_across_forks() {
     gives(&within(mode(SelectionStrategy::Any, sequence("A B|B")), 9), "A1 B2 B3", &["(1,2)@2", "(1,3)@3"]);
 }
 
 #[test]
-fn within_is_inclusive_and_the_oldest_runs_are_dropped() {
+fn inclusive_within_and_max_runs() {
     gives(&within(sequence("A B"), 5), "A1@0 B2@5 A3@10 B4@16", &["(1,2)@5"]);
     let few = Sequence { max_runs: 2, ..sequence("A B") };
     gives(&few, "A1 A2 A3 B4", &["(2,4)@4", "(3,4)@4"]);
@@ -94,7 +94,7 @@ fn within_is_inclusive_and_the_oldest_runs_are_dropped() {
 }
 
 #[test]
-fn equalities_find_the_runs_of_a_value() {
+fn equalities_look_up_runs() {
     let equal = |mut pattern: Sequence| {
         event_mut(&mut pattern, 1).equalities = vec![(column(1), Expr::Of(0, 1))];
         pattern
@@ -118,7 +118,7 @@ fn equalities_find_the_runs_of_a_value() {
 }
 
 #[test]
-fn records_wait_for_the_watermark_and_are_taken_by_time() {
+fn records_are_reordered_by_watermark() {
     let input = "B3@3 A1@1 A2@2 B4@4 A6@6 A5@5 B9@9 B1@0";
     for size in [1, 2, 3, 8] {
         let (lines, context) = found(sequence("A B"), &records(input), size, 3 * SECOND);
@@ -128,7 +128,7 @@ fn records_wait_for_the_watermark_and_are_taken_by_time() {
 }
 
 #[test]
-fn conditions_see_what_was_captured_before() {
+fn conditions_read_earlier_captures() {
     let mut rising = sequence("A B+ C");
     event_mut(&mut rising, 1).monotone = vec![(true, 0)];
     gives(&rising, "A1 B3@2 B2@3 B4@4 C5", &["(1,[3,4],5)@5"]);
@@ -143,7 +143,7 @@ fn conditions_see_what_was_captured_before() {
 
 /// Without a partition key, opening steps and equality steps must not scan all runs.
 #[test]
-fn equalities_leave_other_runs_alone() {
+fn equalities_avoid_full_scan() {
     let mut pattern = sequence("A B C");
     let equal = || vec![(column(1), Expr::Of(0, 1))];
     event_mut(&mut pattern, 1).equalities = equal();

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn means_and_logarithms_stay_right_beyond_floats() {
+    fn means_and_logs_survive_float_overflow() {
         let mut tally = Tally::one();
         for _ in 0..5000 {
             tally.merge(&tally.clone());

@@ -15,7 +15,7 @@ fn nested_calls() -> Function {
 }
 
 #[test]
-fn calls_nest_as_deep_as_the_limit() {
+fn call_depth_is_limited() {
     let mut evaluator = Evaluator::new([nested_calls()]);
     let depth = i64::from(CALL_DEPTH);
     assert_eq!(evaluator.call(0, vec![Value::Int(depth)]), Value::Int(depth));
@@ -39,7 +39,7 @@ fn run_with(steps: u32, expr: &Expr) -> (Value, bool) {
 }
 
 #[test]
-fn loops_turn_as_often_as_the_limit() {
+fn loop_iterations_cost_steps() {
     let block = |stmt: Stmt| Expr::Apply(vec![], Body::Block(vec![set(0, int(0)), stmt, ret(local(0))]).into(), vec![]);
     let count = || set(0, add(local(0), int(1)));
     let loops = [
@@ -58,7 +58,7 @@ fn loops_turn_as_often_as_the_limit() {
 }
 
 #[test]
-fn calls_are_counted_however_they_are_nested() {
+fn exponential_calls_hit_step_limit() {
     // Each calls the one before it twice: 2 ^ 41 calls, 41 deep.
     let twice = |callee: u32| add(Expr::CallFn(callee, vec![]), Expr::CallFn(callee, vec![]));
     let functions: Vec<Function> =
@@ -71,7 +71,7 @@ fn calls_are_counted_however_they_are_nested() {
 }
 
 #[test]
-fn an_evaluation_ends_that_nobody_wants() {
+fn cancellation_stops_evaluation() {
     let endless = function(0, 0, vec![Stmt::While(bool(true), vec![])]);
     let halted = Arc::new(AtomicBool::new(true));
     let functions = [endless];
@@ -81,7 +81,7 @@ fn an_evaluation_ends_that_nobody_wants() {
 }
 
 #[test]
-fn a_call_that_reaches_a_limit_emits_nothing() {
+fn limit_discards_emitted_records() {
     let emit = || Stmt::Emit("X".into(), vec![]);
     let functions = [function(0, 0, vec![emit(), ret(Expr::CallFn(0, vec![]))]), function(0, 0, vec![emit(), emit()])];
     let mut evaluator = Evaluator::new(functions);
@@ -91,7 +91,7 @@ fn a_call_that_reaches_a_limit_emits_nothing() {
 }
 
 #[test]
-fn work_on_large_values_takes_steps() {
+fn large_values_cost_steps() {
     let text = |bytes: usize| Expr::Const(Value::Str("a".repeat(bytes).into()));
     let items = |count: usize| Expr::Const(Value::Array(Arc::new(vec![Value::Int(1); count])));
     let small = |word: &str| Expr::Const(Value::Str(word.into()));
@@ -115,7 +115,7 @@ fn work_on_large_values_takes_steps() {
 }
 
 #[test]
-fn long_bodies_and_what_grows_take_steps() {
+fn long_bodies_and_large_results_cost_steps() {
     let text = |bytes: usize| Expr::Const(Value::Str("a".repeat(bytes).into()));
     let block = |stmts: Vec<Stmt>| Expr::Apply(vec![], Body::Block(stmts).into(), vec![]);
     let turns = |body: Vec<Stmt>| block(vec![Stmt::For(1, int(100), body), ret(int(1))]);
@@ -140,7 +140,7 @@ fn long_bodies_and_what_grows_take_steps() {
 }
 
 #[test]
-fn what_grows_by_its_elements_is_bounded_where_it_is_seen() {
+fn oversized_value_is_null_when_traversed() {
     // 60 times 300,000 elements, which are shared.
     let many = Expr::Array(vec![Expr::Call(Builtin::RangeFn, vec![int(100_000)]); 3]);
     let push = |slot: u32, element: Expr| set(slot, Expr::Call(Builtin::Push, vec![local(slot), element]));
@@ -155,7 +155,7 @@ fn what_grows_by_its_elements_is_bounded_where_it_is_seen() {
 }
 
 #[test]
-fn the_deepest_program_needs_little_stack() {
+fn deepest_program_fits_small_stack() {
     // Maximum call depth, with maximum expression nesting, block nesting and chain length in each call.
     let mut body = Expr::CallFn(0, vec![binary(BinOp::Sub, local(0), int(1))]);
     for _ in 0..CHAIN_LINKS {
@@ -191,7 +191,7 @@ fn the_deepest_program_needs_little_stack() {
 }
 
 #[test]
-fn values_cannot_nest_or_grow_without_end() {
+fn value_depth_and_size_are_limited() {
     let once = vec![Stmt::For(1, int(1000), vec![set(0, Expr::Array(vec![local(0)]))]), ret(local(0))];
     let shown = crate::eval::text::to_text(&call(function(1, 2, once), &[Value::Int(1)]));
     assert!(shown.len() < 2000, "{shown}");

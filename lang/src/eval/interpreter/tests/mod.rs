@@ -141,7 +141,7 @@ fn leaves_read_the_record() {
 }
 
 #[test]
-fn operators_take_their_operands_in_order() {
+fn operand_order() {
     let minus = |a, b| binary(BinOp::Sub, a, b);
     assert_eq!(eval(minus(minus(int(10), int(3)), minus(int(5), int(1)))), Value::Int(3));
     assert_eq!(eval(Expr::Unary(UnOp::Neg, minus(int(1), int(3)).into())), Value::Int(2));
@@ -161,7 +161,7 @@ fn operators_take_their_operands_in_order() {
 }
 
 #[test]
-fn null_is_decided_where_the_text_says_so() {
+fn null_handling() {
     let or_else = |a: Expr, b: Expr| Expr::Coalesce(a.into(), b.into());
     assert_eq!(eval(or_else(null(), or_else(null(), int(3)))), Value::Int(3));
     assert_eq!(eval(or_else(bool(false), int(3))), Value::Bool(false));
@@ -175,7 +175,7 @@ fn null_is_decided_where_the_text_says_so() {
 }
 
 #[test]
-fn logic_is_that_of_the_operators_and_stops_early() {
+fn logic_matches_ops_and_short_circuits() {
     let values = [Value::Bool(true), Value::Bool(false), Value::Null, Value::Int(1)];
     for a in &values {
         for b in &values {
@@ -203,7 +203,7 @@ fn logic_is_that_of_the_operators_and_stops_early() {
 }
 
 #[test]
-fn membership_in_a_range_makes_no_array() {
+fn range_membership_is_not_materialized() {
     let within =
         |value: Expr, to: i64| eval(Expr::In(value.into(), Expr::Range(false, int(0).into(), int(to).into()).into()));
     assert_eq!(within(int(5), 100), Value::Bool(true));
@@ -215,7 +215,7 @@ fn membership_in_a_range_makes_no_array() {
 }
 
 #[test]
-fn lambdas_are_applied_to_elements() {
+fn higher_order_functions() {
     let each =
         |function, items: &[i64], body| eval(Expr::Call(function, vec![Expr::Const(list(items)), lambda(0, body)]));
     let above = |limit| binary(BinOp::Gt, local(0), int(limit));
@@ -236,7 +236,7 @@ fn lambdas_are_applied_to_elements() {
 }
 
 #[test]
-fn lambdas_nest_and_are_called() {
+fn nested_and_applied_lambdas() {
     // map([1, 2], x => map([10, 20], y => x + y))
     let inner = Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[10, 20])), lambda(1, add(local(0), local(1)))]);
     let outer = eval(Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[1, 2])), lambda(0, inner)]));

@@ -231,7 +231,7 @@ impl Programs {
 const COUNTER: u32 = 1_000;
 
 #[test]
-fn programs_mean_what_recursion_says() {
+fn matches_reference_evaluator() {
     let mut loops = 0;
     let mut emits = 0;
     let mut known = 0;

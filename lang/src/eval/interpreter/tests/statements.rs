@@ -15,7 +15,7 @@ fn sum_over(over: Expr, value: Expr) -> Value {
 }
 
 #[test]
-fn a_function_gives_its_last_statement() {
+fn function_returns_last_statement() {
     let value = |body| call(function(1, 2, body), &[Value::Int(5)]);
     let when =
         |condition: bool, otherwise| Stmt::If(vec![(super::bool(condition), vec![Stmt::Expr(int(1))])], otherwise);
@@ -33,7 +33,7 @@ fn a_function_gives_its_last_statement() {
 }
 
 #[test]
-fn for_runs_over_arrays_maps_ranges_and_ints() {
+fn for_iterates_arrays_maps_ranges_and_ints() {
     let map = Value::Map(Arc::new([("a".into(), Value::Int(1)), ("b".into(), Value::Int(2))].into_iter().collect()));
     let element = |at| Expr::Index(local(2).into(), int(at).into());
     let range = |from, to, included| Expr::Range(included, int(from).into(), int(to).into());
@@ -57,7 +57,7 @@ fn for_runs_over_arrays_maps_ranges_and_ints() {
 }
 
 #[test]
-fn break_and_continue_mean_the_innermost_loop() {
+fn break_and_continue_target_innermost_loop() {
     let equals = |a, b| binary(BinOp::Eq, a, b);
     // for i in 0..4: for j in 0..4: if j == 1: continue; if j == 3: break; acc += 10 * i + j
     let inner = vec![
@@ -84,7 +84,7 @@ fn break_and_continue_mean_the_innermost_loop() {
 }
 
 #[test]
-fn assignments_convert_and_change_collections_in_place() {
+fn assignments_convert_and_update_in_place() {
     let body = |ty, value| vec![Stmt::Set(1, ty, value), ret(local(1))];
     assert_eq!(call(function(1, 2, body(Type::Float, int(1))), &[]), Value::Float(1.0));
     assert_eq!(call(function(1, 2, body(Type::Int, text("x"))), &[]), Value::Null);
@@ -106,7 +106,7 @@ fn assignments_convert_and_change_collections_in_place() {
 }
 
 #[test]
-fn calls_have_frames_of_their_own() {
+fn calls_have_separate_frames() {
     // f(n) = if n <= 1: return 1; let m = n; return f(n - 1) * m
     let body = vec![
         Stmt::If(vec![(binary(BinOp::Le, local(0), int(1)), vec![ret(int(1))])], vec![]),
@@ -139,7 +139,7 @@ fn arguments_and_results_convert() {
 }
 
 #[test]
-fn process_collects_what_is_emitted() {
+fn process_collects_emitted_records() {
     let items =
         vec![("a".into(), local(0)), ("b".into(), null()), ("c".into(), Expr::Index(local(0).into(), int(0).into()))];
     let emit = |name: &str| Stmt::Emit(name.into(), items.clone());
