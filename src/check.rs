@@ -19,13 +19,14 @@ pub fn check(args: &CheckArgs) -> ExitCode {
     let mut warnings = 0;
     let mut plans = Vec::new();
     let mut codes = Vec::new();
-    let (programs, given) = match program::given(&args.connectors).and_then(|given| Ok((programs(args)?, given))) {
-        Ok(read) => read,
-        Err(message) => {
-            say_line!("rarog: {message}");
-            return ExitCode::from(exit::USAGE);
-        }
-    };
+    let (programs, given) =
+        match program::connector_overrides(&args.connectors).and_then(|given| Ok((programs(args)?, given))) {
+            Ok(read) => read,
+            Err(message) => {
+                say_line!("rarog: {message}");
+                return ExitCode::from(exit::USAGE);
+            }
+        };
     for (path, registered) in &programs {
         let compiled = match program::compile_with(path, registered, &given) {
             Ok(mut compiled) => {
@@ -44,7 +45,9 @@ pub fn check(args: &CheckArgs) -> ExitCode {
         errors += of_program;
         warnings += compiled.diagnostics.len() - of_program;
         match args.format {
-            DiagnosticFormat::Human => say!("{}", program::shown_diagnostics(&compiled.diagnostics, &compiled.sources)),
+            DiagnosticFormat::Human => {
+                say!("{}", program::render_diagnostics(&compiled.diagnostics, &compiled.sources))
+            }
             DiagnosticFormat::Json => {
                 stdout::print(&without_passwords(&render_json(&compiled.diagnostics, &compiled.sources)))
             }
@@ -110,7 +113,7 @@ fn format_file(path: &Path, check: bool) -> Result<bool, (u8, String)> {
     let text = files::read_program(path).map_err(usage)?;
     let formatted = rarog_lang::format::format(&text).map_err(|diagnostics| {
         let sources = [SourceText::new(path.display().to_string(), text.clone())];
-        (exit::FAILED, program::shown_diagnostics(&diagnostics, &sources))
+        (exit::FAILED, program::render_diagnostics(&diagnostics, &sources))
     })?;
     if check {
         return Ok(formatted == text);
@@ -150,7 +153,7 @@ pub fn graph(args: &GraphArgs) -> ExitCode {
     with_draft(
         &args.program,
         &args.connectors,
-        match args.shape() {
+        match args.output_format() {
             GraphFormat::Ascii => graph::graph_ascii,
             GraphFormat::Dot => |plan: &Plan| graph::drawing(plan).dot(),
             GraphFormat::Mermaid => |plan: &Plan| graph::drawing(plan).mermaid(),
@@ -166,7 +169,7 @@ fn with_draft(path: &Path, connectors: &ConnectorArgs, show: impl Fn(&Plan) -> S
         Ok(compiled) => compiled,
         Err(code) => return code,
     };
-    say!("{}", program::shown_diagnostics(&compiled.diagnostics, &compiled.sources));
+    say!("{}", program::render_diagnostics(&compiled.diagnostics, &compiled.sources));
     if let Some(plan) = compiled.plan.as_ref().or(compiled.draft.as_ref()) {
         if let Err(message) = program::check_connectors(connectors, &[plan]) {
             say_line!("rarog: {message}");

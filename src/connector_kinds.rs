@@ -53,7 +53,7 @@ fn parameter(parameter: &Parameter) -> KindParameter {
     let takes = match parameter.takes {
         Declared::Text => ParameterType::Text,
         Declared::Texts => ParameterType::Texts,
-        Declared::Integer { least, most } => ParameterType::Integer(least, most),
+        Declared::Integer { min: least, max: most } => ParameterType::Integer(least, most),
         Declared::Number => ParameterType::Number,
         Declared::Flag => ParameterType::Flag,
         Declared::Duration => ParameterType::Duration,

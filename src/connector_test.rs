@@ -20,12 +20,14 @@ pub fn test(connector: &Connector, secrets: &Secrets, policy: &AccessPolicy) -> 
         }
         Ok(probe::run(&*probe))
     };
-    let (passed, failure) = run().map_err(|error| secrets.hidden(&error.to_string()))?;
+    let (passed, failure) = run().map_err(|error| secrets.redact_text(&error.to_string()))?;
     Ok(ConnectorTest {
         worker_id: None,
         passed: passed.into_iter().map(step).collect(),
-        failed: failure
-            .map(|of| FailedStep { step: step(of.step), reason: without_url_secrets(&secrets.hidden(&of.reason)) }),
+        failed: failure.map(|of| FailedStep {
+            step: step(of.step),
+            reason: without_url_secrets(&secrets.redact_text(&of.reason)),
+        }),
     })
 }
 

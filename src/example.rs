@@ -73,9 +73,9 @@ impl Example {
     /// Writes the example's files. Writes nothing if any of them already exists.
     fn write(&self, folder: &Path) -> Result<(), Failure> {
         let paths: Vec<_> = self.0.iter().map(|(name, _)| folder.join(name)).collect();
-        if let Some(there) = paths.iter().find(|path| fs::symlink_metadata(path).is_ok()) {
-            let there = there.display();
-            return Err(Failure::usage(format!("{there} already exists; move it, or use another directory")));
+        if let Some(existing) = paths.iter().find(|path| fs::symlink_metadata(path).is_ok()) {
+            let existing = existing.display();
+            return Err(Failure::usage(format!("{existing} already exists; move it, or use another directory")));
         }
         for (path, (_, content)) in paths.iter().zip(&self.0) {
             let written = path
@@ -105,7 +105,7 @@ fn write(name: &str) -> Result<(), Failure> {
     let names = || examples.iter().map(Example::name);
     let Some(example) = examples.iter().find(|example| example.name() == name) else {
         let instead = match nearest(name, names()) {
-            Some(meant) => format!("did you mean {meant}?"),
+            Some(suggestion) => format!("did you mean {suggestion}?"),
             None => format!("there are {}", names().collect::<Vec<_>>().join(", ")),
         };
         return Err(Failure::usage(format!("there is no example {name}; {instead}")));

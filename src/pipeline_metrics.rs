@@ -23,7 +23,7 @@ pub fn read(
     pipeline: &LivePipeline,
     key: PipelineKey,
     epoch: EpochNumber,
-    silence: &dyn Fn(&str, u64) -> u64,
+    idle_seconds: &dyn Fn(&str, u64) -> u64,
 ) -> PipelineMetrics {
     PipelineMetrics {
         pipeline: key,
@@ -33,8 +33,8 @@ pub fn read(
         dead_letter_example: pipeline
             .dead_letter_example()
             .map(|it| without_url_secrets(&it).chars().take(EXAMPLE_CHARS).collect()),
-        connectors: health(&pipeline.ends(), silence),
-        requests: health(&pipeline.asked_servers(), &|_, _| 0),
+        connectors: health(&pipeline.ends(), idle_seconds),
+        requests: health(&pipeline.enrich_servers(), &|_, _| 0),
         spread: None,
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // Filled in by the code that fetched the checkpoint.
@@ -44,12 +44,12 @@ pub fn read(
 }
 
 /// Describes why a connector is disconnected.
-pub fn why_away(away: &ConnectorHealth) -> String {
-    format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected yet"))
+pub fn disconnect_reason(connector: &ConnectorHealth) -> String {
+    format!("{}: {}", connector.connector_name, connector.last_error.as_deref().unwrap_or("not connected yet"))
 }
 
 /// Returns each connector's health, merging its source and sink.
-fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<ConnectorHealth> {
+fn health(ends: &[EndpointStatus], idle_seconds: &dyn Fn(&str, u64) -> u64) -> Vec<ConnectorHealth> {
     let mut health: BTreeMap<&str, ConnectorHealth> = BTreeMap::new();
     for end in ends {
         let of_name = health.entry(&end.name.connector).or_insert_with(|| ConnectorHealth {
@@ -80,7 +80,7 @@ fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<Co
     }
     let mut health: Vec<ConnectorHealth> = health.into_values().collect();
     for of_name in &mut health {
-        of_name.seconds_since_last_message = silence(&of_name.connector_name, of_name.messages_received);
+        of_name.seconds_since_last_message = idle_seconds(&of_name.connector_name, of_name.messages_received);
     }
     health
 }

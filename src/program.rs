@@ -33,14 +33,14 @@ pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result
         compiled.diagnostics.extend(tolerated);
         compiled.diagnostics.sort_by_key(|diagnostic| diagnostic.span);
     }
-    say_once(&mut compiled.diagnostics, "W0504");
+    keep_first(&mut compiled.diagnostics, "W0504");
     Ok((plan(compiled)?, text))
 }
 
 /// Keeps only the first diagnostic with this code. A run reports it once, while `check` shows every occurrence.
-fn say_once(diagnostics: &mut Vec<Diagnostic>, code: &str) {
-    let mut said = false;
-    diagnostics.retain(|diagnostic| diagnostic.code != code || !std::mem::replace(&mut said, true));
+fn keep_first(diagnostics: &mut Vec<Diagnostic>, code: &str) {
+    let mut seen = false;
+    diagnostics.retain(|diagnostic| diagnostic.code != code || !std::mem::replace(&mut seen, true));
 }
 
 /// Compiles a text; diagnostics go to stderr.
@@ -51,39 +51,39 @@ pub fn compile_text(name: &str, text: &str, connectors: &ConnectorArgs) -> Resul
 
 fn plan(compiled: Compiled) -> Result<Plan, ExitCode> {
     if !compiled.diagnostics.is_empty() {
-        say!("{}", shown_diagnostics(&compiled.diagnostics, &compiled.sources));
+        say!("{}", render_diagnostics(&compiled.diagnostics, &compiled.sources));
     }
     compiled.plan.ok_or(ExitCode::from(exit::FAILED))
 }
 
 /// Renders diagnostics, redacting passwords in any URLs that they quote.
-pub fn shown_diagnostics(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
+pub fn render_diagnostics(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
     without_passwords(&render_human(diagnostics, sources))
 }
 
 /// Runs the front end and reports read errors on stderr.
 pub fn front_end(program: &Path, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
     let text = files::read_program(program).map_err(usage)?;
-    front_end_on_text(shown(program), &text, connectors)
+    front_end_on_text(display_name(program), &text, connectors)
 }
 
 /// Parses the `--connector` options.
-pub fn given(connectors: &ConnectorArgs) -> Result<Vec<ConnectorOverride>, String> {
+pub fn connector_overrides(connectors: &ConnectorArgs) -> Result<Vec<ConnectorOverride>, String> {
     connectors.urls.iter().map(|text| override_of(text)).collect()
 }
 
 /// Returns a program's name for messages.
-pub fn shown(program: &Path) -> String {
+pub fn display_name(program: &Path) -> String {
     if files::is_stdin(program) { "<stdin>".to_string() } else { program.display().to_string() }
 }
 
 /// Runs the front end on a file, with connectors that are registered where it will run, and those of the command line.
 pub fn compile_with(program: &Path, registered: &[Connector], given: &[ConnectorOverride]) -> Result<Compiled, String> {
-    Ok(with_imports(shown(program), &files::read_program(program)?, registered, given))
+    Ok(with_imports(display_name(program), &files::read_program(program)?, registered, given))
 }
 
 fn front_end_on_text(name: String, text: &str, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
-    Ok(with_imports(name, text, &[], &given(connectors).map_err(usage)?))
+    Ok(with_imports(name, text, &[], &connector_overrides(connectors).map_err(usage)?))
 }
 
 fn with_imports(name: String, text: &str, registered: &[Connector], given: &[ConnectorOverride]) -> Compiled {
@@ -123,12 +123,12 @@ pub fn check_connectors(connectors: &ConnectorArgs, plans: &[&Plan]) -> Result<(
     let known: Vec<&str> = plans.iter().flat_map(|plan| &plan.connectors).map(|connector| &*connector.name).collect();
     let mut names = connectors.urls.iter().filter_map(|url| url.split_once('=')).map(|(name, _)| name);
     let Some(name) = names.find(|name| !known.contains(name)) else { return Ok(()) };
-    let way_out = match (nearest(name, known.iter().copied()), known.as_slice()) {
-        (Some(meant), _) => format!("did you mean {meant}?"),
+    let hint = match (nearest(name, known.iter().copied()), known.as_slice()) {
+        (Some(suggestion), _) => format!("did you mean {suggestion}?"),
         (None, []) => "the program uses no connectors; remove the option".into(),
         (None, known) => format!("there are {}", known.join(", ")),
     };
-    Err(format!("--connector {name}: the program has no connector of this name; {way_out}"))
+    Err(format!("--connector {name}: the program has no connector of this name; {hint}"))
 }
 
 fn usage(message: String) -> ExitCode {
@@ -154,9 +154,9 @@ impl Imports {
         let base = Path::new(importing).parent().unwrap_or(Path::new(""));
         let resolved = base.join(path);
         let shown = resolved.display().to_string();
-        let text = files::read_program(&resolved).map_err(|why| {
+        let text = files::read_program(&resolved).map_err(|reason| {
             // The diagnostic already names the file.
-            why.strip_prefix(&format!("cannot read {shown}: ")).unwrap_or(&why).to_string()
+            reason.strip_prefix(&format!("cannot read {shown}: ")).unwrap_or(&reason).to_string()
         })?;
         let place = fs::canonicalize(&resolved).unwrap_or(resolved);
         Ok((self.shown.borrow_mut().entry(place).or_insert(shown).clone(), text))
@@ -181,17 +181,17 @@ fn override_of(text: &str) -> Result<ConnectorOverride, String> {
 
 /// Parses `NAME=URL`. Each connector kind defines its own URL schemes.
 pub fn connector(text: &str) -> Result<Connector, String> {
-    let wrong = |why: &str| {
-        let message = format!("--connector {text}: {why}; expected NAME=URL, such as broker=mqtt://localhost:1883");
+    let invalid = |reason: &str| {
+        let message = format!("--connector {text}: {reason}; expected NAME=URL, such as broker=mqtt://localhost:1883");
         without_passwords(&message)
     };
-    let (name, url) = text.split_once('=').ok_or_else(|| wrong("there is no ="))?;
+    let (name, url) = text.split_once('=').ok_or_else(|| invalid("there is no ="))?;
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_name {
-        return Err(wrong("the part before = must be the connector's name in the program"));
+        return Err(invalid("the part before = must be the connector's name in the program"));
     }
-    connector_of_url(name, url).map_err(|why| wrong(&why))
+    connector_of_url(name, url).map_err(|reason| invalid(&reason))
 }
 
 /// Builds a connector from a URL.
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn invalid_connector_options_are_rejected() {
-        for wrong in [
+        for invalid in [
             "b",
             "=mqtt://h",
             "1b=mqtt://h",
@@ -281,7 +281,7 @@ mod tests {
             "b=tcp://h",
             "b=console:x",
         ] {
-            assert!(connector(wrong).is_err(), "{wrong}");
+            assert!(connector(invalid).is_err(), "{invalid}");
         }
     }
 }

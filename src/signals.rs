@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
 /// Signals within this time of the first are duplicates: a user could not have read the first one's notice yet.
-const ONE_REQUEST: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// The exit code after a second signal: 128 + SIGINT, by shell convention.
 const ENDED_BY_SIGNAL: i32 = 130;
 
 /// Calls `on_signal` on a dedicated thread when the first signal arrives.
-pub fn on_first(ask: impl FnOnce() + Send + 'static) -> Result<(), String> {
+pub fn on_first(on_signal: impl FnOnce() + Send + 'static) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot listen to signals: {error}");
     let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(failed)?;
     let listen = move || {
@@ -22,10 +22,10 @@ pub fn on_first(ask: impl FnOnce() + Send + 'static) -> Result<(), String> {
         if signals.next().is_none() {
             return;
         }
-        ask();
-        let asked = Instant::now();
+        on_signal();
+        let first_at = Instant::now();
         for _ in signals {
-            if asked.elapsed() >= ONE_REQUEST {
+            if first_at.elapsed() >= DEBOUNCE {
                 process::exit(ENDED_BY_SIGNAL);
             }
         }

@@ -4,11 +4,11 @@ use std::io::{self, ErrorKind, Write};
 
 /// Prints a text.
 pub fn print(text: &str) {
-    offer(text);
+    try_print(text);
 }
 
 /// Prints and flushes `text`. Returns `false` if the write fails, so that the caller can stop.
-pub fn offer(text: &str) -> bool {
+pub fn try_print(text: &str) -> bool {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     if let Err(error) = &written

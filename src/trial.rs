@@ -177,7 +177,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
     });
     // An invalid `why` query must not hide the results.
     let question = why.map(|query| Question::about_file(&query, &plan)).transpose();
-    let question = question.unwrap_or_else(|wrong| (reporter.report(&wrong), None).1);
+    let question = question.unwrap_or_else(|error| (reporter.report(&error), None).1);
     let is_asked = question.is_some();
     let files =
         FileReplay { input: &files, program_folder: None, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
@@ -186,7 +186,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
     let watch = StepWatch::start(&replay.plan, &replay.counters, true);
     let replay = Arc::new(replay);
     input.run(&replay)?;
-    let why = is_asked.then(|| replay.explain(false).map_err(|wrong| reporter.report(&wrong)).ok()).flatten();
+    let why = is_asked.then(|| replay.explain(false).map_err(|error| reporter.report(&error)).ok()).flatten();
     let steps = watch.counts();
     let found = std::mem::take(&mut *replay.found.lock());
     let mut notes = std::mem::take(&mut *reported.lock());

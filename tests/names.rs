@@ -20,8 +20,8 @@ fn type_names_are_unique_per_crate() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         assert!(root.is_dir(), "{folder} is no folder: has the crate moved?");
         read(&root, &mut types);
-        let twice = types.into_iter().filter(|(name, places)| places.len() > 1 && !IDIOMS.contains(&&**name));
-        shared.extend(twice.map(|(name, places)| format!("{name}\n    {}", places.join("\n    "))));
+        let twice = types.into_iter().filter(|(name, locations)| locations.len() > 1 && !IDIOMS.contains(&&**name));
+        shared.extend(twice.map(|(name, locations)| format!("{name}\n    {}", locations.join("\n    "))));
     }
     assert!(
         shared.is_empty(),
@@ -52,10 +52,10 @@ fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
         }
     }
     // A `tests.rs` may sort before the file that declares it.
-    for places in types.values_mut() {
-        places.retain(|place| !tests.iter().any(|test| place.starts_with(&format!("{}.rs:", test.display()))));
+    for locations in types.values_mut() {
+        locations.retain(|place| !tests.iter().any(|test| place.starts_with(&format!("{}.rs:", test.display()))));
     }
-    types.retain(|_, places| !places.is_empty());
+    types.retain(|_, locations| !locations.is_empty());
     for path in paths.iter().filter(|path| path.is_dir() && !tests.contains(path)) {
         read(path, types);
     }
@@ -137,7 +137,7 @@ pub(crate) fn tokens(text: &str) -> Vec<(&str, usize)> {
     let mut at = 0;
     while let Some(first) = text[at..].chars().next() {
         let rest = &text[at..];
-        let word = rest.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(rest.len());
+        let word = rest.find(|ch: char| !ch.is_alphanumeric() && ch != '_').unwrap_or(rest.len());
         let length = match first {
             '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
             '/' if rest.starts_with("/*") => comment(rest),
@@ -146,7 +146,7 @@ pub(crate) fn tokens(text: &str) -> Vec<(&str, usize)> {
                 tokens.push((&rest[..length], at));
                 length
             }
-            '\'' => letter_or_lifetime(rest),
+            '\'' => char_or_lifetime(rest),
             _ if ["r", "br", "cr"].contains(&&rest[..word]) && rest[word..].starts_with(['"', '#']) => {
                 word + raw(&rest[word..])
             }
@@ -180,8 +180,8 @@ fn comment(text: &str) -> usize {
 /// Returns the length of a string literal.
 fn quoted(text: &str) -> usize {
     let mut escaped = false;
-    for (at, letter) in text.char_indices().skip(1) {
-        match letter {
+    for (at, ch) in text.char_indices().skip(1) {
+        match ch {
             _ if escaped => escaped = false,
             '\\' => escaped = true,
             '"' => return at + 1,
@@ -202,12 +202,12 @@ fn raw(text: &str) -> usize {
 }
 
 /// Length of `'a'`, `'\n'` or `'a`.
-fn letter_or_lifetime(text: &str) -> usize {
-    let mut letters = text.char_indices().skip(1);
-    match (letters.next(), letters.next()) {
-        (Some((_, '\\')), Some((at, letter))) => {
-            let behind = at + letter.len_utf8();
-            text[behind..].find('\'').map_or(text.len(), |quote| behind + quote + 1)
+fn char_or_lifetime(text: &str) -> usize {
+    let mut chars = text.char_indices().skip(1);
+    match (chars.next(), chars.next()) {
+        (Some((_, '\\')), Some((at, ch))) => {
+            let after = at + ch.len_utf8();
+            text[after..].find('\'').map_or(text.len(), |quote| after + quote + 1)
         }
         (Some(_), Some((at, '\''))) => at + 1,
         _ => 1,

@@ -75,7 +75,7 @@ impl fmt::Debug for PayloadFilter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MarkerTopics {
     /// The marker after which this replica starts processing.
-    pub begins_behind: Option<String>,
+    pub starts_after: Option<String>,
     /// The marker at which this replica stops.
     pub ends_at: Option<String>,
     /// Whether the replica only waits for the start marker.

@@ -139,7 +139,7 @@ pub struct LeftSession<'s> {
     /// How long the server keeps the session without a connection.
     pub expiry: Duration,
     /// How long to retry connecting.
-    pub patience: Duration,
+    pub timeout: Duration,
     pub policy: &'s AccessPolicy,
 }
 
@@ -213,7 +213,7 @@ pub trait SourceSetup: Debug + Send {
 
     /// Sets the topic of the marker after which the pipeline starts. A newly created session will not contain that
     /// marker.
-    fn begin_behind(&mut self, _marker: &str) {}
+    fn start_after(&mut self, _marker: &str) {}
 
     /// Skips the initial snapshot of a route, because its table was restored from a checkpoint and may have newer rows.
     fn skip_snapshot(&mut self, _filter: &str) {}

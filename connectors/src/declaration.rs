@@ -61,8 +61,8 @@ pub enum SettingType {
     Texts,
     /// An integer in an inclusive range.
     Integer {
-        least: i64,
-        most: i64,
+        min: i64,
+        max: i64,
     },
     /// A non-negative number.
     Number,

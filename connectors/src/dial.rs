@@ -18,15 +18,15 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Resolves a host and connects to one of its allowed addresses.
 pub(crate) async fn dial(host: &str, port: u16, limit: &AddressLimit) -> Result<TcpStream, TransportError> {
-    let addresses = limit.among(host, addresses(host, port).await?)?;
-    let stream = first_of(addresses).await.map_err(TransportError::Io)?;
+    let addresses = limit.filter(host, addresses(host, port).await?)?;
+    let stream = connect_any(addresses).await.map_err(TransportError::Io)?;
     // Disable Nagle's algorithm, which delays small writes. Failure is harmless.
     _ = stream.set_nodelay(true);
     Ok(stream)
 }
 
 /// Returns the first connection to succeed, or the first error if all fail.
-async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut left = addresses.into_iter();
     let mut attempts = JoinSet::new();
     let mut refusal = None;
@@ -64,11 +64,11 @@ mod tests {
             [vec![], vec![refusing], vec![silent.address()], vec![silent.address(), refusing, silent.address()]]
         {
             let all = [before.clone(), vec![living.1]].concat();
-            let connected = block_on(first_of(all)).expect("threads can be started");
+            let connected = block_on(connect_any(all)).expect("threads can be started");
             assert_eq!(connected.and_then(|stream| stream.peer_addr()).ok(), Some(living.1), "after {before:?}");
         }
-        let refused = block_on(first_of(vec![refusing, refusing])).expect("threads can be started");
+        let refused = block_on(connect_any(vec![refusing, refusing])).expect("threads can be started");
         assert_eq!(refused.expect_err("no listener").kind(), io::ErrorKind::ConnectionRefused);
-        assert!(block_on(first_of(Vec::new())).expect("threads can be started").is_err());
+        assert!(block_on(connect_any(Vec::new())).expect("threads can be started").is_err());
     }
 }

@@ -152,7 +152,7 @@ pub(crate) enum TransportError {
 
 impl TransportError {
     /// Wraps an I/O error, replacing a TLS failure with an explanation that names the relevant settings.
-    pub(crate) fn of_io(error: io::Error, names: crate::tls::TlsSettingNames) -> TransportError {
+    pub(crate) fn from_io(error: io::Error, names: crate::tls::TlsSettingNames) -> TransportError {
         crate::tls::failure(&error, names).map_or(TransportError::Io(error), TransportError::Handshake)
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// The shortest time between two reports of failures.
-const PAUSE: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A rate-limited report on failing requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct FailureLog {
 #[derive(Default)]
 struct FailureCount {
     failed: u64,
-    said: Option<Instant>,
+    last_report: Option<Instant>,
     /// Whether the latest report was a failure report.
     open: bool,
 }
@@ -46,24 +46,24 @@ impl FailureLog {
     }
 
     /// Records a failed request that will be retried.
-    pub(crate) fn met(&self, reason: &str) {
-        self.met_at(reason, Instant::now());
+    pub(crate) fn record_failure(&self, reason: &str) {
+        self.record_failure_at(reason, Instant::now());
     }
 
-    fn met_at(&self, reason: &str, now: Instant) {
+    fn record_failure_at(&self, reason: &str, now: Instant) {
         let mut state = self.state.lock();
         state.failed += 1;
-        if state.said.is_some_and(|said| now.duration_since(said) < PAUSE) {
+        if state.last_report.is_some_and(|said| now.duration_since(said) < REPORT_INTERVAL) {
             return;
         }
         let attempts = std::mem::take(&mut state.failed);
-        (state.said, state.open) = (Some(now), true);
+        (state.last_report, state.open) = (Some(now), true);
         drop(state);
         may_block(|| (self.hook)(TroubleReport::Failing { reason, attempts }));
     }
 
     /// Records a successful request.
-    pub(crate) fn over(&self) {
+    pub(crate) fn record_success(&self) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.open) {
             drop(state);
@@ -79,16 +79,16 @@ mod tests {
 
     #[test]
     fn rate_limits_reports_and_counts_failures() {
-        let said = Arc::new(Mutex::new(Vec::new()));
-        let of_hook = said.clone();
+        let reports = Arc::new(Mutex::new(Vec::new()));
+        let of_hook = reports.clone();
         let hook = move |report: TroubleReport<'_>| of_hook.lock().push(format!("{report:?}"));
         let trouble = FailureLog::new(Box::new(hook));
         let start = Instant::now();
         for tenth in 0..=100 {
-            trouble.met_at("no", start + PAUSE / 100 * tenth);
-            trouble.over();
+            trouble.record_failure_at("no", start + REPORT_INTERVAL / 100 * tenth);
+            trouble.record_success();
         }
         let failing = |attempts: u64| format!("{:?}", TroubleReport::Failing { reason: "no", attempts });
-        assert_eq!(*said.lock(), [failing(1), "Over".into(), failing(100), "Over".into()]);
+        assert_eq!(*reports.lock(), [failing(1), "Over".into(), failing(100), "Over".into()]);
     }
 }

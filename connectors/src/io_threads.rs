@@ -20,11 +20,11 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{AbortHandle, block_in_place};
 
 /// The minimum number of threads, so that one busy thread does not stall all connections.
-const FEWEST_THREADS: usize = 2;
+const MIN_THREADS: usize = 2;
 /// The maximum number of threads, regardless of the CPU count.
-const MOST_THREADS: usize = 16;
+const MAX_THREADS: usize = 16;
 /// The maximum number of extra threads for blocking callbacks and DNS lookups. They exit when idle.
-const MOST_HELPERS: usize = 64;
+const MAX_BLOCKING_THREADS: usize = 64;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 
@@ -35,10 +35,10 @@ fn runtime() -> io::Result<&'static Runtime> {
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime);
     }
-    let threads = thread::available_parallelism().map_or(FEWEST_THREADS, usize::from);
-    let threads = threads.clamp(FEWEST_THREADS, MOST_THREADS);
+    let threads = thread::available_parallelism().map_or(MIN_THREADS, usize::from);
+    let threads = threads.clamp(MIN_THREADS, MAX_THREADS);
     let mut runtime = Builder::new_multi_thread();
-    runtime.worker_threads(threads).max_blocking_threads(MOST_HELPERS).thread_name("connections").enable_all();
+    runtime.worker_threads(threads).max_blocking_threads(MAX_BLOCKING_THREADS).thread_name("connections").enable_all();
     let runtime = runtime.build()?;
     Ok(RUNTIME.get_or_init(|| runtime))
 }
@@ -55,7 +55,7 @@ pub(crate) fn is_current() -> bool {
 }
 
 /// Clamps a deadline to now within a callback, where waiting could deadlock.
-pub(crate) fn latest(deadline: Instant) -> Instant {
+pub(crate) fn clamp_deadline(deadline: Instant) -> Instant {
     if is_current() { deadline.min(Instant::now()) } else { deadline }
 }
 
@@ -95,14 +95,14 @@ impl ConnectionTask {
 
     /// Waits for the task to finish. Returns `false` on timeout.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
-        let deadline = latest(Instant::now() + timeout);
+        let deadline = clamp_deadline(Instant::now() + timeout);
         let ended = self.ended.lock();
         let left = deadline.saturating_duration_since(Instant::now());
         ended.recv_timeout(left) == Err(RecvTimeoutError::Disconnected)
     }
 
     /// Aborts the task and, unless called from a callback, waits until it has ended.
-    pub(crate) fn cut(&self) {
+    pub(crate) fn abort(&self) {
         self.abort.abort();
         if !is_current() {
             // Nothing is ever sent: `recv` returns when the last guard is dropped.
@@ -122,11 +122,11 @@ mod tests {
     use super::*;
     use std::future::pending;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn abort_waits_for_subtasks() {
-        let (dropped, told) = channel::<()>();
+        let (dropped, receiver) = channel::<()>();
         let task = ConnectionTask::spawn(|guard| async move {
             tokio::spawn(async move {
                 let _held = (dropped, guard);
@@ -136,9 +136,9 @@ mod tests {
         });
         let task = task.expect("threads can be started");
         assert!(!task.wait(Duration::ZERO));
-        task.cut();
-        assert!(told.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected));
-        assert!(task.wait(PATIENCE));
+        task.abort();
+        assert!(receiver.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected));
+        assert!(task.wait(TIMEOUT));
     }
 
     #[test]
@@ -146,17 +146,17 @@ mod tests {
         // More tasks than threads, each waiting for a task that is spawned later.
         let mut tasks = Vec::new();
         let mut next = None::<Receiver<()>>;
-        for _ in 0..MOST_THREADS * 2 {
+        for _ in 0..MAX_THREADS * 2 {
             let (sender, receiver) = channel();
             let before = next.replace(receiver);
             let wait = move |_| async move {
-                may_block(|| before.map(|before| before.recv_timeout(PATIENCE).expect("the previous task finishes")));
+                may_block(|| before.map(|before| before.recv_timeout(TIMEOUT).expect("the previous task finishes")));
                 _ = sender.send(());
             };
             tasks.push(wait);
         }
         let tasks: Vec<_> = tasks.into_iter().rev().map(ConnectionTask::spawn).collect();
-        assert!(tasks.into_iter().all(|task| task.expect("threads can be started").wait(PATIENCE)));
+        assert!(tasks.into_iter().all(|task| task.expect("threads can be started").wait(TIMEOUT)));
     }
 
     #[test]
@@ -164,13 +164,13 @@ mod tests {
         let (sender, own) = channel::<ConnectionTask>();
         let (done, ended) = channel();
         let task = ConnectionTask::spawn(|_| async move {
-            let own = may_block(|| own.recv_timeout(PATIENCE)).expect("it is sent");
-            own.cut();
-            assert!(is_current() && !own.wait(PATIENCE));
+            let own = may_block(|| own.recv_timeout(TIMEOUT)).expect("it is sent");
+            own.abort();
+            assert!(is_current() && !own.wait(TIMEOUT));
             done.send(()).expect("the test waits");
             pending().await
         });
         sender.send(task.expect("threads can be started")).expect("the task waits");
-        ended.recv_timeout(PATIENCE).expect("it does not wait for itself");
+        ended.recv_timeout(TIMEOUT).expect("it does not wait for itself");
     }
 }

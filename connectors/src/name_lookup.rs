@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 type LookupResult = Option<Result<Vec<SocketAddr>, LookupError>>;
 
 /// The pending lookups by host name.
-static UNDER_WAY: Mutex<BTreeMap<String, Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
+static IN_FLIGHT: Mutex<BTreeMap<String, Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
 
 /// Resolves a host to its addresses, in the order in which to try them.
 pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
@@ -34,7 +34,7 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, 
 
 /// Joins the pending lookup of `host`, or starts one.
 fn begin(host: &str) -> Receiver<LookupResult> {
-    let mut all = UNDER_WAY.lock();
+    let mut all = IN_FLIGHT.lock();
     if let Some(result) = all.get(host) {
         return result.clone();
     }
@@ -45,7 +45,7 @@ fn begin(host: &str) -> Receiver<LookupResult> {
         // The port is a placeholder.
         let found =
             (&*host, 0).to_socket_addrs().map(Vec::from_iter).map_err(|error| LookupError::Resolver(error.into()));
-        UNDER_WAY.lock().remove(&host);
+        IN_FLIGHT.lock().remove(&host);
         // All receivers may have been dropped.
         _ = sender.send(Some(found));
     });
@@ -65,6 +65,6 @@ mod tests {
         assert!(look_up("a\0b").is_err());
         let found = crate::io_threads::block_on(addresses("localhost", 80)).expect("threads can be started");
         assert!(found.is_ok_and(|found| !found.is_empty() && found.iter().all(|address| address.port() == 80)));
-        assert!(UNDER_WAY.lock().is_empty());
+        assert!(IN_FLIGHT.lock().is_empty());
     }
 }

@@ -29,7 +29,7 @@ pub struct StepFailure {
 
 impl ProbeStep {
     /// Selects among TLS, login, rights and topic.
-    pub(crate) fn those(applies: [bool; 4]) -> Vec<ProbeStep> {
+    pub(crate) fn applicable(applies: [bool; 4]) -> Vec<ProbeStep> {
         let steps = [ProbeStep::Tls, ProbeStep::Login, ProbeStep::Rights, ProbeStep::Topic];
         steps.into_iter().zip(applies).filter_map(|(step, applies)| applies.then_some(step)).collect()
     }

@@ -4,7 +4,7 @@
 
 use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
 use crate::error::OpenError;
-use crate::io_threads::{ConnectionTask, latest, may_block};
+use crate::io_threads::{ConnectionTask, clamp_deadline, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 use crate::reconnect::{Attempts, CONNECT_LIMIT, Interruption};
 use parking_lot::{Condvar, Mutex};
@@ -44,7 +44,7 @@ pub(crate) struct SinkQueue {
     content: Mutex<QueueContent>,
     filled: Notify,
     /// Signalled when outputs are settled or the connection state changes.
-    moved: Condvar,
+    changed: Condvar,
     outcomes: OutcomeHook,
     on_state: StateHook,
 }
@@ -70,7 +70,7 @@ impl QueuedSink {
         let queue = Arc::new(SinkQueue {
             content: Mutex::new(QueueContent { outputs: VecDeque::new(), pending: 0, bytes: 0, confirmed: 0, state }),
             filled: Notify::new(),
-            moved: Condvar::new(),
+            changed: Condvar::new(),
             outcomes: hooks.outcomes,
             on_state: hooks.state,
         });
@@ -88,7 +88,7 @@ impl QueuedSink {
     fn wait(&self, timeout: Duration, holds: impl Fn(&QueueContent) -> bool) -> bool {
         let mut content = self.queue.content.lock();
         let waits = |content: &mut QueueContent| !holds(content) && !content.state.is_final();
-        self.queue.moved.wait_while_until(&mut content, waits, latest(Instant::now() + timeout));
+        self.queue.changed.wait_while_until(&mut content, waits, clamp_deadline(Instant::now() + timeout));
         holds(&content)
     }
 }
@@ -114,7 +114,7 @@ impl Sink for QueuedSink {
 
     fn close(&self, timeout: Duration) {
         self.flush(timeout);
-        self.task.cut();
+        self.task.abort();
         self.queue.set_state(ConnectionState::Closed);
     }
 
@@ -148,7 +148,7 @@ impl SinkQueue {
         }
         content.state = state.clone();
         drop(content);
-        self.moved.notify_all();
+        self.changed.notify_all();
         may_block(|| (self.on_state)(&state));
     }
 
@@ -211,7 +211,7 @@ impl SinkQueue {
         content.pending -= count;
         content.bytes -= bytes;
         drop(content);
-        self.moved.notify_all();
+        self.changed.notify_all();
         // Call the hook again so that the caller rechecks `has_room`.
         (self.outcomes)(&[]);
     }

@@ -18,7 +18,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 /// The maximum size of a response.
-pub const ANSWER_LIMIT_BYTES: usize = 1024 * 1024;
+pub const RESPONSE_LIMIT_BYTES: usize = 1024 * 1024;
 
 /// The configuration of an `.enrich` client.
 pub trait RequestSetup: Debug + Send {
@@ -36,7 +36,7 @@ pub trait RequestSetup: Debug + Send {
 pub trait RequestClient: Send + Sync {
     /// Queues a request without blocking; the caller limits the number of open requests. `reply` runs on a shared I/O
     /// thread and must not block.
-    fn ask(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>);
+    fn look_up(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>);
 }
 
 /// The result of a request.
@@ -65,7 +65,7 @@ pub enum RequestError {
 pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
     Parameter {
         name: "concurrency",
-        takes: SettingType::Integer { least: 1, most: 1024 },
+        takes: SettingType::Integer { min: 1, max: 1024 },
         default,
         description: "`.enrich`: maximum number of concurrent requests, each on its own connection.",
     }

@@ -59,7 +59,7 @@ impl ServerLogin {
             limit: AddressLimit::default(),
             username: settings.text("username")?.or_else(|| url.username.clone()),
             password: settings.text("password")?.or_else(|| url.password.clone()),
-            tls: TlsFiles::of_settings(settings)?,
+            tls: TlsFiles::from_settings(settings)?,
             checks_name: true,
         })
     }
@@ -106,6 +106,6 @@ impl fmt::Debug for ServerLogin {
 pub(crate) fn transport_error(error: io::Error) -> TransportError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => TransportError::Closed,
-        _ => TransportError::of_io(error, TLS_NAMES),
+        _ => TransportError::from_io(error, TLS_NAMES),
     }
 }

@@ -106,7 +106,7 @@ impl ConnectorSettings {
         }
     }
 
-    fn misfit(&self, name: &str, expected: &str) -> ConfigError {
+    fn type_error(&self, name: &str, expected: &str) -> ConfigError {
         ConfigError::Parameter { connector: self.connector.clone(), name: name.into(), expected: expected.into() }
     }
 
@@ -123,7 +123,7 @@ impl ConnectorSettings {
             Some(SettingValue::Text(text)) => Some(text.clone()),
             Some(SettingValue::Integer(number)) => Some(number.to_string()),
             Some(SettingValue::Flag(flag)) => Some(flag.to_string()),
-            Some(_) => return Err(self.misfit(name, "a string")),
+            Some(_) => return Err(self.type_error(name, "a string")),
         })
     }
 
@@ -132,7 +132,7 @@ impl ConnectorSettings {
         let Some(SettingValue::List(items)) = self.get(name) else { return self.text(name) };
         let text = |item: &SettingValue| match item {
             SettingValue::Text(text) => Ok(text.clone()),
-            _ => Err(self.misfit(name, "a string or a list of strings")),
+            _ => Err(self.type_error(name, "a string or a list of strings")),
         };
         Ok(Some(items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join(",")))
     }
@@ -146,11 +146,11 @@ impl ConnectorSettings {
             Some(_) => None,
         };
         let (least, most) = match self.declaration.parameter(name).map(|parameter| parameter.takes) {
-            Some(SettingType::Integer { least, most }) => (least, most),
+            Some(SettingType::Integer { min: least, max: most }) => (least, most),
             _ => (i64::MIN, i64::MAX),
         };
         let number = number.filter(|number| (least..=most).contains(number));
-        number.map(Some).ok_or_else(|| self.misfit(name, &format!("an integer from {least} to {most}")))
+        number.map(Some).ok_or_else(|| self.type_error(name, &format!("an integer from {least} to {most}")))
     }
 
     /// Returns a non-negative number.
@@ -163,7 +163,7 @@ impl ConnectorSettings {
             Some(_) => None,
         };
         let number = number.filter(|number: &f64| number.is_finite() && *number >= 0.0);
-        number.map(Some).ok_or_else(|| self.misfit(name, "a number of at least 0"))
+        number.map(Some).ok_or_else(|| self.type_error(name, "a number of at least 0"))
     }
 
     /// Returns a boolean parameter, `false` by default.
@@ -172,7 +172,7 @@ impl ConnectorSettings {
             None => Ok(false),
             Some(SettingValue::Flag(flag)) => Ok(*flag),
             Some(SettingValue::Text(text)) if matches!(&**text, "true" | "false") => Ok(&**text == "true"),
-            Some(_) => Err(self.misfit(name, "true or false")),
+            Some(_) => Err(self.type_error(name, "true or false")),
         }
     }
 
@@ -185,7 +185,7 @@ impl ConnectorSettings {
             Some(SettingValue::Text(text)) => parse_duration(text.trim()),
             Some(_) => None,
         };
-        duration.map(Some).ok_or_else(|| self.misfit(name, "a duration such as 30s, or a number of seconds"))
+        duration.map(Some).ok_or_else(|| self.type_error(name, "a duration such as 30s, or a number of seconds"))
     }
 }
 
@@ -225,11 +225,11 @@ pub(crate) mod tests {
         parameters: &[
             Parameter {
                 name: "port",
-                takes: SettingType::Integer { least: 1, most: 65_535 },
+                takes: SettingType::Integer { min: 1, max: 65_535 },
                 default: "",
                 description: "",
             },
-            Parameter { name: "qos", takes: SettingType::Integer { least: 0, most: 2 }, default: "", description: "" },
+            Parameter { name: "qos", takes: SettingType::Integer { min: 0, max: 2 }, default: "", description: "" },
         ],
         one_of: &[],
         pair: None,

@@ -4,7 +4,7 @@
 
 use crate::connector::SourceHooks;
 use crate::error::ReadError;
-use crate::file::NextPiece;
+use crate::file::NextBlock;
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
@@ -52,12 +52,12 @@ pub struct TextBlock {
     /// The position of the start of the block.
     pub offset: u64,
     /// The position after the block.
-    pub behind: u64,
+    pub end: u64,
 }
 
 /// A text that is read on a dedicated thread.
 pub struct TextSource {
-    queue: Mutex<Receiver<NextPiece>>,
+    queue: Mutex<Receiver<NextBlock>>,
     pub unit: TextUnit,
     /// Whether the text is written while it is read, as through a pipe, so that its records have an arrival time.
     pub is_live: bool,
@@ -69,14 +69,14 @@ impl TextSource {
     pub(crate) fn start(
         unit: TextUnit,
         hooks: SourceHooks,
-        mut read: impl FnMut() -> Result<NextPiece, ReadError> + Send + 'static,
+        mut read: impl FnMut() -> Result<NextBlock, ReadError> + Send + 'static,
     ) -> io::Result<TextSource> {
         let (sender, receiver) = sync_channel(BLOCK_QUEUE);
         let run = move || {
             let next = || {
                 read().unwrap_or_else(|error| {
                     (hooks.failed)(error);
-                    NextPiece::End
+                    NextBlock::End
                 })
             };
             forward(next, &sender, &hooks.wake);
@@ -91,16 +91,16 @@ impl TextSource {
     pub fn take(&mut self) -> Option<TextBlock> {
         let next = self.queue.lock().try_recv();
         match next {
-            Ok(NextPiece::Piece(piece)) => {
+            Ok(NextBlock::Block(block)) => {
                 let length = match self.unit {
-                    TextUnit::Lines => piece.bytes.iter().filter(|byte| **byte == b'\n').count(),
-                    TextUnit::Bytes(_) => piece.bytes.len(),
+                    TextUnit::Lines => block.bytes.iter().filter(|byte| **byte == b'\n').count(),
+                    TextUnit::Bytes(_) => block.bytes.len(),
                 };
-                let behind = piece.offset + length as u64;
-                Some(TextBlock { bytes: piece.bytes, offset: piece.offset, behind })
+                let end = block.offset + length as u64;
+                Some(TextBlock { bytes: block.bytes, offset: block.offset, end })
             }
-            Ok(NextPiece::Quiet) | Err(TryRecvError::Empty) => None,
-            Ok(NextPiece::End) | Err(TryRecvError::Disconnected) => {
+            Ok(NextBlock::Idle) | Err(TryRecvError::Empty) => None,
+            Ok(NextBlock::End) | Err(TryRecvError::Disconnected) => {
                 self.ended = true;
                 None
             }
@@ -113,13 +113,13 @@ impl TextSource {
     }
 }
 
-fn forward(mut next: impl FnMut() -> NextPiece, queue: &SyncSender<NextPiece>, wake: &Arc<dyn Fn() + Send + Sync>) {
+fn forward(mut next: impl FnMut() -> NextBlock, queue: &SyncSender<NextBlock>, wake: &Arc<dyn Fn() + Send + Sync>) {
     loop {
         let next = next();
-        let is_last = next == NextPiece::End;
-        let is_over = queue.send(next).is_err() || is_last;
+        let is_last = next == NextBlock::End;
+        let is_done = queue.send(next).is_err() || is_last;
         wake();
-        if is_over {
+        if is_done {
             return;
         }
     }

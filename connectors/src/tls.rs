@@ -50,12 +50,12 @@ pub enum TlsError {
     Unusable { path: PathBuf, why: String },
     /// The system has no trusted certificates.
     #[error("this machine has no trusted root certificates{0}; install them or set SSL_CERT_FILE")]
-    NobodyTrusted(String),
+    NoTrustedRoots(String),
 }
 
 impl TlsFiles {
     /// Reads the file paths from a connector's parameters.
-    pub(crate) fn of_settings(settings: &ConnectorSettings) -> Result<TlsFiles, ConfigError> {
+    pub(crate) fn from_settings(settings: &ConnectorSettings) -> Result<TlsFiles, ConfigError> {
         let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
         let identity = match (file("cert_file")?, file("key_file")?) {
             (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
@@ -75,14 +75,14 @@ impl TlsFiles {
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
         let roots = match &self.ca {
             Some(path) => authorities(path)?,
-            None => of_this_machine()?,
+            None => system_roots()?,
         };
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().expect("the provider has suites for them");
         let builder = builder.with_root_certificates(roots);
         let Some(identity) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let (certificates, key) = identity.read()?;
-        builder.with_client_auth_cert(certificates, key).map_err(|error| identity.misfit(&error))
+        builder.with_client_auth_cert(certificates, key).map_err(|error| identity.explain_rejection(&error))
     }
 
     /// Like [`Self::client`], but also trusts a server whose own certificate is in the CA file. Without `checks_name`,
@@ -93,7 +93,7 @@ impl TlsFiles {
         let mut client = self.client()?;
         let roots = authorities(ca)?;
         let certificates = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
-        let certificates = certificates.map_err(|error| TlsError::NobodyTrusted(format!(" ({error})")))?;
+        let certificates = certificates.map_err(|error| TlsError::NoTrustedRoots(format!(" ({error})")))?;
         client.dangerous().set_certificate_verifier(Arc::new(ServerVerifier { checks_name, pinned, certificates }));
         Ok(client)
     }
@@ -157,12 +157,12 @@ impl TlsIdentity {
     pub fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         let certificates = certificates(&self.certificates)?;
         let key = PrivateKeyDer::from_pem_file(&self.key);
-        let key = key.map_err(|error| wrong(&self.key, "private key without a password", error))?;
+        let key = key.map_err(|error| pem_error(&self.key, "private key without a password", error))?;
         Ok((certificates, key))
     }
 
     /// Explains why rustls rejected the certificate chain or the key.
-    pub fn misfit(&self, error: &rustls::Error) -> TlsError {
+    pub fn explain_rejection(&self, error: &rustls::Error) -> TlsError {
         let why = match error {
             rustls::Error::InconsistentKeys(_) => format!("{} is not its key", self.key.display()),
             other => other.to_string(),
@@ -192,14 +192,14 @@ pub fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let certificates = read.map_err(|error| wrong(path, "certificate", error))?;
+    let certificates = read.map_err(|error| pem_error(path, "certificate", error))?;
     if certificates.is_empty() {
         return Err(TlsError::Lacks { path: path.to_owned(), what: "certificate" });
     }
     Ok(certificates)
 }
 
-fn wrong(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
+fn pem_error(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
     let path = path.to_owned();
     match error {
         pem::Error::Io(error) => TlsError::Unreadable { path, why: error.to_string() },
@@ -209,7 +209,7 @@ fn wrong(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
 }
 
 /// Returns the system's root certificates.
-fn of_this_machine() -> Result<Arc<RootCertStore>, TlsError> {
+fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
     static ROOTS: OnceLock<Result<Arc<RootCertStore>, TlsError>> = OnceLock::new();
     let load = || {
         let found = rustls_native_certs::load_native_certs();
@@ -218,7 +218,7 @@ fn of_this_machine() -> Result<Arc<RootCertStore>, TlsError> {
         let (usable, _) = roots.add_parsable_certificates(found.certs);
         if usable == 0 {
             let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-            return Err(TlsError::NobodyTrusted(why));
+            return Err(TlsError::NoTrustedRoots(why));
         }
         Ok(Arc::new(roots))
     };

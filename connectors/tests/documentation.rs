@@ -12,8 +12,8 @@ fn takes(takes: SettingType) -> String {
     match takes {
         SettingType::Text => "text".into(),
         SettingType::Texts => "text or list of texts".into(),
-        SettingType::Integer { least, most: i64::MAX } => format!("integer from {least}"),
-        SettingType::Integer { least, most } => format!("integer from {least} to {most}"),
+        SettingType::Integer { min: least, max: i64::MAX } => format!("integer from {least}"),
+        SettingType::Integer { min: least, max: most } => format!("integer from {least} to {most}"),
         SettingType::Number => "number".into(),
         SettingType::Flag => "`true` or `false`".into(),
         SettingType::Duration => "duration".into(),
@@ -70,8 +70,8 @@ fn parameter_tables_are_up_to_date() {
         if std::env::var_os("BLESS").is_some() {
             std::fs::write(&path, &expected).expect("the page can be written");
         } else {
-            let way_out = "run BLESS=1 cargo test -p rarog-connectors --test connectors documentation";
-            assert!(page == expected, "{} is out of date: {way_out}", path.display());
+            let hint = "run BLESS=1 cargo test -p rarog-connectors --test connectors documentation";
+            assert!(page == expected, "{} is out of date: {hint}", path.display());
         }
     }
     for kind in KINDS.iter().map(|kind| kind.declaration().name) {

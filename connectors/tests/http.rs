@@ -19,18 +19,18 @@ use crate::ports;
 #[path = "../../tests/support/silent_port.rs"]
 mod silent_port;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request or response: start line, lower-cased header names with values, and body.
 #[derive(Debug)]
-struct Parcel {
+struct RawHttpMessage {
     first: String,
     headers: String,
     body: String,
 }
 
 /// Reads one message. Returns `None` at EOF.
-fn read(stream: &mut BufReader<TcpStream>) -> Option<Parcel> {
+fn read(stream: &mut BufReader<TcpStream>) -> Option<RawHttpMessage> {
     let mut first = String::new();
     let mut headers = String::new();
     if stream.read_line(&mut first).ok()? == 0 {
@@ -49,14 +49,14 @@ fn read(stream: &mut BufReader<TcpStream>) -> Option<Parcel> {
         headers.lines().find_map(|line| line.strip_prefix("content-length:")).map_or(0, |l| l.parse().unwrap_or(0));
     let mut body = vec![0; length];
     stream.read_exact(&mut body).ok()?;
-    Some(Parcel { first: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(RawHttpMessage { first: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 /// Starts a server that responds with `answer(index, body)`, counting requests across connections.
 fn serve(
     listener: TcpListener,
     answer: impl Fn(usize, &str) -> String + Send + Sync + Clone + 'static,
-) -> Receiver<Parcel> {
+) -> Receiver<RawHttpMessage> {
     let (sender, requests) = channel();
     thread::spawn(move || {
         let numbers = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
@@ -72,7 +72,7 @@ fn serve(
 
 fn answer_all(
     stream: TcpStream,
-    sender: &Sender<Parcel>,
+    sender: &Sender<RawHttpMessage>,
     answer: &impl Fn(usize, &str) -> String,
     numbers: &std::sync::atomic::AtomicUsize,
 ) {
@@ -105,14 +105,14 @@ fn target(port: u16) -> HttpTarget {
 
 fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String>) {
     let (sender, outcomes) = channel();
-    let (trouble, said) = channel();
+    let (trouble, reports) = channel();
     let report = move |list: &[Outcome]| {
         for outcome in list {
             _ = sender.send(outcome.clone());
         }
     };
-    let say = move |report: TroubleReport<'_>| _ = trouble.send(format!("{report:?}"));
-    (HttpSink::start(config, report, Box::new(say)).expect("it starts"), outcomes, said)
+    let on_trouble = move |report: TroubleReport<'_>| _ = trouble.send(format!("{report:?}"));
+    (HttpSink::start(config, report, Box::new(on_trouble)).expect("it starts"), outcomes, reports)
 }
 
 fn output(tag: u64) -> Output {
@@ -122,7 +122,7 @@ fn output(tag: u64) -> Output {
 }
 
 fn tag(outcomes: &Receiver<Outcome>) -> u64 {
-    match outcomes.recv_timeout(PATIENCE) {
+    match outcomes.recv_timeout(TIMEOUT) {
         Ok(Outcome::Confirmed { tag, .. }) => tag,
         other => panic!("{other:?}"),
     }
@@ -137,9 +137,9 @@ fn sink_sends_method_headers_and_body() {
     target.set_token("secret").expect("it can be sent");
     target.add_header("X-Team", "red").expect("it can be sent");
     let (sink, outcomes, _) = sink(HttpSinkConfig::new(target));
-    sink.send_over(&[output(1)]);
+    sink.enqueue(&[output(1)]);
     assert_eq!(tag(&outcomes), 1);
-    let request = requests.recv_timeout(PATIENCE).expect("it came");
+    let request = requests.recv_timeout(TIMEOUT).expect("it came");
     assert_eq!((request.first.as_str(), request.body.as_str()), ("PUT /base/events?k=v HTTP/1.1", "{\"n\":1}"));
     let host = format!("host:127.0.0.1:{port}");
     for header in
@@ -147,7 +147,7 @@ fn sink_sends_method_headers_and_body() {
     {
         assert!(request.headers.lines().any(|line| line == header), "{header} in {}", request.headers);
     }
-    assert!(sink.flush(PATIENCE) && sink.close(PATIENCE) == 0);
+    assert!(sink.flush(TIMEOUT) && sink.close(TIMEOUT) == 0);
 }
 
 #[test]
@@ -165,19 +165,22 @@ fn sink_retries_only_transient_failures() {
         _ => status("201 Created"),
     });
     let target = HttpTarget { timeout: Duration::from_secs(2), ..target(port) };
-    let (sink, outcomes, said) = sink(HttpSinkConfig::new(target));
+    let (sink, outcomes, reports) = sink(HttpSinkConfig::new(target));
     let began = Instant::now();
-    sink.send_over(&[output(1)]);
+    sink.enqueue(&[output(1)]);
     assert_eq!(tag(&outcomes), 1);
     assert!(began.elapsed() >= Duration::from_secs(3), "1 s of Retry-After and 2 s of timeout");
     // A close on a reused connection causes an immediate resend, which does not count as a retry.
     assert_eq!((requests.try_iter().count(), sink.counters().repeated), (5, 3));
-    sink.send_over(&[output(2)]);
-    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(PATIENCE) else { panic!("it fails") };
+    sink.enqueue(&[output(2)]);
+    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(TIMEOUT) else { panic!("it fails") };
     assert_eq!((failure.output.tag, &*failure.reason), (2, "the server answered 422: no"));
     assert_eq!(requests.try_iter().count(), 1, "no second attempt");
-    let said: Vec<String> = said.try_iter().collect();
-    assert!(said.len() == 2 && said[0].contains("503") && said[1] == "Over", "reports are rate-limited: {said:?}");
+    let reports: Vec<String> = reports.try_iter().collect();
+    assert!(
+        reports.len() == 2 && reports[0].contains("503") && reports[1] == "Over",
+        "reports are rate-limited: {reports:?}"
+    );
 }
 
 #[test]
@@ -185,8 +188,8 @@ fn sink_gives_up_after_max_attempts() {
     let (listener, port) = listen();
     let requests = serve(listener, |_, _| status("500 Internal Server Error"));
     let (sink, outcomes, _) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target(port)) });
-    sink.send_over(&[output(1)]);
-    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(PATIENCE) else { panic!("it fails") };
+    sink.enqueue(&[output(1)]);
+    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(TIMEOUT) else { panic!("it fails") };
     assert_eq!(failure.reason, "the server answered 500: no, after 3 attempts");
     assert_eq!(requests.try_iter().count(), 3);
 }
@@ -197,13 +200,13 @@ fn server_outage_applies_backpressure() {
     drop(listener);
     let config =
         HttpSinkConfig { unconfirmed_limit: 10, attempts: 1, is_ordered: false, ..HttpSinkConfig::new(target(port)) };
-    let (sink, outcomes, said) = sink(config);
+    let (sink, outcomes, reports) = sink(config);
     assert!(sink.has_room());
-    sink.send_over(&(0..50).map(output).collect::<Vec<_>>());
+    sink.enqueue(&(0..50).map(output).collect::<Vec<_>>());
     assert!(!sink.has_room());
-    assert!(said.recv_timeout(PATIENCE).expect("failure is reported").contains("refused"));
+    assert!(reports.recv_timeout(TIMEOUT).expect("failure is reported").contains("refused"));
     // Retries continue beyond the attempt limit for 5xx responses.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while sink.counters().repeated < 100 {
         assert!(Instant::now() < deadline, "the requests are not repeated");
         thread::sleep(Duration::from_millis(10));
@@ -212,17 +215,17 @@ fn server_outage_applies_backpressure() {
     let _requests = serve(listener, |_, _| status("200 OK"));
     let mut tags: Vec<u64> = (0..50).map(|_| tag(&outcomes)).collect();
     tags.sort_unstable();
-    assert!(tags.into_iter().eq(0..50) && sink.flush(PATIENCE) && sink.has_room());
+    assert!(tags.into_iter().eq(0..50) && sink.flush(TIMEOUT) && sink.has_room());
 }
 
 #[test]
 fn sink_waits_for_unresponsive_host() {
     let silent = silent_port::SilentPort::new();
     let target = HttpTarget { timeout: Duration::from_secs(1), ..target(silent.address().port()) };
-    let (sink, outcomes, said) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target) });
-    sink.send_over(&[output(1)]);
-    assert!(said.recv_timeout(PATIENCE).expect("failure is reported").contains("no connection within 1000 ms"));
-    let deadline = Instant::now() + PATIENCE;
+    let (sink, outcomes, reports) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target) });
+    sink.enqueue(&[output(1)]);
+    assert!(reports.recv_timeout(TIMEOUT).expect("failure is reported").contains("no connection within 1000 ms"));
+    let deadline = Instant::now() + TIMEOUT;
     while sink.counters().repeated < 5 {
         assert!(Instant::now() < deadline && sink.counters().failed == 0, "{:?}", outcomes.try_recv());
         thread::sleep(Duration::from_millis(10));
@@ -237,11 +240,11 @@ fn unreachable_outputs_fail_or_stay_unconfirmed() {
     drop(listener);
     let hasty = HttpSinkConfig { wait_for_server: false, attempts: 2, ..HttpSinkConfig::new(target(port)) };
     let (sink, outcomes, _) = sink(hasty);
-    sink.send_over(&[output(1)]);
-    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(PATIENCE) else { panic!("it fails") };
+    sink.enqueue(&[output(1)]);
+    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(TIMEOUT) else { panic!("it fails") };
     assert!(failure.reason.contains("refused") && failure.reason.ends_with("after 2 attempts"), "{}", failure.reason);
     let (waiting, outcomes, _) = self::sink(HttpSinkConfig::new(target(port)));
-    waiting.send_over(&[output(1), output(2)]);
+    waiting.enqueue(&[output(1), output(2)]);
     assert!(!waiting.flush(Duration::from_millis(20)));
     assert_eq!(waiting.close(Duration::ZERO), 2);
     assert!(outcomes.try_iter().next().is_none());
@@ -272,7 +275,7 @@ fn answer(source: &HttpSource, head: &str, body: &str) -> String {
 
 fn receive(source: &HttpSource, count: usize) -> Vec<Message> {
     let mut messages = Vec::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} objects came", messages.len());
         messages.extend(source.receive(count - messages.len()));
@@ -294,7 +297,7 @@ fn source_responds_after_all_acks() {
     source.acknowledge([messages[1].receipt]);
     one.get_ref().set_read_timeout(Some(Duration::from_millis(100))).expect("not zero");
     assert!(one.fill_buf().is_err(), "one object is still unacknowledged");
-    one.get_ref().set_read_timeout(Some(PATIENCE)).expect("not zero");
+    one.get_ref().set_read_timeout(Some(TIMEOUT)).expect("not zero");
     source.acknowledge([others[0].receipt, messages[0].receipt, others[1].receipt]);
     for stream in [&mut one, &mut two] {
         let answer = read(stream).expect("it is answered");
@@ -381,7 +384,7 @@ fn full_or_stopping_source_returns_503() {
     let mut first = send(&source, POST, "{\"a\":1}");
     let taken = receive(&source, 1);
     let mut waiting = send(&source, POST, "{\"a\":2}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while source.counters().received < 2 {
         assert!(Instant::now() < deadline);
         thread::sleep(Duration::from_millis(1));
@@ -393,7 +396,7 @@ fn full_or_stopping_source_returns_503() {
     assert!(answer(&source, POST, "{\"a\":4}").contains("stopping"));
     let acknowledging = thread::spawn(move || {
         source.acknowledge([taken[0].receipt]);
-        source.close(PATIENCE);
+        source.close(TIMEOUT);
         source.receive(1).len()
     });
     assert!(read(&mut first).expect("it is answered").first.contains("200"));

@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn settings(port: u16) -> ConnectorSettings {
     let kind = rarog_connectors::kind("tcp").expect("known connector kind");
@@ -40,7 +40,7 @@ fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()
     let hooks = SourceHooks {
         wake: Arc::new(move || _ = woken.lock().expect("not poisoned").send(())),
         state: Box::new(|_| ()),
-        failed: Box::new(|why| panic!("{why}")),
+        failed: Box::new(|reason| panic!("{reason}")),
         lost: Box::new(|_| ()),
         notice,
     };
@@ -98,12 +98,12 @@ fn warns_at_connection_limit() {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
         // Waiting for each line keeps the listen queue from overflowing.
         writeln!(stream, "{{}}").expect("it is read");
-        wakes.recv_timeout(PATIENCE).expect("the line arrives");
+        wakes.recv_timeout(TIMEOUT).expect("the line arrives");
         source.receive(1);
         stream
     };
     let _clients: Vec<TcpStream> = (0..1024).map(connect).collect();
-    assert!(notices.recv_timeout(PATIENCE).expect("there is a warning").starts_with("1024 connections are open"));
+    assert!(notices.recv_timeout(TIMEOUT).expect("there is a warning").starts_with("1024 connections are open"));
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn sink(port: u16) -> (Box<dyn Sink>, Arc<AtomicU64>) {
     let confirmed = Arc::new(AtomicU64::new(0));
     let counted = confirmed.clone();
     let outcomes = move |outcomes: &[Outcome]| _ = counted.fetch_add(outcomes.len() as u64, Ordering::AcqRel);
-    (sink_that_tells(port, Arc::new(outcomes)), confirmed)
+    (sink_with_hook(port, Arc::new(outcomes)), confirmed)
 }
 
-fn sink_that_tells(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
+fn sink_with_hook(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
     let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let planned = kind.sinks(&[settings(port)], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let planned = planned.expect("it can be planned").remove(0);
@@ -152,20 +152,20 @@ fn sink_resumes_after_reconnect() {
     let port = port(&server);
     let (sink, confirmed) = sink(port);
     let mut lines = BufReader::new(server.accept().expect("it connects").0).lines();
-    assert!(sink.wait_connected(PATIENCE));
+    assert!(sink.wait_connected(TIMEOUT));
     sink.send(&(0..1000).map(output).collect::<Vec<_>>()).expect("send does not block");
     for number in 0..1000 {
         let line = lines.next().expect("all come").expect("they can be read");
         assert_eq!(line, format!("{{\"number\":{number}}}"));
     }
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     assert_eq!((confirmed.load(Ordering::Acquire), sink.confirmed()), (1000, 1000));
     drop(lines);
     // The sink detects the close while idle, so the next output uses a new connection.
     let mut lines = BufReader::new(server.accept().expect("it connects again").0).lines();
     sink.send(&[output(1000)]).expect("send does not block");
     assert_eq!(lines.next().expect("it comes").expect("it can be read"), "{\"number\":1000}");
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     sink.close(Duration::ZERO);
     assert_eq!(sink.state(), ConnectionState::Closed);
     assert!(lines.next().is_none());
@@ -174,22 +174,22 @@ fn sink_resumes_after_reconnect() {
 #[test]
 fn flush_waits_for_outcome_callback() {
     let server = listener();
-    let (goes_on, may_tell) = channel::<()>();
-    let may_tell = Mutex::new(may_tell);
-    let told = Arc::new(AtomicU64::new(0));
-    let counted = told.clone();
+    let (release, gate) = channel::<()>();
+    let gate = Mutex::new(gate);
+    let reported = Arc::new(AtomicU64::new(0));
+    let counted = reported.clone();
     let outcomes = move |outcomes: &[Outcome]| {
-        may_tell.lock().expect("not poisoned").recv().expect("the test releases the hook");
+        gate.lock().expect("not poisoned").recv().expect("the test releases the hook");
         counted.fetch_add(outcomes.len() as u64, Ordering::AcqRel);
     };
-    let sink = sink_that_tells(port(&server), Arc::new(outcomes));
+    let sink = sink_with_hook(port(&server), Arc::new(outcomes));
     sink.send(&[output(0)]).expect("send does not block");
     let mut lines = BufReader::new(server.accept().expect("it connects").0).lines();
     assert!(lines.next().is_some_and(|line| line.is_ok()));
     assert!(!sink.flush(Duration::from_millis(50)));
-    goes_on.send(()).expect("it waits for that");
-    assert!(sink.flush(PATIENCE));
-    assert_eq!(told.load(Ordering::Acquire), 1);
+    release.send(()).expect("it waits for that");
+    assert!(sink.flush(TIMEOUT));
+    assert_eq!(reported.load(Ordering::Acquire), 1);
 }
 
 #[test]
@@ -213,8 +213,8 @@ fn connect_timeout_fails_sink() {
         notice: Arc::new(|_| ()),
     };
     let sink = setup.open(hooks).expect("it can be started");
-    let failed = std::iter::from_fn(|| states.recv_timeout(PATIENCE).ok()).find(ConnectionState::is_final);
-    let Some(ConnectionState::Failed(ConnectionError::Unreachable(why))) = failed else { panic!("{failed:?}") };
-    assert!(why.contains(&port.to_string()), "{why}");
+    let failed = std::iter::from_fn(|| states.recv_timeout(TIMEOUT).ok()).find(ConnectionState::is_final);
+    let Some(ConnectionState::Failed(ConnectionError::Unreachable(reason))) = failed else { panic!("{failed:?}") };
+    assert!(reason.contains(&port.to_string()), "{reason}");
     assert!(sink.state().is_final() && !sink.wait_connected(Duration::ZERO));
 }

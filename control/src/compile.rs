@@ -108,7 +108,7 @@ impl ProgramCompiler {
         connectors: &BTreeMap<String, StoredConnector>,
     ) -> Result<Arc<CompiledProgram>, Vec<DiagnosticView>> {
         let program = self.compile(source, connectors)?;
-        let unfit = aside(|| (self.rules.of_plan)(&program.plan));
+        let unfit = run_blocking(|| (self.rules.of_plan)(&program.plan));
         if unfit.is_empty() {
             return Ok(program);
         }
@@ -123,7 +123,9 @@ impl ProgramCompiler {
         connectors: &BTreeMap<String, StoredConnector>,
     ) -> (Option<Plan>, Vec<DiagnosticView>) {
         let (mut compiled, _) = self.front_end(source, connectors);
-        compiled.diagnostics.extend(aside(|| compiled.plan.iter().flat_map(self.rules.of_plan).collect::<Vec<_>>()));
+        compiled
+            .diagnostics
+            .extend(run_blocking(|| compiled.plan.iter().flat_map(self.rules.of_plan).collect::<Vec<_>>()));
         let problems = problems(&compiled.diagnostics, &compiled.sources);
         (compiled.plan.or(compiled.draft), problems)
     }
@@ -162,8 +164,8 @@ impl ProgramCompiler {
         let placement = pipeline.placement.as_ref().ok_or_else(|| format!("{key} has no placement"))?;
         let program = self.compile(&spec.source, &state.connectors).map_err(|problems| {
             let first = problems.iter().find(|problem| problem.is_error());
-            let why = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
-            format!("{key} no longer compiles{why}")
+            let reason = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
+            format!("{key} no longer compiles{reason}")
         })?;
         let settings = state.settings_of(key.group, &key.name);
         Ok(InstallOrder {
@@ -221,7 +223,7 @@ impl ProgramCompiler {
             files: None,
             ..CompileOptions::default()
         };
-        let compiled = aside(|| compile(source, &options));
+        let compiled = run_blocking(|| compile(source, &options));
         (compiled, registered)
     }
 }
@@ -260,7 +262,7 @@ fn with_secrets(kinds: &[ConnectorKindInfo], spec: &ConnectorSpec) -> Result<pla
 
 /// Runs slow work on the calling thread after moving its other tasks away, so that compiling does not delay heartbeats
 /// and probes. A single-threaded runtime, as in simulations, simply blocks.
-fn aside<T>(work: impl FnOnce() -> T) -> T {
+fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
         _ => work(),

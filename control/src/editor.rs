@@ -5,7 +5,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::JsonBody;
 use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES};
 use crate::api::types::{AnalysisRequest, ProgramAnalysis, TrialReport, TrialRequest, WHY_LIMIT};
-use crate::api::{ApiRoute, Operation, RouteTable, below, post};
+use crate::api::{ApiRoute, Operation, RouteTable, post, with_prefix};
 use crate::compile::{ConnectorRules, problems};
 use axum::Json;
 use axum::extract::State;
@@ -54,17 +54,17 @@ impl Editor {
 fn routes() -> Vec<ApiRoute<Arc<Editor>>> {
     let routes = vec![
         post("/analysis", Viewer, analysis)
-            .says("Check a program that may have syntax errors, and complete it at a cursor")
-            .takes::<AnalysisRequest>()
-            .gives::<ProgramAnalysis>(200)
-            .fails(&[500]),
+            .summary("Check a program that may have syntax errors, and complete it at a cursor")
+            .body::<AnalysisRequest>()
+            .json_response::<ProgramAnalysis>(200)
+            .errors(&[500]),
         post("/trials", Operator, trial)
-            .says("Run a program on sample events, without connectors")
-            .takes::<TrialRequest>()
-            .gives::<TrialReport>(200)
-            .fails(&[409, 500]),
+            .summary("Run a program on sample events, without connectors")
+            .body::<TrialRequest>()
+            .json_response::<TrialReport>(200)
+            .errors(&[409, 500]),
     ];
-    below(EDITOR_BASE, routes)
+    with_prefix(EDITOR_BASE, routes)
 }
 
 pub(crate) fn calls() -> impl Iterator<Item = Operation> {

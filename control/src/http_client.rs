@@ -69,13 +69,13 @@ pub struct HttpClient {
     net: Arc<dyn Net>,
     idle: Arc<Mutex<BTreeMap<ServerKey, Vec<IdleConnection>>>>,
     /// The handshake lock of each server.
-    turns: Arc<Mutex<BTreeMap<ServerKey, Arc<HandshakeTurn>>>>,
+    handshake_locks: Arc<Mutex<BTreeMap<ServerKey, Arc<HandshakeLock>>>>,
     body_limit_bytes: usize,
     connect_timeout: Duration,
 }
 
 /// Allows one TLS handshake per server at a time.
-type HandshakeTurn = tokio::sync::Mutex<()>;
+type HandshakeLock = tokio::sync::Mutex<()>;
 
 /// A connection that waits for its next request.
 struct IdleConnection {
@@ -133,7 +133,7 @@ impl HttpClient {
         HttpClient {
             net,
             idle: Arc::default(),
-            turns: Arc::default(),
+            handshake_locks: Arc::default(),
             body_limit_bytes: BODY_LIMIT_BYTES,
             connect_timeout: CONNECT_TIMEOUT,
         }
@@ -171,17 +171,17 @@ impl HttpClient {
             let (sender, is_fresh) = match self.take(&target) {
                 Some(sender) => (sender, false),
                 None => {
-                    let patience = deadline.min(Instant::now() + self.connect_timeout);
-                    let connecting = timeout_at(patience, self.connect(&target));
+                    let connect_deadline = deadline.min(Instant::now() + self.connect_timeout);
+                    let connecting = timeout_at(connect_deadline, self.connect(&target));
                     let sender = connecting.await.unwrap_or_else(|_| Err("no connection in time".into()));
                     (sender.map_err(&not_sent)?, true)
                 }
             };
             // A connection that has just closed returns the request unsent.
             match timeout_at(deadline, self.exchange(&target, sender, request, deadline)).await {
-                Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(ExchangeError::GivenBack(_, reason))) if is_fresh => return Err(not_sent(reason)),
-                Ok(Err(ExchangeError::GivenBack(again, _))) => request = *again,
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(ExchangeError::Unsent(_, reason))) if is_fresh => return Err(not_sent(reason)),
+                Ok(Err(ExchangeError::Unsent(again, _))) => request = *again,
                 Ok(Err(ExchangeError::Lost(reason))) => return Err(HttpError::Unknown { url, reason }),
                 Err(_) => return Err(HttpError::Unknown { url, reason: "no response in time".into() }),
             }
@@ -213,9 +213,9 @@ impl HttpClient {
 
     async fn connect(&self, target: &ServerUrl) -> Result<HttpConnection, String> {
         if !target.secure {
-            return self.begin(target).await;
+            return self.establish(target).await;
         }
-        let turn = self.turn(target).lock_owned().await;
+        let turn = self.handshake_lock(target).lock_owned().await;
         // A handshake whose caller timed out may have completed in the meantime.
         if let Some(sender) = self.take(target) {
             return Ok(sender);
@@ -224,20 +224,20 @@ impl HttpClient {
         let client = self.clone();
         let target = target.clone();
         tokio::spawn(async move {
-            let begun = timeout(client.connect_timeout, client.begin(&target)).await;
+            let begun = timeout(client.connect_timeout, client.establish(&target)).await;
             let begun = begun.unwrap_or_else(|_| Err("no connection in time".into()));
             if let Err(Ok(sender)) = here.send(begun) {
-                client.give_back(&target, sender);
+                client.return_to_pool(&target, sender);
             }
             drop(turn);
         });
         waiting.await.unwrap_or_else(|_| Err("the connection was not made".into()))
     }
 
-    fn turn(&self, target: &ServerUrl) -> Arc<HandshakeTurn> {
-        let mut turns = self.turns.lock();
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        turns.entry(target.server()).or_default().clone()
+    fn handshake_lock(&self, target: &ServerUrl) -> Arc<HandshakeLock> {
+        let mut handshake_locks = self.handshake_locks.lock();
+        handshake_locks.retain(|_, turn| Arc::strong_count(turn) > 1);
+        handshake_locks.entry(target.server()).or_default().clone()
     }
 
     async fn exchange(
@@ -252,7 +252,7 @@ impl HttpClient {
         let exchanging = async move {
             let result = exchange(&mut sender, request, client.body_limit_bytes).await;
             if result.is_ok() {
-                client.give_back(&of_sender, sender);
+                client.return_to_pool(&of_sender, sender);
             }
             result
         };
@@ -267,7 +267,7 @@ impl HttpClient {
     }
 
     /// Opens a new connection and waits until it is ready.
-    async fn begin(&self, target: &ServerUrl) -> Result<HttpConnection, String> {
+    async fn establish(&self, target: &ServerUrl) -> Result<HttpConnection, String> {
         let stream = target.connect(&*self.net).await.map_err(|error| error.to_string())?;
         let (requests, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let mut sender = HttpConnection { requests, end: Arc::default() };
@@ -297,7 +297,7 @@ impl HttpClient {
         None
     }
 
-    fn give_back(&self, target: &ServerUrl, sender: HttpConnection) {
+    fn return_to_pool(&self, target: &ServerUrl, sender: HttpConnection) {
         if sender.requests.is_closed() {
             return;
         }
@@ -316,7 +316,7 @@ impl HttpClient {
 /// How an exchange failed.
 enum ExchangeError {
     /// The request was not sent, and can be retried.
-    GivenBack(Box<Request<Full<Bytes>>>, String),
+    Unsent(Box<Request<Full<Bytes>>>, String),
     /// The outcome is unknown.
     Lost(String),
 }
@@ -331,7 +331,7 @@ async fn exchange(
         Err(mut error) => {
             let reason = sender.reason(error.error());
             return Err(match error.take_message() {
-                Some(request) => ExchangeError::GivenBack(Box::new(request), reason),
+                Some(request) => ExchangeError::Unsent(Box::new(request), reason),
                 None => ExchangeError::Lost(reason),
             });
         }
@@ -377,14 +377,14 @@ fn build(
 impl ServerUrl {
     /// Parses a URL. The error describes the expected form.
     pub(crate) fn parse(base_url: &str) -> Result<ServerUrl, String> {
-        let misfit = || "a URL must have the form http://host:port or https://host:port".to_owned();
-        let uri: Uri = base_url.parse().map_err(|_| misfit())?;
+        let invalid = || "a URL must have the form http://host:port or https://host:port".to_owned();
+        let uri: Uri = base_url.parse().map_err(|_| invalid())?;
         let (secure, default_port) = match uri.scheme_str() {
             Some("http") => (false, 80),
             Some("https") => (true, 443),
-            _ => return Err(misfit()),
+            _ => return Err(invalid()),
         };
-        let authority = uri.authority().filter(|it| !it.as_str().contains('@')).ok_or_else(misfit)?;
+        let authority = uri.authority().filter(|it| !it.as_str().contains('@')).ok_or_else(invalid)?;
         let authority = format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(default_port));
         let prefix = uri.path_and_query().map_or("", |it| it.as_str()).trim_end_matches('/').to_owned();
         Ok(ServerUrl { secure, authority, prefix })
@@ -414,7 +414,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Starts a server that passes each connection to a handler.
     async fn serve<F, T>(on_connection: F) -> String
@@ -444,7 +444,7 @@ mod tests {
     }
 
     async fn get(client: &HttpClient, url: &str, path: &str) -> Result<HttpResponse, HttpError> {
-        client.request(url, Method::GET, path, &[("x-api-key", "k")], Bytes::new(), PATIENCE).await
+        client.request(url, Method::GET, path, &[("x-api-key", "k")], Bytes::new(), TIMEOUT).await
     }
 
     /// A network on which connecting takes longer than the default limit.
@@ -474,7 +474,7 @@ mod tests {
             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("the client waits");
         });
         let url = url.await;
-        let client = HttpClient::new(Arc::new(SlowNet)).with_connect_timeout(PATIENCE);
+        let client = HttpClient::new(Arc::new(SlowNet)).with_connect_timeout(TIMEOUT);
         let secure = url.replace("http", "https");
         let (plain, secure) = tokio::join!(get(&client, &url, "/"), get(&client, &secure, "/"));
         assert_eq!([plain, secure].map(|response| response.expect("it connects").status), [StatusCode::NO_CONTENT; 2]);
@@ -505,15 +505,15 @@ mod tests {
             while let Some(head) = read_head(&mut stream).await {
                 assert!(head.starts_with("GET /p/x?y=1 HTTP/1.1\r\n"), "{head}");
                 assert!(head.contains("x-api-key: k\r\n"), "{head}");
-                let answer = format!("HTTP/1.1 201 Created\r\ncontent-length: 1\r\n\r\n{number}");
-                stream.write_all(answer.as_bytes()).await.expect("the client reads");
+                let response = format!("HTTP/1.1 201 Created\r\ncontent-length: 1\r\n\r\n{number}");
+                stream.write_all(response.as_bytes()).await.expect("the client reads");
             }
         })
         .await;
         let client = HttpClient::new(Arc::new(TcpNet));
         for _ in 0..3 {
-            let answer = get(&client, &format!("{url}/p/"), "/x?y=1").await.expect("the request succeeds");
-            assert_eq!((answer.status, &answer.body[..]), (StatusCode::CREATED, &b"0"[..]));
+            let response = get(&client, &format!("{url}/p/"), "/x?y=1").await.expect("the request succeeds");
+            assert_eq!((response.status, &response.body[..]), (StatusCode::CREATED, &b"0"[..]));
         }
     }
 
@@ -528,7 +528,7 @@ mod tests {
         let client = HttpClient::new(Arc::new(TcpNet));
         for _ in 0..3 {
             get(&client, &url, "/").await.expect("the request succeeds");
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             let closed = || client.idle.lock().values().flatten().all(|idle| idle.sender.requests.is_closed());
             while !closed() {
                 assert!(Instant::now() < deadline, "the close is not seen");

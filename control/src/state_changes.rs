@@ -55,12 +55,12 @@ pub fn of_pipeline(
     old_plan: &Plan,
     new: &PipelineSpec,
     plan: &Plan,
-    goes_on: bool,
+    can_rescale: bool,
 ) -> Vec<StatefulOperator> {
     if old.divides_like(new) {
         return of_program(old_plan, plan);
     }
-    if !goes_on {
+    if !can_rescale {
         return [of_program(old_plan, &Plan::default()), of_program(&Plan::default(), plan)].concat();
     }
     compare(old_plan, plan, Some([old, new].map(division)))
@@ -75,7 +75,7 @@ fn division(spec: &PipelineSpec) -> ReplicaDivision<'_> {
 type NamedOperator = (NodeId, String, String);
 
 /// Returns the stateful operators and their identities.
-fn with_state(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
+fn stateful_operators(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
     let nodes = (0..).zip(&plan.nodes).zip(identities(plan));
     let named = nodes.filter(|((_, node), _)| node.op.remembers_records()).map(|((number, node), identity)| {
         let stream = plan.streams[node.stream as usize].name.to_string();
@@ -86,7 +86,7 @@ fn with_state(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
 
 /// Names the stateful operators that combine records with different values of `field`, which different replicas receive.
 pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
-    let operators = with_state(plan).0.into_iter().filter(|(node, ..)| !plan.is_keyed_by(*node, field));
+    let operators = stateful_operators(plan).0.into_iter().filter(|(node, ..)| !plan.is_keyed_by(*node, field));
     operators.map(|(_, stream, does)| format!("{stream}: {does}")).collect()
 }
 
@@ -97,8 +97,8 @@ pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
 
 /// `divisions` holds the old and new partitioning if the pipeline is being rescaled.
 fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
-    let (old, old_ids) = with_state(old);
-    let (new, ids) = with_state(plan);
+    let (old, old_ids) = stateful_operators(old);
+    let (new, ids) = stateful_operators(plan);
     let operator = |(_, stream, does): &NamedOperator, state| StatefulOperator {
         stream: stream.clone(),
         does: does.clone(),
@@ -150,11 +150,11 @@ mod tests {
     #[test]
     fn operators_are_matched_by_definition() {
         let all = of_program(&plan("1m", "1"), &plan("2m", "2"));
-        let told: Vec<_> = all.iter().map(|it| (it.stream.as_str(), it.state)).collect();
+        let changes: Vec<_> = all.iter().map(|it| (it.stream.as_str(), it.state)).collect();
         for expected in [("Sums", StateChange::Lost), ("Firsts", StateChange::Kept), ("Sums", StateChange::New)] {
-            assert!(told.contains(&expected), "{expected:?} is not in {told:?}");
+            assert!(changes.contains(&expected), "{expected:?} is not in {changes:?}");
         }
-        assert_eq!(told.len(), 3, "{told:?}");
+        assert_eq!(changes.len(), 3, "{changes:?}");
     }
 
     #[test]
@@ -172,8 +172,8 @@ mod tests {
     fn rescaling_keeps_only_partitionable_state() {
         let plan = plan("1m", "1");
         let replicas = |replicas| PipelineSpec { replicas, partition_key: Some("v".into()), ..pipeline("p") };
-        let states = |before, count, goes_on| -> Vec<_> {
-            let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, goes_on);
+        let states = |before, count, can_rescale| -> Vec<_> {
+            let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, can_rescale);
             all.iter().map(|it| it.state).collect()
         };
         assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica keeps the unkeyed state");

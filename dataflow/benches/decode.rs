@@ -76,23 +76,23 @@ fn plan(declared: bool, columns: &[&str]) -> Plan {
 }
 
 /// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn used(started: Instant) -> Duration {
+fn cpu_time(started: Instant) -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
     nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
 }
 
 /// Returns the time per pass over all chunks in the fastest round.
-fn least(chunks: &[String], mut decode: impl FnMut(&str) -> u64) -> Duration {
+fn best_time(chunks: &[String], mut decode: impl FnMut(&str) -> u64) -> Duration {
     (0..ROUNDS)
         .map(|_| {
             let started = Instant::now();
-            let before = used(started);
+            let before = cpu_time(started);
             for _ in 0..PASSES {
                 let events: u64 = chunks.iter().map(|chunk| decode(chunk)).sum();
                 assert_eq!(events, EVENTS as u64);
             }
-            (used(started) - before) / PASSES as u32
+            (cpu_time(started) - before) / PASSES as u32
         })
         .min()
         .unwrap_or_default()
@@ -121,27 +121,27 @@ fn main() {
     println!("{} bytes per line", bytes / EVENTS);
     let read = ["temperature", "sensor_id", "seq"];
     let rows = [
-        ("line breaks alone", least(&chunks, |chunk| memchr::memchr_iter(b'\n', chunk.as_bytes()).count() as u64)),
-        ("rarog, 3 declared fields", least(&chunks, ours(plan(true, &read)))),
-        ("rarog, 3 undeclared fields", least(&chunks, ours(plan(false, &read)))),
-        ("rarog, no fields", least(&chunks, ours(plan(true, &[])))),
+        ("line breaks alone", best_time(&chunks, |chunk| memchr::memchr_iter(b'\n', chunk.as_bytes()).count() as u64)),
+        ("rarog, 3 declared fields", best_time(&chunks, ours(plan(true, &read)))),
+        ("rarog, 3 undeclared fields", best_time(&chunks, ours(plan(false, &read)))),
+        ("rarog, no fields", best_time(&chunks, ours(plan(true, &[])))),
         (
             "serde_json, typed struct",
-            least(&chunks, |chunk| {
+            best_time(&chunks, |chunk| {
                 let readings = chunk.lines().map(|line| serde_json::from_str::<Reading>(line).expect("it is JSON"));
                 readings.map(black_box).count() as u64
             }),
         ),
         (
             "serde_json, Value",
-            least(&chunks, |chunk| {
+            best_time(&chunks, |chunk| {
                 let values =
                     chunk.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("it is JSON"));
                 values.map(black_box).count() as u64
             }),
         ),
     ];
-    for (what, took) in rows {
-        println!("{what:28} {:7.1} ns per event", took.as_nanos() as f64 / EVENTS as f64);
+    for (what, elapsed) in rows {
+        println!("{what:28} {:7.1} ns per event", elapsed.as_nanos() as f64 / EVENTS as f64);
     }
 }

@@ -41,19 +41,19 @@ fn rows(whole: bool) -> (Rows, Layout) {
 }
 
 /// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn used(started: Instant) -> Duration {
+fn cpu_time(started: Instant) -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
     nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
 }
 
 /// Returns the time to encode all rows in the fastest round.
-fn least(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
+fn best_time(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
     let mut out = Vec::new();
     (0..ROUNDS)
         .map(|_| {
             let started = Instant::now();
-            let before = used(started);
+            let before = cpu_time(started);
             for _ in 0..PASSES {
                 out.clear();
                 for row in 0..rows.len() {
@@ -61,7 +61,7 @@ fn least(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
                 }
                 black_box(&out);
             }
-            (used(started) - before) / PASSES as u32
+            (cpu_time(started) - before) / PASSES as u32
         })
         .min()
         .unwrap_or_default()
@@ -71,11 +71,11 @@ fn main() {
     for (what, whole) in [("columns", false), ("whole records", true)] {
         let (rows, layout) = rows(whole);
         let encoder = Encoder::new(&layout);
-        for (form, took) in [
-            ("jsonl", least(&rows, |out, row| encoder.jsonl(out, &rows, row))),
-            ("flat", least(&rows, |out, row| encoder.flat(out, &rows, row))),
+        for (form, elapsed) in [
+            ("jsonl", best_time(&rows, |out, row| encoder.jsonl(out, &rows, row))),
+            ("flat", best_time(&rows, |out, row| encoder.flat(out, &rows, row))),
         ] {
-            println!("{what:14} {form:6} {:7.1} ns per row", took.as_nanos() as f64 / ROWS as f64);
+            println!("{what:14} {form:6} {:7.1} ns per row", elapsed.as_nanos() as f64 / ROWS as f64);
         }
     }
 }

@@ -90,13 +90,13 @@ fn main() -> Outcome<()> {
         formats.push((format, decoder(format)?, payloads, Duration::MAX));
     }
     for _ in 0..ROUNDS {
-        for (_, decoder, payloads, least) in &mut formats {
-            *least = time(decoder, payloads).min(*least);
+        for (_, decoder, payloads, best) in &mut formats {
+            *best = time(decoder, payloads).min(*best);
         }
     }
-    for (format, _, payloads, least) in &formats {
-        let rate = EVENTS as f64 / least.as_secs_f64() / 1e6;
-        let ratio = formats[0].3.div_duration_f64(*least);
+    for (format, _, payloads, best) in &formats {
+        let rate = EVENTS as f64 / best.as_secs_f64() / 1e6;
+        let ratio = formats[0].3.div_duration_f64(*best);
         println!("{format:10} {:3} bytes  {rate:5.2} M events/s  {ratio:.2} of JSON", payloads[1].len());
     }
     Ok(())

@@ -87,12 +87,12 @@ fn measure(rows: usize, mut work: impl FnMut()) -> f64 {
     let mut best = f64::INFINITY;
     for _ in 0..5 {
         let start = Instant::now();
-        let mut turns = 0;
+        let mut iterations = 0;
         while start.elapsed() < ROUND / 5 {
             work();
-            turns += 1;
+            iterations += 1;
         }
-        best = best.min(start.elapsed().as_nanos() as f64 / (turns * rows) as f64);
+        best = best.min(start.elapsed().as_nanos() as f64 / (iterations * rows) as f64);
     }
     best
 }

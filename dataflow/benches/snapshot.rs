@@ -43,7 +43,7 @@ const LINES: usize = 50_000;
 const CHANGES: [(usize, usize); 3] = [(10, 30), (100, 10), (1000, 3)];
 
 /// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn used() -> Duration {
+fn cpu_time() -> Duration {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
@@ -54,9 +54,9 @@ type Waker = Box<dyn Fn() + Send + Sync>;
 
 /// Supplies each chunk only after the previous one has completed, and times the barrier chunks.
 #[derive(Default)]
-struct OneByOne {
+struct SerialIntake {
     chunks: Mutex<VecDeque<(Chunk, String)>>,
-    under_way: Mutex<Option<Duration>>,
+    in_flight: Mutex<Option<Duration>>,
     barriers: Mutex<Vec<(Duration, usize)>>,
     /// The total time of the chunks before the first barrier.
     before: Mutex<Duration>,
@@ -64,14 +64,14 @@ struct OneByOne {
     decoder: Option<Arc<Decoder>>,
 }
 
-impl Intake for OneByOne {
+impl Intake for SerialIntake {
     fn pull(&self) -> PullResult {
-        let mut under_way = self.under_way.lock();
-        if under_way.is_some() {
+        let mut in_flight = self.in_flight.lock();
+        if in_flight.is_some() {
             return PullResult::Pending;
         }
         let Some((chunk, lines)) = self.chunks.lock().pop_front() else { return PullResult::End };
-        *under_way = Some(used());
+        *in_flight = Some(cpu_time());
         let decoder = self.decoder.clone().expect("the decoder is set");
         let carry = TimeCarryChain::default().carry();
         PullResult::Chunk(Box::new(move || -> DecodedChunk { decoder.lines(chunk, lines.as_bytes(), &carry) }))
@@ -82,16 +82,16 @@ impl Intake for OneByOne {
     }
 }
 
-struct Through(Arc<OneByOne>);
+struct TimingHost(Arc<SerialIntake>);
 
-impl Host for Through {
+impl Host for TimingHost {
     fn completed(&self, completed: CompletedChunk) {
-        let began = self.0.under_way.lock().take();
-        let took = used() - began.expect("a chunk is in flight");
+        let began = self.0.in_flight.lock().take();
+        let elapsed = cpu_time() - began.expect("a chunk is in flight");
         let mut barriers = self.0.barriers.lock();
         match completed.states {
-            Some(states) => barriers.push((took, states.values().map(|state| state.len()).sum())),
-            None if barriers.is_empty() => *self.0.before.lock() += took,
+            Some(states) => barriers.push((elapsed, states.values().map(|state| state.len()).sum())),
+            None if barriers.is_empty() => *self.0.before.lock() += elapsed,
             None => {}
         }
         drop(barriers);
@@ -142,11 +142,11 @@ fn measure(name: &str, kind: &str, keys: usize) {
         }
         round(&mut chunks, 0..0, Barrier::Whole);
         let decoder = Some(Arc::new(Decoder::new(&plan)));
-        let intake = Arc::new(OneByOne { chunks: Mutex::new(chunks), decoder, ..OneByOne::default() });
+        let intake = Arc::new(SerialIntake { chunks: Mutex::new(chunks), decoder, ..SerialIntake::default() });
         let job = PipelineJob {
             counters: Arc::new(Counters::new(&plan)),
             plan,
-            host: Arc::new(Through(intake.clone())),
+            host: Arc::new(TimingHost(intake.clone())),
             intake: intake.clone(),
             clock_mode: ClockMode { sources: 1, replay: true },
             start: StartPoint::default(),
@@ -157,7 +157,7 @@ fn measure(name: &str, kind: &str, keys: usize) {
         let whole = barriers[rounds + 1];
         let mut between = barriers[1..=rounds].to_vec();
         between.sort_unstable();
-        let ms = |(took, _): (Duration, usize)| took.as_secs_f64() * 1e3;
+        let ms = |(elapsed, _): (Duration, usize)| elapsed.as_secs_f64() * 1e3;
         let median = between[rounds / 2];
         let worst = between[rounds - 1];
         println!(

@@ -62,7 +62,7 @@ impl<'de> Deserialize<'de> for Arrival {
 }
 
 /// A row's sort key within a chunk: its position, its time if it was fired, and then its port and rank.
-pub type ArrivalPlace = (u64, i64, u32, ResultRank);
+pub type ArrivalKey = (u64, i64, u32, ResultRank);
 
 /// Flags the nodes that number their input rows.
 pub struct NumberedRows(Vec<bool>);
@@ -74,15 +74,15 @@ impl NumberedRows {
         let mut numbered = Vec::with_capacity(plan.nodes.len());
         for node in &plan.nodes {
             let of = |input: &NodeId| several.get(*input as usize).copied().unwrap_or_default();
-            let comes = node.inputs.iter().any(of) || has_ties(node);
+            let receives_several = node.inputs.iter().any(of) || has_ties(node);
             let properties = node.op.properties();
             let is_keyed = matches!(properties.distribution, Distribution::ByKey(_));
             numbered.push(match &node.op {
                 Op::Lookup(lookup) => lookup.wait != LookupWait::Nothing && of(&node.inputs[0]),
-                op => comes && is_keyed && remembers_arrival(op),
+                op => receives_several && is_keyed && remembers_arrival(op),
             });
             let fires = matches!(properties.time, TimeDependence::Fires | TimeDependence::Ticks);
-            several.push(comes || fires || properties.order != ResultOrder::Direct);
+            several.push(receives_several || fires || properties.order != ResultOrder::Direct);
         }
         NumberedRows(numbered)
     }
@@ -98,20 +98,20 @@ fn remembers_arrival(op: &Op) -> bool {
 }
 
 /// Returns the sort keys of a port's rows.
-pub fn places(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalPlace> {
-    let place = |row: usize| {
+pub fn sort_keys(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalKey> {
+    let sort_key = |row: usize| {
         let pos = rows.pos[row];
         let timed = pos & ((1 << phase::BITS) - 1) != phase::DIRECT;
         let (port, rank) = order.among_ports(port, rows, row);
         (pos, if timed { rows.time[row] } else { 0 }, port, rank)
     };
-    (0..rows.len()).map(place).collect()
+    (0..rows.len()).map(sort_key).collect()
 }
 
 /// Numbers each row among those that the same record caused. `all` holds the sort keys of all peers' rows.
-pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalPlace>>) {
-    let of_port = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| places(order, port, rows));
-    let own: Vec<Vec<ArrivalPlace>> = ports.iter().enumerate().map(|port| of_port(port).unwrap_or_default()).collect();
+pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalKey>>) {
+    let port_keys = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| sort_keys(order, port, rows));
+    let own: Vec<Vec<ArrivalKey>> = ports.iter().enumerate().map(|port| port_keys(port).unwrap_or_default()).collect();
     let mut all = all.unwrap_or_else(|| own.concat());
     if !all.is_sorted() {
         all.sort_unstable();
@@ -120,12 +120,12 @@ pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<
         let Some(rows) = rows else { continue };
         let mut before = None;
         let mut first = 0;
-        let number = |place: ArrivalPlace| {
-            let record = place.0 >> phase::BITS;
+        let number = |sort_key: ArrivalKey| {
+            let record = sort_key.0 >> phase::BITS;
             if before != Some(record) && !order.numbers_whole_chunk {
                 (before, first) = (Some(record), all.partition_point(|other| other.0 >> phase::BITS < record));
             }
-            (all[first..].partition_point(|other| *other < place)) as u32
+            (all[first..].partition_point(|other| *other < sort_key)) as u32
         };
         let numbers: Vec<u32> = own.into_iter().map(number).collect();
         rows.numbers = numbers.iter().any(|number| *number > 0).then(|| Arc::new(numbers));
@@ -140,8 +140,8 @@ mod tests {
     fn unnumbered_arrival_serializes_as_record() {
         let plain = Arrival { record: 7 << 24 | 3, number: 0 };
         let bytes = postcard::to_stdvec(&plain);
-        let of_record = postcard::to_stdvec(&{ plain.record });
-        assert_eq!(bytes, of_record);
+        let record_bytes = postcard::to_stdvec(&{ plain.record });
+        assert_eq!(bytes, record_bytes);
         let numbered = Arrival { number: 5, ..plain };
         let bytes = postcard::to_stdvec(&numbered).expect("numbers can be written");
         assert_eq!(postcard::from_bytes(&bytes), Ok(numbered));

@@ -94,7 +94,7 @@ struct PortOrder {
     /// The port's rank for direct results, unless the order is `mixed`.
     direct: u32,
     /// Maps incoming path ranks to ranks among all paths to this operator.
-    places: BTreeMap<PartRanks, PartRanks>,
+    rank_map: BTreeMap<PartRanks, PartRanks>,
 }
 
 /// The arrival orders of all operators with several inputs.
@@ -107,12 +107,12 @@ impl ArrivalOrders {
     pub fn new(plan: &Plan) -> ArrivalOrders {
         let several = || (0..).zip(&plan.nodes).filter(|(_, node)| node.inputs.len() > 1);
         let ties = several().any(|(_, node)| has_ties(plan, node));
-        let ways = if ties { ways_to_all(plan) } else { Vec::new() };
+        let paths = if ties { all_paths(plan) } else { Vec::new() };
         let arrival = |(id, node): (NodeId, &Node)| {
-            let mut arrival = ArrivalOrder::of_text(plan, node, ties);
-            let of_ports = node.inputs.iter().map(|input| ways.get(*input as usize).and_then(Option::as_deref));
-            if let Some(of_ports) = of_ports.collect::<Option<Vec<_>>>() {
-                arrival.place(&of_ports);
+            let mut arrival = ArrivalOrder::by_source_order(plan, node, ties);
+            let port_paths = node.inputs.iter().map(|input| paths.get(*input as usize).and_then(Option::as_deref));
+            if let Some(port_paths) = port_paths.collect::<Option<Vec<_>>>() {
+                arrival.rank_paths(&port_paths);
             }
             (id, Arc::new(arrival))
         };
@@ -136,43 +136,44 @@ impl ArrivalOrders {
 
 impl ArrivalOrder {
     /// Orders the ports by source order only.
-    fn of_text(plan: &Plan, node: &Node, ties: bool) -> ArrivalOrder {
+    fn by_source_order(plan: &Plan, node: &Node, ties: bool) -> ArrivalOrder {
         let inputs = &node.inputs;
         let mut ports: Vec<PortOrder> = inputs.iter().map(|_| PortOrder::default()).collect();
         let mut order: Vec<usize> = (0..inputs.len()).collect();
         order.sort_by_key(|&port| (plan.nodes[inputs[port] as usize].stream, inputs[port]));
-        for (&port, place) in order.iter().zip(1..) {
-            (ports[port].fired, ports[port].direct) = (place, place);
+        for (&port, ordinal) in order.iter().zip(1..) {
+            (ports[port].fired, ports[port].direct) = (ordinal, ordinal);
         }
         ArrivalOrder { ports, ties, mixed: false, numbers_whole_chunk: matches!(node.op, Op::Lookup(_)) }
     }
 
     /// Ranks the paths to each port.
-    fn place(&mut self, ways: &[&[(ResultPath, PartRanks)]]) {
-        let mut all: Vec<&ResultPath> = ways.iter().copied().flatten().map(|(way, _)| way).collect();
+    fn rank_paths(&mut self, paths: &[&[(ResultPath, PartRanks)]]) {
+        let mut all: Vec<&ResultPath> = paths.iter().copied().flatten().map(|(path, _)| path).collect();
         all.sort_unstable();
         all.dedup();
         let ranks = Ranks::new(&all);
-        let at = |way: &ResultPath| all.partition_point(|other| *other < way);
-        let spans: Vec<Option<(usize, usize)>> = ways
+        let at = |path: &ResultPath| all.partition_point(|other| *other < path);
+        let spans: Vec<Option<(usize, usize)>> = paths
             .iter()
-            .map(|ways| {
-                let places = || ways.iter().map(|(way, _)| at(way));
-                places().min().zip(places().max())
+            .map(|paths| {
+                let ordinals = || paths.iter().map(|(path, _)| at(path));
+                ordinals().min().zip(ordinals().max())
             })
             .collect();
-        let mut order: Vec<usize> = (0..ways.len()).collect();
+        let mut order: Vec<usize> = (0..paths.len()).collect();
         order.sort_by_key(|&port| (spans[port], self.ports[port].fired));
         let overlaps = |pair: &[usize]| match (spans[pair[0]], spans[pair[1]]) {
             (Some((_, last)), Some((first, _))) => first <= last,
             _ => false,
         };
-        let numbers = all.iter().any(|way| way.parts.len() > 1);
+        let numbers = all.iter().any(|path| path.parts.len() > 1);
         self.mixed =
-            numbers || order.windows(2).any(|pair| overlaps(pair) && ways[pair[0]].len() + ways[pair[1]].len() > 2);
-        for (&port, place) in order.iter().zip(1..) {
-            self.ports[port].direct = place;
-            self.ports[port].places = ways[port].iter().map(|(way, places)| (*places, ranks.of(way))).collect();
+            numbers || order.windows(2).any(|pair| overlaps(pair) && paths[pair[0]].len() + paths[pair[1]].len() > 2);
+        for (&port, ordinal) in order.iter().zip(1..) {
+            self.ports[port].direct = ordinal;
+            self.ports[port].rank_map =
+                paths[port].iter().map(|(path, ordinals)| (*ordinals, ranks.of(path))).collect();
         }
     }
 
@@ -183,9 +184,9 @@ impl ArrivalOrder {
             rank.parts[0] = u64::from(port.fired.min(255)) << 56 | rank.parts[0] >> 8;
             return rank;
         }
-        let came = rank.parts.map(|part| (part >> NUMBER_BITS) as u32);
-        for (part, place) in rank.parts.iter_mut().zip(port.places.get(&came).unwrap_or(&came)) {
-            *part = u64::from(*place) << NUMBER_BITS | *part & ((1 << NUMBER_BITS) - 1);
+        let incoming = rank.parts.map(|part| (part >> NUMBER_BITS) as u32);
+        for (part, ordinal) in rank.parts.iter_mut().zip(port.rank_map.get(&incoming).unwrap_or(&incoming)) {
+            *part = u64::from(*ordinal) << NUMBER_BITS | *part & ((1 << NUMBER_BITS) - 1);
         }
         rank
     }
@@ -203,26 +204,26 @@ impl ArrivalOrder {
     /// Returns a tie-breaker for each row of each port in one chunk. Among rows with equal position and time, lower
     /// values come first.
     pub fn order(&self, ports: &[Option<&Rows>]) -> Vec<Vec<u32>> {
-        let mut places: Vec<Vec<u32>> = vec![Vec::new(); ports.len()];
+        let mut ordinals: Vec<Vec<u32>> = vec![Vec::new(); ports.len()];
         if !self.mixed {
             for (port, rows) in ports.iter().enumerate() {
-                let place = |pos: &u64| if is_fired(*pos) { self.ports[port].fired } else { self.ports[port].direct };
-                places[port] = rows.map_or_else(Vec::new, |rows| rows.pos.iter().map(place).collect());
+                let ordinal = |pos: &u64| if is_fired(*pos) { self.ports[port].fired } else { self.ports[port].direct };
+                ordinals[port] = rows.map_or_else(Vec::new, |rows| rows.pos.iter().map(ordinal).collect());
             }
-            return places;
+            return ordinals;
         }
         let mut all = Vec::new();
         for (port, rows) in ports.iter().enumerate() {
             let Some(rows) = rows else { continue };
             let at = |row: usize| (rows.pos[row], self.rank(port, rows.pos[row], ResultRank::of(rows, row)), port, row);
             all.extend((0..rows.len()).map(at));
-            places[port] = vec![0; rows.len()];
+            ordinals[port] = vec![0; rows.len()];
         }
         all.sort_unstable();
-        for ((.., port, row), place) in all.iter().zip(0..) {
-            places[*port][*row] = place;
+        for ((.., port, row), ordinal) in all.iter().zip(0..) {
+            ordinals[*port][*row] = ordinal;
         }
-        places
+        ordinals
     }
 
     /// Returns a row's sort key among the rows of all ports with the same position and time.
@@ -258,18 +259,18 @@ struct Ranks<'w> {
 }
 
 impl<'w> Ranks<'w> {
-    fn new(ways: &[&'w ResultPath]) -> Ranks<'w> {
-        let first: BTreeSet<_> = ways.iter().map(|way| (way.timer, way.hops, way.part(0))).collect();
+    fn new(paths: &[&'w ResultPath]) -> Ranks<'w> {
+        let first: BTreeSet<_> = paths.iter().map(|path| (path.timer, path.hops, path.part(0))).collect();
         let other = |part: usize| {
-            let parts: BTreeSet<&[u32]> = ways.iter().map(|way| way.part(part)).collect();
+            let parts: BTreeSet<&[u32]> = paths.iter().map(|path| path.part(part)).collect();
             parts.into_iter().collect()
         };
         Ranks { first: first.into_iter().collect(), others: [other(1), other(2)] }
     }
 
-    fn of(&self, way: &ResultPath) -> PartRanks {
-        let first = (way.timer, way.hops, way.part(0));
-        let other = |part: usize| self.others[part - 1].partition_point(|other| *other < way.part(part)) as u32;
+    fn of(&self, path: &ResultPath) -> PartRanks {
+        let first = (path.timer, path.hops, path.part(0));
+        let other = |part: usize| self.others[part - 1].partition_point(|other| *other < path.part(part)) as u32;
         [self.first.partition_point(|other| *other < first) as u32, other(1), other(2)]
     }
 }
@@ -311,30 +312,30 @@ fn has_ties(plan: &Plan, node: &Node) -> bool {
 }
 
 /// Returns the paths to each node's output, or `None` where there are too many.
-fn ways_to_all(plan: &Plan) -> Vec<Option<ResultPaths>> {
-    let mut ways: Vec<Option<ResultPaths>> = Vec::with_capacity(plan.nodes.len());
+fn all_paths(plan: &Plan) -> Vec<Option<ResultPaths>> {
+    let mut paths: Vec<Option<ResultPaths>> = Vec::with_capacity(plan.nodes.len());
     let mut left = MAX_STEPS;
     for node in &plan.nodes {
-        let of_node = ways_to(plan, node, &ways);
-        let steps = of_node.iter().flatten().map(|(way, _)| way.hops + 1).sum();
+        let node_paths = paths_to(plan, node, &paths);
+        let steps = node_paths.iter().flatten().map(|(path, _)| path.hops + 1).sum();
         let fits = left.checked_sub(steps);
         left = fits.unwrap_or(0);
-        ways.push(of_node.filter(|_| fits.is_some()));
+        paths.push(node_paths.filter(|_| fits.is_some()));
     }
-    ways
+    paths
 }
 
 /// Returns the paths to a node's output, given those to its upstream nodes.
-fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<ResultPaths> {
+fn paths_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<ResultPaths> {
     let of = |input: &NodeId| known.get(*input as usize).cloned().flatten();
     let merged = |node: &Node| {
         let all: Vec<ResultPaths> = node.inputs.iter().map(of).collect::<Option<_>>()?;
-        let ways: BTreeSet<ResultPath> = all.into_iter().flatten().map(|(way, _)| way).collect();
-        let ranks = Ranks::new(&ways.iter().collect::<Vec<_>>());
-        let places: Vec<PartRanks> = ways.iter().map(|way| ranks.of(way)).collect();
-        Some(ways.into_iter().map(|way| way.through(node.stream)).zip(places).collect::<ResultPaths>())
+        let paths: BTreeSet<ResultPath> = all.into_iter().flatten().map(|(path, _)| path).collect();
+        let ranks = Ranks::new(&paths.iter().collect::<Vec<_>>());
+        let ordinals: Vec<PartRanks> = paths.iter().map(|path| ranks.of(path)).collect();
+        Some(paths.into_iter().map(|path| path.through(node.stream)).zip(ordinals).collect::<ResultPaths>())
     };
-    let ways: ResultPaths = match &node.op {
+    let paths: ResultPaths = match &node.op {
         Op::Input(_) => vec![(ResultPath::default(), PartRanks::default())],
         Op::Timer { .. } => {
             let begun = ResultPath { timer: Some(node.stream), ..ResultPath::default() };
@@ -345,11 +346,11 @@ fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<Re
             let Some(operator) = node.inputs.first().map(|operator| &plan.nodes[*operator as usize]) else {
                 return Some(ResultPaths::new());
             };
-            let in_front = match &operator.inputs[..] {
+            let upstream = match &operator.inputs[..] {
                 [only] => enter(of(only)?, plan, *only, operator.stream),
                 _ => merged(operator)?,
             };
-            in_front.into_iter().map(|(way, places)| (way.through(node.stream), places)).collect()
+            upstream.into_iter().map(|(path, ordinals)| (path.through(node.stream), ordinals)).collect()
         }
         _ => match sources(plan, node).first() {
             Some(input) => enter(of(input)?, plan, *input, node.stream),
@@ -357,16 +358,16 @@ fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<Re
         },
     };
     Some(match node.op.properties().order {
-        ResultOrder::Numbered => ways.into_iter().map(|(way, places)| (way.numbered(), places)).collect(),
-        ResultOrder::Direct | ResultOrder::Fired => ways,
+        ResultOrder::Numbered => paths.into_iter().map(|(path, ordinals)| (path.numbered(), ordinals)).collect(),
+        ResultOrder::Direct | ResultOrder::Fired => paths,
     })
 }
 
 /// Extends the paths from a node's output to an operator in `stream`.
-fn enter(ways: ResultPaths, plan: &Plan, from: NodeId, stream: u32) -> ResultPaths {
+fn enter(paths: ResultPaths, plan: &Plan, from: NodeId, stream: u32) -> ResultPaths {
     let from = &plan.nodes[from as usize];
     if !matches!(from.op, Op::Input(_)) && from.stream == stream {
-        return ways;
+        return paths;
     }
-    ways.into_iter().map(|(way, places)| (way.through(stream), places)).collect()
+    paths.into_iter().map(|(path, ordinals)| (path.through(stream), ordinals)).collect()
 }

@@ -40,7 +40,7 @@ pub struct Watermark {
     clocks: Vec<i64>,
     floor: i64,
     /// Maps each source to its index in restored state. `None` means that the indices are unchanged.
-    were: Option<Arc<Vec<Option<u32>>>>,
+    source_map: Option<Arc<Vec<Option<u32>>>>,
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
 }
@@ -81,7 +81,7 @@ impl Watermark {
             producers: Vec::new(),
             clocks: vec![NEVER; sources.max(1)],
             floor: NEVER,
-            were: None,
+            source_map: None,
             backlog_delay: None,
         }
     }
@@ -95,20 +95,20 @@ impl Watermark {
 
     /// Returns the watermark of these terms if all their sources are idle and some advance with the wall clock.
     fn while_idle(terms: &[Term], chunk: &Chunk) -> Option<i64> {
-        let mut runs_on = None;
+        let mut idle_watermark = None;
         for (source, mark) in (0..).zip(chunk.idle.as_deref()?) {
             for term in terms.iter().filter(|term| term.reads(source)) {
                 match mark {
                     _ if source == chunk.source || chunk.follow_limit(source).is_some() => return None,
                     IdleClock::Idle => {}
                     IdleClock::RunsOn(time) => {
-                        runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
+                        idle_watermark = Some(idle_watermark.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
                     }
                     IdleClock::Active | IdleClock::AtWallClock(_) => return None,
                 }
             }
         }
-        runs_on
+        idle_watermark
     }
 
     /// Returns the state to serialize.
@@ -117,8 +117,8 @@ impl Watermark {
     }
 
     /// Sets the mapping from current source indices to those in restored state.
-    pub fn restored_from(self, were: Option<Arc<Vec<Option<u32>>>>) -> Watermark {
-        Watermark { were, ..self }
+    pub fn restored_from(self, source_map: Option<Arc<Vec<Option<u32>>>>) -> Watermark {
+        Watermark { source_map, ..self }
     }
 
     /// Holds the watermark while a source has a backlog; see [`Plan::backlog_delay`].
@@ -139,21 +139,21 @@ impl Watermark {
     /// Returns the highest event time of its sources, up to and including a chunk.
     pub fn highest_clock(&self, chunk: &Chunk) -> i64 {
         let clocks = (0..).zip(&self.clocks).filter(|(source, _)| self.reads(*source)).map(|(_, clock)| clock);
-        let of_chunk = match &chunk.mixed {
+        let chunk_max = match &chunk.mixed {
             Some(mixed) => mixed.records.iter().filter(|(source, _)| self.reads(*source)).map(|(_, time)| time).max(),
             None => chunk.clocks.last().filter(|_| self.reads(chunk.source)),
         };
-        clocks.chain(of_chunk).fold(self.floor, |a, b| a.max(*b))
+        clocks.chain(chunk_max).fold(self.floor, |a, b| a.max(*b))
     }
 
     /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
     pub fn restore(&mut self, saved: SavedWatermark) {
         for (source, clock) in self.clocks.iter_mut().enumerate() {
-            let was = match &self.were {
-                Some(were) => were.get(source).copied().flatten().map(|was| was as usize),
+            let old_index = match &self.source_map {
+                Some(source_map) => source_map.get(source).copied().flatten().map(|old_index| old_index as usize),
                 None => Some(source),
             };
-            *clock = was.and_then(|was| saved.clocks.get(was).copied()).unwrap_or(NEVER);
+            *clock = old_index.and_then(|old_index| saved.clocks.get(old_index).copied()).unwrap_or(NEVER);
         }
         self.floor = saved.floor;
     }
@@ -183,7 +183,7 @@ impl Watermark {
         let own = chunk.source;
         let mut bound = FOREVER;
         let mut delay = None::<i64>;
-        let mut runs_on = None;
+        let mut idle_watermark = None;
         let mut mixed_terms = Vec::new();
         for term in &self.terms {
             for source in 0..self.clocks.len() as u32 {
@@ -206,7 +206,7 @@ impl Watermark {
                     Some(IdleClock::AtWallClock(time)) => clock = clock.max(*time),
                     Some(IdleClock::Idle) if source != own => continue,
                     Some(IdleClock::RunsOn(time)) if source != own => {
-                        runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
+                        idle_watermark = Some(idle_watermark.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
                         continue;
                     }
                     _ => {}
@@ -219,10 +219,10 @@ impl Watermark {
             }
         }
         if delay.is_none() && bound == FOREVER && mixed_terms.is_empty() {
-            bound = runs_on.unwrap_or(NEVER);
+            bound = idle_watermark.unwrap_or(NEVER);
         }
         let bound = self.producers.iter().filter_map(|terms| Watermark::while_idle(terms, chunk)).fold(bound, i64::min);
-        let run_on = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
+        let idle_clock = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
             Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
             _ => NEVER,
         };
@@ -231,7 +231,7 @@ impl Watermark {
             clocks: Cow::Borrowed(&chunk.clocks),
             records: chunk.moved_behind.as_deref().map_or(&[], Vec::as_slice),
             base: self.clocks[own as usize],
-            run_on,
+            idle_clock,
             delay,
             bound: if is_held { NEVER } else { bound },
             floor: self.floor,
@@ -256,9 +256,10 @@ impl Watermark {
             if source as usize == holder {
                 (watermark, holder) = slowest(&clocks);
             }
-            watermarks.push(others.delay.map_or(watermark, |of_followers| watermark.min(sub(*highest, of_followers))));
+            watermarks
+                .push(others.delay.map_or(watermark, |follower_delay| watermark.min(sub(*highest, follower_delay))));
         }
-        Progress { clocks: Cow::Owned(watermarks), base: NEVER, run_on: NEVER, delay: Some(0), ..others }
+        Progress { clocks: Cow::Owned(watermarks), base: NEVER, idle_clock: NEVER, delay: Some(0), ..others }
     }
 
     /// Advances past a chunk.
@@ -290,7 +291,7 @@ pub struct Progress<'c> {
     /// See [`Chunk::moved_behind`]. If empty, `clocks` has an entry for every record.
     records: &'c [u32],
     base: i64,
-    run_on: i64,
+    idle_clock: i64,
     delay: Option<i64>,
     bound: i64,
     floor: i64,
@@ -329,7 +330,7 @@ impl Progress<'_> {
             return FOREVER;
         }
         let clock = self.clocks.last().copied().unwrap_or(NEVER);
-        self.at_clock(clock.max(self.run_on))
+        self.at_clock(clock.max(self.idle_clock))
     }
 
     /// Like [`Progress::last`], but at the end of input it also exceeds all times that overflow i64.

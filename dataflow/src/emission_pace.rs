@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Records that functions may emit for one chunk, if a single call does not emit more.
 const EMITTED_PER_CHUNK: usize = 16 * 1024;
 /// Functions that emit at most this many records per call are not limited.
-const FEW: u64 = 64;
+const SMALL_OUTPUT_RECORDS: u64 = 64;
 /// The maximum number of records in a chunk, because the next calls may emit far more than the last ones.
-const MOST_RECORDS: usize = 64;
+const MAX_RECORDS: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct EmissionPace {
@@ -24,10 +24,10 @@ pub struct EmissionPace {
 
 impl EmissionPace {
     pub fn new(plan: &Plan) -> EmissionPace {
-        let emitted = plan.most_emitted();
+        let emitted = plan.max_emitted();
         let emits_much = |op: &Op| match op {
             Op::Process { function, .. } => {
-                emitted.get(*function as usize).is_some_and(|most| most.is_none_or(|most| most > FEW))
+                emitted.get(*function as usize).is_some_and(|most| most.is_none_or(|most| most > SMALL_OUTPUT_RECORDS))
             }
             _ => false,
         };
@@ -42,7 +42,7 @@ impl EmissionPace {
     /// Returns the maximum number of records and timer ticks in the next chunk, if there is a limit.
     pub fn records(&self) -> Option<usize> {
         let most = self.most.load(Ordering::Relaxed).max(1);
-        self.is_limited.then(|| (EMITTED_PER_CHUNK / most).clamp(1, MOST_RECORDS))
+        self.is_limited.then(|| (EMITTED_PER_CHUNK / most).clamp(1, MAX_RECORDS))
     }
 
     /// Returns the shortest timer interval in ns, if there are timers.
@@ -68,7 +68,7 @@ mod tests {
         for _ in 0..100 {
             pace.emitted(3);
         }
-        assert_eq!(pace.records(), Some(MOST_RECORDS));
+        assert_eq!(pace.records(), Some(MAX_RECORDS));
         pace.emitted(4096);
         assert_eq!(pace.records(), Some(4));
         pace.emitted(1_000_000);

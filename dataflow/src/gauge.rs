@@ -15,10 +15,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The reference instant for timestamps.
-static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Measuring state takes at most one part in this many of the time.
-const WEIGHING_SHARE: u32 = 100;
+const MEASUREMENT_BACKOFF: u32 = 100;
 
 /// Cumulative metrics of one operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,19 +42,19 @@ pub struct OperatorCounts {
 #[derive(Debug, Default)]
 struct Gauge {
     chunks: AtomicU64,
-    taken: AtomicU64,
-    given: AtomicU64,
+    rows_in: AtomicU64,
+    rows_out: AtomicU64,
     busy_ns: AtomicU64,
     waited_ns: AtomicU64,
     state_bytes: AtomicU64,
-    is_weighed: AtomicBool,
-    last_given: AtomicI64,
+    is_measured: AtomicBool,
+    last_output: AtomicI64,
 }
 
 impl Gauge {
     fn note_output(&self, rows: Option<&Rows>, chunk: &Chunk) {
         if let Some(now) = chunk.now.filter(|_| rows.is_some()) {
-            self.last_given.store(now, Relaxed);
+            self.last_output.store(now, Relaxed);
         }
     }
 }
@@ -62,7 +62,7 @@ impl Gauge {
 /// Observes the records that flow through a pipeline.
 pub trait RecordObserver: Debug + Send + Sync {
     /// Receives the output rows of a node. The pipeline blocks until this returns.
-    fn see(&self, node: NodeId, rows: &Rows);
+    fn observe(&self, node: NodeId, rows: &Rows);
     /// Returns the nodes whose rows it wants.
     fn nodes(&self) -> &[NodeId];
     /// Counts rows of a node that another process has not sent.
@@ -104,7 +104,7 @@ pub struct Gauges {
     /// The node of each plan input.
     inputs: Vec<Option<NodeId>>,
     /// The number of state size requests so far.
-    asked: AtomicU64,
+    size_requests: AtomicU64,
     /// One for each thread.
     turns: RwLock<Vec<Arc<ThreadTurn>>>,
     is_watched: AtomicBool,
@@ -128,7 +128,7 @@ impl Gauges {
     /// Returns the metrics of each node, and requests a measurement of state sizes after one of the next chunks, for a
     /// later call.
     pub fn read(&self) -> Vec<OperatorCounts> {
-        self.asked.fetch_add(1, Relaxed);
+        self.size_requests.fetch_add(1, Relaxed);
         self.counts()
     }
 
@@ -136,12 +136,12 @@ impl Gauges {
     pub fn counts(&self) -> Vec<OperatorCounts> {
         let passed = |of: &Gauge| OperatorCounts {
             chunks: of.chunks.load(Relaxed),
-            taken: of.taken.load(Relaxed),
-            given: of.given.load(Relaxed),
+            taken: of.rows_in.load(Relaxed),
+            given: of.rows_out.load(Relaxed),
             busy_ns: of.busy_ns.load(Relaxed),
             waited_ns: of.waited_ns.load(Relaxed),
-            state_bytes: of.is_weighed.load(Relaxed).then(|| of.state_bytes.load(Relaxed)),
-            last_given: Some(of.last_given.load(Relaxed)).filter(|at| *at > 0),
+            state_bytes: of.is_measured.load(Relaxed).then(|| of.state_bytes.load(Relaxed)),
+            last_given: Some(of.last_output.load(Relaxed)).filter(|at| *at > 0),
         };
         self.nodes.iter().map(passed).collect()
     }
@@ -172,13 +172,13 @@ impl Gauges {
             total.fetch_add(field(now).wrapping_sub(field(before)), Relaxed);
         };
         add(&gauge.chunks, |of| of.chunks);
-        add(&gauge.taken, |of| of.taken);
-        add(&gauge.given, |of| of.given);
+        add(&gauge.rows_in, |of| of.taken);
+        add(&gauge.rows_out, |of| of.given);
         add(&gauge.busy_ns, |of| of.busy_ns);
         add(&gauge.waited_ns, |of| of.waited_ns);
         add(&gauge.state_bytes, |of| of.state_bytes.unwrap_or(0));
-        gauge.last_given.fetch_max(now.last_given.unwrap_or(0), Relaxed);
-        gauge.is_weighed.fetch_or(now.state_bytes.is_some(), Relaxed);
+        gauge.last_output.fetch_max(now.last_given.unwrap_or(0), Relaxed);
+        gauge.is_measured.fetch_or(now.state_bytes.is_some(), Relaxed);
     }
 
     /// Returns whether any observer is registered.
@@ -191,7 +191,7 @@ impl Gauges {
         let (true, Some(rows)) = (self.is_watched(), rows) else { return };
         let observers = self.observers.read();
         for observer in observers.iter() {
-            observer.see(node, rows);
+            observer.observe(node, rows);
         }
         if observers.iter().any(|observer| observer.is_done()) {
             drop(observers);
@@ -210,8 +210,8 @@ impl Gauges {
             let (count, Some(node)) = (count(rows), *node) else { continue };
             let gauge = &self.nodes[node as usize];
             gauge.chunks.fetch_add(1, Relaxed);
-            gauge.taken.fetch_add(count, Relaxed);
-            gauge.given.fetch_add(count, Relaxed);
+            gauge.rows_in.fetch_add(count, Relaxed);
+            gauge.rows_out.fetch_add(count, Relaxed);
             gauge.note_output(rows.as_ref(), chunk);
             let share = u128::from(took) * u128::from(count) / u128::from(total);
             gauge.busy_ns.fetch_add(share as u64, Relaxed);
@@ -232,20 +232,20 @@ impl Gauges {
         let turns = self.turns.read();
         let turns = turns.iter().map(|turn| (turn.began.load(Relaxed), turn.node.load(Relaxed)));
         let (began, node) = turns.filter(|(began, _)| *began > 0).min()?;
-        Some((node, FIRST.elapsed().saturating_sub(Duration::from_nanos(began))))
+        Some((node, START.elapsed().saturating_sub(Duration::from_nanos(began))))
     }
 
     /// Counts rows that an index has dropped on behalf of a filter.
     pub(crate) fn excluded(&self, node: NodeId, rows: u64) {
-        self.nodes[node as usize].taken.fetch_add(rows, Relaxed);
+        self.nodes[node as usize].rows_in.fetch_add(rows, Relaxed);
     }
 
     /// Records the input count, output and timing of a node for one chunk.
     pub(crate) fn passed(&self, node: NodeId, chunk: &Chunk, taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };
         gauge.chunks.fetch_add(1, Relaxed);
-        gauge.taken.fetch_add(taken, Relaxed);
-        gauge.given.fetch_add(given.map_or(0, Rows::len) as u64, Relaxed);
+        gauge.rows_in.fetch_add(taken, Relaxed);
+        gauge.rows_out.fetch_add(given.map_or(0, Rows::len) as u64, Relaxed);
         gauge.busy_ns.fetch_add(lap.busy_ns, Relaxed);
         gauge.waited_ns.fetch_add(lap.waited_ns, Relaxed);
         gauge.note_output(given, chunk);
@@ -264,7 +264,7 @@ pub(crate) struct ThreadTurn {
 impl ThreadTurn {
     pub fn begin(&self, node: NodeId, at: Instant) {
         self.node.store(node, Relaxed);
-        self.began.store(nanos(at - *FIRST).max(1), Relaxed);
+        self.began.store(nanos(at - *START).max(1), Relaxed);
     }
 
     pub fn end(&self) {
@@ -311,42 +311,43 @@ impl Stopwatch {
 }
 
 /// How long a state size from a snapshot stays fresh.
-const KNOWN_FOR: Duration = Duration::from_secs(2);
+const SNAPSHOT_SIZE_TTL: Duration = Duration::from_secs(2);
 
 /// Measures the state size of one operator on one peer, on request.
 #[derive(Default)]
 pub struct StateSizeMeter {
-    asked: u64,
+    size_requests: u64,
     /// This peer's contribution to the node's state size.
-    told: u64,
-    rests_until: Option<Instant>,
+    reported: u64,
+    paused_until: Option<Instant>,
 }
 
 impl StateSizeMeter {
     /// Returns whether a measurement was requested and fits the time budget.
     pub fn is_due(&self, gauges: &Gauges) -> bool {
-        gauges.asked.load(Relaxed) != self.asked && self.rests_until.is_none_or(|until| until <= Instant::now())
+        gauges.size_requests.load(Relaxed) != self.size_requests
+            && self.paused_until.is_none_or(|until| until <= Instant::now())
     }
 
     /// Records a measurement that started at `began`.
-    pub fn weighed(&mut self, gauges: &Gauges, node: NodeId, bytes: u64, began: Instant) {
-        self.tell(gauges, node, bytes);
-        self.rests_until = Some(Instant::now() + began.elapsed() * WEIGHING_SHARE);
+    pub fn measured(&mut self, gauges: &Gauges, node: NodeId, bytes: u64, began: Instant) {
+        self.report(gauges, node, bytes);
+        self.paused_until = Some(Instant::now() + began.elapsed() * MEASUREMENT_BACKOFF);
     }
 
     /// Records a size that is known from a snapshot.
     pub fn known(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
-        self.tell(gauges, node, bytes);
-        self.rests_until = Some(Instant::now() + KNOWN_FOR);
+        self.report(gauges, node, bytes);
+        self.paused_until = Some(Instant::now() + SNAPSHOT_SIZE_TTL);
     }
 
     /// Records a size that the operator keeps track of itself.
-    pub fn tell(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
-        self.asked = gauges.asked.load(Relaxed);
+    pub fn report(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
+        self.size_requests = gauges.size_requests.load(Relaxed);
         if let Some(gauge) = gauges.nodes.get(node as usize) {
-            gauge.state_bytes.fetch_add(bytes.wrapping_sub(self.told), Relaxed);
-            gauge.is_weighed.store(true, Relaxed);
-            self.told = bytes;
+            gauge.state_bytes.fetch_add(bytes.wrapping_sub(self.reported), Relaxed);
+            gauge.is_measured.store(true, Relaxed);
+            self.reported = bytes;
         }
     }
 }

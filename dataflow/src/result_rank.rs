@@ -82,7 +82,7 @@ impl NestedNumbers {
         };
         let used: u32 = self.codes().map(|(bits, _)| bits).sum();
         match 64_u32.checked_sub(used + bits) {
-            Some(behind) => self.0 |= code << behind,
+            Some(shift) => self.0 |= code << shift,
             None => self.0 = self.0.saturating_add(number),
         }
     }

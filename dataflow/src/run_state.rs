@@ -215,7 +215,7 @@ pub struct RunState {
     failure: Mutex<Option<RunError>>,
     /// Set on failure or cancellation, which stops evaluations.
     failed: Arc<AtomicBool>,
-    through: AtomicBool,
+    finished: AtomicBool,
     /// Incremented when this pipeline fails or finishes.
     changes: Arc<AtomicU64>,
     /// Where the run begins.
@@ -223,7 +223,7 @@ pub struct RunState {
     /// The operator snapshots taken at barriers, by chunk.
     snapshots: Mutex<BTreeMap<u64, PendingSnapshot>>,
     /// The number of chunks in flight.
-    under_way: AtomicU64,
+    in_flight: AtomicU64,
     /// Callbacks that wake the sources when a chunk completes.
     wakers: Mutex<Vec<SourceWaker>>,
 }
@@ -307,9 +307,9 @@ impl RunState {
             snapshots: Mutex::default(),
             failure: Mutex::new(None),
             failed,
-            through: AtomicBool::new(false),
+            finished: AtomicBool::new(false),
             changes,
-            under_way: AtomicU64::new(0),
+            in_flight: AtomicU64::new(0),
             wakers: Mutex::new(Vec::new()),
         }
     }
@@ -345,17 +345,17 @@ impl RunState {
 
     /// Reserves a credit for another chunk. Returns false if `limit` chunks are already in flight.
     pub(crate) fn take_credit(&self, limit: u64) -> bool {
-        let more = |under_way: u64| (under_way < limit).then_some(under_way + 1);
-        self.under_way.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
+        let more = |in_flight: u64| (in_flight < limit).then_some(in_flight + 1);
+        self.in_flight.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
     }
 
     /// Returns a credit, because its chunk has completed or no data was available.
     pub(crate) fn return_credit(&self) {
-        self.under_way.fetch_sub(1, Ordering::AcqRel);
+        self.in_flight.fetch_sub(1, Ordering::AcqRel);
     }
 
     /// Returns the credit of a completed chunk and wakes the sources.
-    pub(crate) fn chunk_through(&self) {
+    pub(crate) fn chunk_completed(&self) {
         self.return_credit();
         self.wake_sources();
     }
@@ -373,13 +373,13 @@ impl RunState {
     }
 
     /// Marks the run as finished: the input has ended, and all of it has reached the collector.
-    pub(crate) fn come_through(&self) {
-        self.through.store(true, Ordering::Release);
+    pub(crate) fn finish(&self) {
+        self.finished.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(crate) fn is_through(&self) -> bool {
-        self.through.load(Ordering::Acquire)
+    pub(crate) fn is_finished(&self) -> bool {
+        self.finished.load(Ordering::Acquire)
     }
 
     /// Runs a part of the graph. A panic fails this pipeline without affecting others on the thread.

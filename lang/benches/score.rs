@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let rows: Vec<Vec<f64>> = serde_json::from_value(expected["inputs"].take())?;
     let columns: Vec<Vec<f64>> =
         (0..rows[0].len()).map(|column| rows.iter().map(|row| row[column]).collect()).collect();
-    for (name, of_peer) in expected["models"].as_object().into_iter().flatten() {
+    for (name, reference) in expected["models"].as_object().into_iter().flatten() {
         let model = Model::read(&std::fs::read(folder.join(format!("{name}.onnx")))?)?;
         let mut registers = Vec::new();
         let mut scores = Vec::new();
@@ -37,11 +37,11 @@ fn main() -> Result<(), Box<dyn Error>> {
             rows.len() as f64 / start.elapsed().as_secs_f64()
         };
         let own = (0..100).map(round).fold(0.0, f64::max);
-        let peer = of_peer["rows_per_second"].as_f64().ok_or("use --bench")?;
+        let peer = reference["rows_per_second"].as_f64().ok_or("use --bench")?;
         let errors = scores
             .iter()
             .enumerate()
-            .map(|(row, score)| (score - of_peer["outputs"][row][0].as_f64().unwrap_or(f64::MAX)).abs());
+            .map(|(row, score)| (score - reference["outputs"][row][0].as_f64().unwrap_or(f64::MAX)).abs());
         let error = errors.fold(0.0, f64::max);
         println!(
             "{name}: {own:.0} rows/s, ONNX Runtime {peer:.0}, ratio {:.2}; largest difference {error:.1e}",

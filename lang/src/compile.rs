@@ -72,12 +72,12 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     let (mut plan, problems) = check_loaded(&loaded, &sources, options, Problems::default());
     let diagnostics = problems.finish();
     let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
-    let right = errors().all(|problem| problem.code == "E0900");
-    let runs = errors().next().is_none();
-    if right {
+    let is_valid = errors().all(|problem| problem.code == "E0900");
+    let is_runnable = errors().next().is_none();
+    if is_valid {
         plan.written = crate::written::operators(&plan, &loaded.items(), &sources);
     }
-    let (plan, draft) = if runs { (Some(plan), None) } else { (None, right.then_some(plan)) };
+    let (plan, draft) = if is_runnable { (Some(plan), None) } else { (None, is_valid.then_some(plan)) };
     Compiled { plan, draft, diagnostics, sources }
 }
 

@@ -50,12 +50,12 @@ pub(crate) fn join(plan: &Plan, node: &Node, join: &Join) -> String {
 pub(crate) fn equality(plan: &Plan, node: &Node, group: &[(u32, Expr)]) -> String {
     let names = ExprNames { plan, layout: None, aggregate: None, parts: Some(node) };
     let sides = group.iter().map(|(input, value)| {
-        let of_input = |part: &Expr| match part {
+        let qualify = |part: &Expr| match part {
             Expr::Column(column) => Some(Expr::Of(*input, *column)),
             Expr::Record => Some(Expr::Captured(*input, Capture::Record)),
             _ => None,
         };
-        names.expr(&value.map(&of_input))
+        names.expr(&value.map(&qualify))
     });
     sides.collect::<Vec<_>>().join(" == ")
 }

@@ -68,7 +68,7 @@ pub enum ParameterType {
 
 impl ParameterType {
     /// Returns a description of the type and a hint, for use in a type error.
-    pub fn what(self) -> (String, &'static str) {
+    pub fn describe(self) -> (String, &'static str) {
         match self {
             ParameterType::Text => ("a string".into(), "write it in quotes"),
             ParameterType::Texts => ("a string".into(), "or an array of strings: [\"host:1883\", …]"),
@@ -129,7 +129,7 @@ impl ConnectorKindInfo {
     }
 
     /// Returns a description and an example of a required parameter that is not `given`.
-    pub fn lacks(&self, given: impl Fn(&str) -> bool) -> Option<(String, &'static str)> {
+    pub fn missing_parameter(&self, given: impl Fn(&str) -> bool) -> Option<(String, &'static str)> {
         if let Some([one, other]) = self.pair
             && given(one) != given(other)
         {
@@ -149,23 +149,23 @@ impl ConnectorKindInfo {
 
     /// Returns a parameter's value as a string, taken from the `.from` or `.to`, else from the connector, else the
     /// default.
-    pub fn value(&self, name: &str, of_use: &[(Arc<str>, Value)], connector: &Connector) -> String {
+    pub fn value(&self, name: &str, endpoint_params: &[(Arc<str>, Value)], connector: &Connector) -> String {
         let of = |list: &[(Arc<str>, Value)]| {
             list.iter().find(|(param, _)| **param == *name).map(|(_, value)| to_text(value).to_string())
         };
         let default = || self.parameter(name).map(|parameter| parameter.default.to_string());
-        of(of_use).or_else(|| of(&connector.params)).or_else(default).unwrap_or_default()
+        of(endpoint_params).or_else(|| of(&connector.params)).or_else(default).unwrap_or_default()
     }
 
     /// Returns the first description that applies to a use of a connector.
-    pub fn holds(
+    pub fn matching_text(
         &self,
         texts: &[ConditionalText],
-        of_use: &[(Arc<str>, Value)],
+        endpoint_params: &[(Arc<str>, Value)],
         connector: &Connector,
     ) -> Option<&'static str> {
         let applies = |text: &&ConditionalText| {
-            text.when.iter().all(|(name, value)| self.value(name, of_use, connector) == *value)
+            text.when.iter().all(|(name, value)| self.value(name, endpoint_params, connector) == *value)
         };
         texts.iter().find(applies).map(|text| text.text)
     }

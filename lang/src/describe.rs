@@ -46,20 +46,22 @@ impl ExprNames<'_> {
     }
 
     /// Returns the name of a join input or sequence slot.
-    fn part(&self, place: u32) -> String {
+    fn part(&self, part_index: u32) -> String {
         let known = match self.parts.map(|node| &node.op) {
-            Some(Op::Join(join)) => join.names.get(place as usize),
-            Some(Op::Sequence(sequence)) => sequence.slots.get(place as usize).map(|slot| &slot.name),
+            Some(Op::Join(join)) => join.names.get(part_index as usize),
+            Some(Op::Sequence(sequence)) => sequence.slots.get(part_index as usize).map(|slot| &slot.name),
             _ => None,
         };
-        known.map_or_else(|| format!("part {place}"), |name| name.to_string())
+        known.map_or_else(|| format!("part {part_index}"), |name| name.to_string())
     }
 
-    fn part_column(&self, place: u32, column: u32) -> String {
+    fn part_column(&self, part_index: u32, column: u32) -> String {
         let columns = match self.parts.map(|node| (&node.op, node)) {
-            Some((Op::Sequence(sequence), _)) => sequence.slots.get(place as usize).map(|slot| slot.columns.as_slice()),
+            Some((Op::Sequence(sequence), _)) => {
+                sequence.slots.get(part_index as usize).map(|slot| slot.columns.as_slice())
+            }
             Some((_, node)) => {
-                let input = node.inputs.get(place as usize).and_then(|input| self.plan.nodes.get(*input as usize));
+                let input = node.inputs.get(part_index as usize).and_then(|input| self.plan.nodes.get(*input as usize));
                 let layout = input.and_then(|input| self.plan.layouts.get(input.layout as usize));
                 layout.map(|layout| layout.columns.as_slice())
             }
@@ -69,9 +71,9 @@ impl ExprNames<'_> {
         known.map_or_else(|| format!("column {column}"), |column| column.name.to_string())
     }
 
-    fn captured(&self, place: u32, capture: &Capture) -> String {
-        let of = self.part(place);
-        let field = |column: &u32| self.part_column(place, *column);
+    fn captured(&self, part_index: u32, capture: &Capture) -> String {
+        let of = self.part(part_index);
+        let field = |column: &u32| self.part_column(part_index, *column);
         match capture {
             Capture::Count => format!("{of}.len"),
             Capture::Records | Capture::Record => of,
@@ -119,10 +121,10 @@ impl ExprNames<'_> {
         match expr {
             Expr::Const(value) => constant(value),
             Expr::Column(column) => self.column(*column),
-            Expr::Of(place, column) => match self.parts.map(|node| &node.op) {
-                Some(Op::Remember(of)) if *place == Remember::ITEMS => of.items[*column as usize].0.to_string(),
+            Expr::Of(part_index, column) => match self.parts.map(|node| &node.op) {
+                Some(Op::Remember(of)) if *part_index == Remember::ITEMS => of.items[*column as usize].0.to_string(),
                 Some(Op::Remember(of)) => format!("prev({})", self.expr(&of.previous[*column as usize])),
-                _ => format!("{}.{}", self.part(*place), self.part_column(*place, *column)),
+                _ => format!("{}.{}", self.part(*part_index), self.part_column(*part_index, *column)),
             },
             Expr::Local(slot) => format!("local {slot}"),
             Expr::Record => "the record".into(),
@@ -168,7 +170,7 @@ impl ExprNames<'_> {
                 Body::Block(_) => "… => {…}".into(),
             },
             Expr::Convert(_, a) => self.expr(a),
-            Expr::Captured(place, capture) => self.captured(*place, capture),
+            Expr::Captured(part_index, capture) => self.captured(*part_index, capture),
         }
     }
 
@@ -266,7 +268,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         };
         columns.iter().zip(items).map(item).collect::<Vec<_>>().join(", ")
     };
-    let of_aggregate = |aggregate: &Aggregate, key: &[Key]| {
+    let format_aggregate = |aggregate: &Aggregate, key: &[Key]| {
         let inner = ExprNames { plan, layout: names.layout, aggregate: Some((aggregate, key)), parts: None };
         format!(".aggregate({})", items(&inner, &aggregate.items))
     };
@@ -282,7 +284,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             let conditions = branches.iter().filter(|branch| branch.condition.is_some()).count();
             format!("merge of {} inputs, {conditions} with a condition", branches.len())
         }
-        Op::Filter(_) if plan.leaves_out_table_records(node) => "without what is for tables".into(),
+        Op::Filter(_) if plan.filters_table_records(node) => "without what is for tables".into(),
         Op::Filter(condition) => match plan.kept_subscriptions(node) {
             Some(subscriptions) => {
                 let from = |of: &&Subscription| match &of.topic {
@@ -299,14 +301,14 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         }
         Op::Retype(event) => format!("as {event}"),
         Op::Window { window: bounds, key, aggregate, empty, .. } => {
-            let aggregate = aggregate.as_ref().map_or(String::new(), |aggregate| of_aggregate(aggregate, key));
+            let aggregate = aggregate.as_ref().map_or(String::new(), |aggregate| format_aggregate(aggregate, key));
             let bounds = window(bounds, &names) + &named_duration("empty", *empty);
             format!("{}.window({bounds}) {aggregate}", keys(&names, key)).trim_end().to_string()
         }
         Op::Remember(of) => remember(of, &ExprNames { parts: Some(node), ..names }),
         Op::Reorder { key } => format!("{}in order of time", keys(&names, key)),
         Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
-            format!("{}{}", keys(&names, key), of_aggregate(aggregate, key))
+            format!("{}{}", keys(&names, key), format_aggregate(aggregate, key))
         }
         Op::ReleasedFilter(condition) => format!(".pattern({})", names.expr(condition)),
         Op::Distinct { by, within, .. } => {
@@ -362,7 +364,7 @@ fn per(key: &[Key], names: &ExprNames) -> String {
 }
 
 /// Describes the aggregate state that grows with the number of records, if any.
-fn grows(aggregate: &Aggregate) -> Option<&'static str> {
+fn unbounded_state(aggregate: &Aggregate) -> Option<&'static str> {
     let keeps = |memory| aggregate.calls.iter().any(|call| call.function.properties().memory == memory);
     if keeps(AggregateMemory::Values) {
         Some("every value of the window, because an aggregate needs them all: memory grows with the number of records")
@@ -380,10 +382,10 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
     let what = match &node.op {
         Op::Window { window: bounds, key, aggregate, allowed_lateness, empty, .. } => {
             let content = match aggregate {
-                Some(aggregate) => grows(aggregate).unwrap_or("partial results of constant size"),
+                Some(aggregate) => unbounded_state(aggregate).unwrap_or("partial results of constant size"),
                 None => "every record of the window, until it is released",
             };
-            let until = held(bounds, delay(plan, node), *allowed_lateness);
+            let until = retention(bounds, delay(plan, node), *allowed_lateness);
             let after = match empty {
                 _ if node.op.is_time_window() && aggregate.as_ref().is_some_and(Aggregate::holds_values) => {
                     "; the last value of every key, at most 1000000 (max_keys)".into()
@@ -454,7 +456,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
 }
 
 /// Describes a window's retention and limits.
-fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
+fn retention(bounds: &Window, delay: i64, lateness: i64) -> String {
     let kept = |span: i64, what: &str| {
         let span = duration(span.saturating_add(delay).saturating_add(lateness));
         format!(
@@ -518,9 +520,9 @@ fn function_name(function: Builtin) -> String {
     };
     let has_underscores = function as usize > Builtin::IfNull as usize;
     let mut name = String::new();
-    for letter in variant.chars() {
-        name.extend((has_underscores && letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
-        name.push(letter.to_ascii_lowercase());
+    for ch in variant.chars() {
+        name.extend((has_underscores && ch.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(ch.to_ascii_lowercase());
     }
     name
 }

@@ -1,7 +1,7 @@
 //! Human-readable descriptions of tables, views and the operators that read them.
 
 use crate::describe::{ExprNames, duration, input_layout};
-use crate::limits::{CACHED_ANSWERS, HISTORY_NS, PAST_VERSIONS};
+use crate::limits::{CACHED_RESPONSES, HISTORY_NS, PAST_VERSIONS};
 use crate::plan::{
     Changes, Enrich, Expr, JoinKind, Layout, LayoutId, Lookup, LookupWait, Node, NodeId, Op, Plan, Table, View,
     ViewStep,
@@ -124,7 +124,7 @@ pub fn state(op: &Op, delay: i64) -> Option<String> {
         }
         Op::Changes(Changes { every: Some(every), .. }) => format!(".every: the changes of {}", duration(*every)),
         Op::Enrich(enrich) if enrich.cache_ttl > 0 => {
-            format!(".enrich: at most {CACHED_ANSWERS} cached responses, each for {}", duration(enrich.cache_ttl))
+            format!(".enrich: at most {CACHED_RESPONSES} cached responses, each for {}", duration(enrich.cache_ttl))
         }
         _ => return None,
     })

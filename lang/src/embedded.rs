@@ -59,7 +59,7 @@ pub fn abbreviated(source: &str) -> String {
     let mut parts = source.split("data:;base64,");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |shown, part| {
-        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "+/=".contains(letter));
+        let rest = part.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || "+/=".contains(ch));
         match part.len() - rest.len() {
             ..SHOWN_BYTES => shown + "data:;base64," + part,
             length => shown + &format!("data:… {} bytes, {}{rest}", length / 4 * 3, fingerprint(&part[..length])),

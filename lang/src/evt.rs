@@ -115,7 +115,7 @@ struct ArrayStarts {
     /// The start of each element in the open arrays, as the remaining length of the line.
     open: Vec<usize>,
     /// Element starts in unterminated arrays. Parsing from one of them always reaches the end of the line.
-    endless: HashSet<usize>,
+    unterminated: HashSet<usize>,
 }
 
 /// A cursor over an event's remaining fields.
@@ -219,15 +219,15 @@ impl<'t> FieldCursor<'t> {
         let open = arrays.open.len();
         let mut inside = FieldCursor { text: &self.text[1..], close: ']', levels: self.levels, arrays };
         let items = inside.items(out, depth);
-        let behind = inside.text;
+        let rest = inside.text;
         self.arrays = inside.arrays;
         if items.is_none() {
-            self.arrays.endless.extend(&self.arrays.open[open..]);
+            self.arrays.unterminated.extend(&self.arrays.open[open..]);
         }
         self.arrays.open.truncate(open);
-        let done = items.filter(|()| self.is_end(behind));
+        let done = items.filter(|()| self.is_end(rest));
         match done {
-            Some(()) => self.text = behind,
+            Some(()) => self.text = rest,
             None => {
                 self.text = before;
                 out.truncate(written);
@@ -252,7 +252,7 @@ impl<'t> FieldCursor<'t> {
             if count > 0 {
                 out.push(',');
             }
-            if self.arrays.endless.contains(&self.text.len()) {
+            if self.arrays.unterminated.contains(&self.text.len()) {
                 return None;
             }
             self.arrays.open.push(self.text.len());

@@ -14,11 +14,11 @@ pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 /// Explains a plan. The descriptions of connectors come from `kinds`.
 pub fn explain(plan: &Plan, kinds: &[ConnectorKindInfo]) -> String {
     let mut text = String::new();
-    section(&mut text, "Inputs", inputs_read(plan).flat_map(|input| read(plan, input, kinds)));
+    section(&mut text, "Inputs", inputs_read(plan).flat_map(|input| describe_input(plan, input, kinds)));
     section(&mut text, "Streams", steps(plan));
     section(&mut text, "Time and order", time(plan));
-    section(&mut text, "State", kept(plan));
-    section(&mut text, "Delivery guarantees", promises(plan, kinds));
+    section(&mut text, "State", describe_state(plan));
+    section(&mut text, "Delivery guarantees", guarantees(plan, kinds));
     section(&mut text, "Lost in a crash", losses(plan));
     text
 }
@@ -44,7 +44,7 @@ fn section(text: &mut String, title: &str, lines: impl IntoIterator<Item = Strin
     }
 }
 
-fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> {
+fn describe_input(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> {
     let columns = plan.layouts.get(input.layout as usize).map(|layout| layout.columns.as_slice()).unwrap_or_default();
     let fields: Vec<&str> = columns
         .iter()
@@ -64,7 +64,7 @@ fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> 
     let sources: Vec<&Subscription> =
         input.subscriptions.iter().filter_map(|&index| plan.subscriptions.get(index as usize)).collect();
     for subscription in &sources {
-        lines.push(format!("  from {}", subscribed(plan, subscription, kinds)));
+        lines.push(format!("  from {}", describe_subscription(plan, subscription, kinds)));
     }
     if sources.is_empty() {
         lines.push("  from every source (no .from names it)".into());
@@ -82,14 +82,14 @@ fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> 
     lines
 }
 
-fn subscribed(plan: &Plan, subscription: &Subscription, kinds: &[ConnectorKindInfo]) -> String {
+fn describe_subscription(plan: &Plan, subscription: &Subscription, kinds: &[ConnectorKindInfo]) -> String {
     let Some(connector) = plan.connectors.get(subscription.connector as usize) else { return "?".into() };
     let mut line = format!("{} ({})", connector.name, connector.kind);
     let Some(kind) = kinds.iter().find(|kind| *kind.name == *connector.kind) else { return line };
     if let Some(shown) = kind.shown {
         line += &format!(", {shown} {}", kind.value(shown, &subscription.params, connector));
     }
-    match kind.holds(&kind.source, &subscription.params, connector) {
+    match kind.matching_text(&kind.source, &subscription.params, connector) {
         Some(text) => format!("{line}, {text}"),
         None => line,
     }
@@ -132,7 +132,7 @@ fn time(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn kept(plan: &Plan) -> Vec<String> {
+fn describe_state(plan: &Plan) -> Vec<String> {
     let mut lines: Vec<String> = plan.nodes.iter().filter_map(|node| describe::state(plan, node)).collect();
     if lines.is_empty() {
         lines.push("none: all operators are stateless".into());
@@ -140,7 +140,7 @@ fn kept(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
+fn guarantees(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &plan.nodes {
         let stream = plan.streams.get(node.stream as usize).map_or("?", |stream| &stream.name);
@@ -151,7 +151,7 @@ fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
                     "{stream} to {} ({}): {}",
                     connector.name,
                     connector.kind,
-                    promise(connector, params, kinds)
+                    sink_guarantee(connector, params, kinds)
                 ));
             }
             Op::Emit => lines.push(format!("{stream} to stdout, unless --output none: once per run")),
@@ -171,9 +171,9 @@ fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
 }
 
 /// Returns the delivery guarantee of a sink.
-fn promise(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[ConnectorKindInfo]) -> &'static str {
+fn sink_guarantee(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[ConnectorKindInfo]) -> &'static str {
     let kind = kinds.iter().find(|kind| *kind.name == *connector.kind);
-    kind.and_then(|kind| kind.holds(&kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
+    kind.and_then(|kind| kind.matching_text(&kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
 }
 
 fn losses(plan: &Plan) -> Vec<String> {

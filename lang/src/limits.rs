@@ -5,7 +5,7 @@ pub const PROGRAM_BYTES: usize = 1 << 20;
 
 /// Maximum program size in bytes after `for` templates are expanded (E0109).
 ///
-/// A program of [`PROGRAM_BYTES`] with [`FOR_TURNS`] iterations could otherwise expand to ten gigabytes.
+/// A program of [`PROGRAM_BYTES`] with [`FOR_ITERATIONS`] iterations could otherwise expand to ten gigabytes.
 pub const EXPANDED_BYTES: usize = 8 << 20;
 
 /// Maximum nesting depth of brackets, unary and right-associative operators, lambdas, `if`s and blocks (E0108).
@@ -25,7 +25,7 @@ pub const CONSTANT_STEPS: u32 = 2_000_000;
 pub const AND_MEMBERS: usize = 64;
 
 /// Maximum total of iterations across all `for` templates of a program (E0112).
-pub const FOR_TURNS: u64 = 10_000;
+pub const FOR_ITERATIONS: u64 = 10_000;
 
 /// Default for `.history`: how far behind the watermark a table retains all row versions, in ns.
 pub const HISTORY_NS: i64 = 60_000_000_000;
@@ -34,4 +34,4 @@ pub const HISTORY_NS: i64 = 60_000_000_000;
 pub const PAST_VERSIONS: usize = 50_000;
 
 /// Maximum number of responses that one `.enrich` caches.
-pub const CACHED_ANSWERS: usize = 100_000;
+pub const CACHED_RESPONSES: usize = 100_000;

@@ -128,8 +128,9 @@ impl Plan {
     /// Returns whether a source has `follow: true`. Only checkpoints store how far it has read.
     pub fn follows_files(&self) -> bool {
         self.subscriptions.iter().any(|subscription| {
-            let of_connector = self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
-            let follow = subscription.params.iter().chain(of_connector).find(|(name, _)| &**name == "follow");
+            let connector_params =
+                self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
+            let follow = subscription.params.iter().chain(connector_params).find(|(name, _)| &**name == "follow");
             follow.is_some_and(|(_, value)| crate::eval::text::to_text(value) == "true")
         })
     }
@@ -146,14 +147,15 @@ impl Plan {
     pub fn delivers_once(&self) -> bool {
         self.nodes.iter().any(|node| {
             let Op::Send { connector, params, .. } = &node.op else { return false };
-            let of_connector = self.connectors.get(*connector as usize).map_or(&[][..], |connector| &connector.params);
-            let delivery = params.iter().chain(of_connector).find(|(name, _)| **name == *DELIVERY);
+            let connector_params =
+                self.connectors.get(*connector as usize).map_or(&[][..], |connector| &connector.params);
+            let delivery = params.iter().chain(connector_params).find(|(name, _)| **name == *DELIVERY);
             // Varpulis's Kafka parameters also imply exactly-once delivery.
             let implies = |(name, value): &(Arc<str>, Value)| {
                 &**name == "transactional_id" || &**name == "exactly_once" && *value == Value::Bool(true)
             };
             delivery.map_or_else(
-                || of_connector.iter().any(implies),
+                || connector_params.iter().any(implies),
                 |(_, value)| matches!(value, Value::Str(text) if **text == *EXACTLY_ONCE),
             )
         })
@@ -305,17 +307,17 @@ impl Aggregate {
     /// one. Checkpoints store accumulators in this order.
     pub fn accumulators(&self) -> (Vec<&AggregateCall>, Vec<usize>) {
         let mut first: Vec<&AggregateCall> = Vec::new();
-        let mut of_calls = Vec::new();
+        let mut indices = Vec::new();
         for call in &self.calls {
             let shares = |other: &&AggregateCall| {
                 other.function.accumulator() == call.function.accumulator() && other.argument == call.argument
             };
-            of_calls.push(first.iter().position(shares).unwrap_or_else(|| {
+            indices.push(first.iter().position(shares).unwrap_or_else(|| {
                 first.push(call);
                 first.len() - 1
             }));
         }
-        (first, of_calls)
+        (first, indices)
     }
 
     /// Returns whether a value carries over into later windows, as for `time_avg`.

@@ -177,9 +177,9 @@ pub fn render_json(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String
     let mut out = String::new();
     for diagnostic in in_order(diagnostics) {
         let source = sources.get(diagnostic.span.file as usize);
-        let place = |offset| source.map_or(Position { line: 1, column: 1 }, |source| source.position(offset));
-        let start = place(diagnostic.span.start);
-        let end = place(diagnostic.span.end.max(diagnostic.span.start));
+        let locate = |offset| source.map_or(Position { line: 1, column: 1 }, |source| source.position(offset));
+        let start = locate(diagnostic.span.start);
+        let end = locate(diagnostic.span.end.max(diagnostic.span.start));
         put(
             &mut out,
             format_args!(
@@ -248,16 +248,16 @@ mod tests {
     fn columns_ignore_bom_and_cr() {
         let text = "\u{feff}é = $\r\n\"ü\" €";
         let source = source(text);
-        let place = |needle| {
+        let locate = |needle| {
             let span = at(text, needle);
             let start = source.position(span.start);
             let end = source.position(span.end);
             (start.line, start.column, end.line, end.column)
         };
-        assert_eq!(place("é"), (1, 1, 1, 2));
-        assert_eq!(place("$"), (1, 5, 1, 6));
-        assert_eq!(place("\r\n"), (1, 6, 2, 1));
-        assert_eq!(place("€"), (2, 5, 2, 6));
+        assert_eq!(locate("é"), (1, 1, 1, 2));
+        assert_eq!(locate("$"), (1, 5, 1, 6));
+        assert_eq!(locate("\r\n"), (1, 6, 2, 1));
+        assert_eq!(locate("€"), (2, 5, 2, 6));
         assert_eq!(source.position(text.len() as u32), Position { line: 2, column: 6 });
         assert_eq!(source.position(0), Position { line: 1, column: 1 });
     }

@@ -33,7 +33,7 @@ pub fn names() -> Vec<String> {
 }
 
 /// Returns the zone named after a city, for example `Europe/Berlin` for `Berlin`.
-pub fn of_city(city: &str) -> Option<String> {
+pub fn for_city(city: &str) -> Option<String> {
     let city = city.trim().replace(' ', "_");
     let named = |name: &String| name.rsplit('/').next().is_some_and(|last| last.eq_ignore_ascii_case(&city));
     names().into_iter().find(|name| name.contains('/') && named(name))
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn finds_by_city() {
-        assert_eq!(of_city("new york").as_deref(), Some("America/New_York"));
-        assert_eq!(of_city("Atlantis"), None);
+        assert_eq!(for_city("new york").as_deref(), Some("America/New_York"));
+        assert_eq!(for_city("Atlantis"), None);
     }
 }

@@ -6,7 +6,7 @@
 //! orders.{region}.>      orders.*.>      region: text (NATS)
 //! ```
 
-use crate::variables::{TextPart, outside, parts};
+use crate::variables::{TextPart, parts, strip_variables};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ pub struct TopicPattern {
 /// Operator ids hash this output, so it must match 0.2.0, which treated non-MQTT topics as paths.
 impl std::fmt::Debug for TopicPattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let shown = if self.syntax.is_mqtt() { self } else { &TopicPattern::of_path(&self.to_string()) };
+        let shown = if self.syntax.is_mqtt() { self } else { &TopicPattern::from_path(&self.to_string()) };
         f.debug_struct("TopicPattern").field("shared", &shown.shared).field("levels", &shown.levels).finish()
     }
 }
@@ -96,7 +96,7 @@ impl TopicPattern {
             TopicSyntax::Mqtt => TopicPattern::parse(text),
             TopicSyntax::Nats => Ok(TopicPattern::parse_levels(text, syntax).unwrap_or_else(|_| literal())),
             TopicSyntax::Kafka => Ok(literal()),
-            TopicSyntax::Path => Ok(TopicPattern::of_path(text)),
+            TopicSyntax::Path => Ok(TopicPattern::from_path(text)),
         }
     }
 
@@ -117,7 +117,7 @@ impl TopicPattern {
     }
 
     /// Returns the pattern with its [variables](crate::variables) substituted.
-    pub fn filled_in(&self, fill_in: impl Fn(&str) -> Result<String, String>) -> Result<TopicPattern, String> {
+    pub fn substitute(&self, fill_in: impl Fn(&str) -> Result<String, String>) -> Result<TopicPattern, String> {
         let mut levels = Vec::with_capacity(self.levels.len());
         let (separator, any, rest) = self.syntax.marks();
         for level in &self.levels {
@@ -134,7 +134,7 @@ impl TopicPattern {
     }
 
     /// Creates a pattern for one literal server path, adding a leading slash if it is missing.
-    pub fn of_path(text: &str) -> TopicPattern {
+    pub fn from_path(text: &str) -> TopicPattern {
         let levels = text.strip_prefix('/').unwrap_or(text).split('/').map(|level| TopicLevel::Text(level.into()));
         let levels = std::iter::once(TopicLevel::Text("".into())).chain(levels).collect();
         TopicPattern { shared: "".into(), levels, syntax: TopicSyntax::Mqtt }
@@ -184,16 +184,16 @@ impl TopicPattern {
         let reaches = !self.syntax.is_mqtt()
             || !topic.starts_with('$')
             || matches!(self.levels.first(), Some(TopicLevel::Text(_)));
-        let mut of_topic = topic.split(self.syntax.marks().0);
+        let mut actual = topic.split(self.syntax.marks().0);
         for level in &self.levels {
-            match (level, of_topic.next()) {
+            match (level, actual.next()) {
                 (TopicLevel::Rest(_), next) => return reaches && (next.is_some() || self.syntax.is_mqtt()),
                 (TopicLevel::Any(_), Some(_)) => {}
-                (TopicLevel::Text(text), Some(of_topic)) if **text == *of_topic || has_variable(text) => {}
+                (TopicLevel::Text(text), Some(actual)) if **text == *actual || has_variable(text) => {}
                 _ => return false,
             }
         }
-        reaches && of_topic.next().is_none()
+        reaches && actual.next().is_none()
     }
 
     pub fn syntax(&self) -> TopicSyntax {
@@ -206,14 +206,15 @@ impl TopicPattern {
         let mut left = Some(topic);
         for level in &self.levels {
             let Some(here) = left else { break };
-            let (first, behind) =
-                here.split_once(self.syntax.marks().0).map_or((here, None), |(first, behind)| (first, Some(behind)));
+            let (first, remaining) = here
+                .split_once(self.syntax.marks().0)
+                .map_or((here, None), |(first, remaining)| (first, Some(remaining)));
             match level {
                 TopicLevel::Any(Some(name)) => fields.push((name.clone(), first)),
                 TopicLevel::Rest(Some(name)) => fields.push((name.clone(), here)),
                 TopicLevel::Text(_) | TopicLevel::Any(None) | TopicLevel::Rest(None) => {}
             }
-            left = behind;
+            left = remaining;
         }
         fields
     }
@@ -261,7 +262,7 @@ fn level(text: &str, syntax: TopicSyntax) -> Result<TopicLevel, String> {
         return match text {
             _ if text == syntax.marks().1 => Ok(TopicLevel::Any(None)),
             _ if text == syntax.marks().2 => Ok(TopicLevel::Rest(None)),
-            _ if outside(text).contains(['{', '}']) => {
+            _ if strip_variables(text).contains(['{', '}']) => {
                 Err(format!("in `{text}` the braces cover only part of a level: {{name}} must be a whole level"))
             }
             _ => Ok(TopicLevel::Text(text.into())),
@@ -330,10 +331,10 @@ mod tests {
         let pattern = pattern("${SITE}/a${N}/{device}");
         assert!(pattern.matches("plant/a1/x") && !pattern.matches("plant/a1"));
         let value = |text: &str| Ok(text.replace("${SITE}", "plant/+").replace("${N}", "1"));
-        let filled = pattern.filled_in(value).expect("all are known");
+        let filled = pattern.substitute(value).expect("all are known");
         assert_eq!((filled.to_string(), filled.filter()), ("plant/+/a1/{device}".into(), "plant/+/a1/+".into()));
         assert!(filled.matches("plant/hall/a1/x") && !filled.matches("plant/hall/a2/x"));
-        assert_eq!(pattern.filled_in(|_| Err("it is not set".into())), Err("it is not set".into()));
+        assert_eq!(pattern.substitute(|_| Err("it is not set".into())), Err("it is not set".into()));
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub enum TextPart<'t> {
 fn braced_names(text: &str) -> impl Iterator<Item = BracedName<'_>> {
     text.match_indices("${").filter_map(|(at, _)| {
         let inner = &text[at + 2..];
-        let name = &inner[..inner.find(|char: char| !is_of_name(char)).unwrap_or(inner.len())];
+        let name = &inner[..inner.find(|char: char| !is_name_char(char)).unwrap_or(inner.len())];
         let is_name =
             inner[name.len()..].starts_with('}') && !name.is_empty() && !name.starts_with(|c: char| c.is_ascii_digit());
         let start = text[..at].trim_end_matches('$').len();
@@ -41,7 +41,7 @@ fn braced_names(text: &str) -> impl Iterator<Item = BracedName<'_>> {
     })
 }
 
-fn is_of_name(char: char) -> bool {
+fn is_name_char(char: char) -> bool {
     char == '_' || char.is_ascii_alphanumeric()
 }
 
@@ -82,7 +82,7 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// Returns the string with every `${NAME}` and `$${NAME}` removed.
-pub fn outside(text: &str) -> String {
+pub fn strip_variables(text: &str) -> String {
     let mut rest = String::new();
     let mut from = 0;
     for name in braced_names(text) {
@@ -96,7 +96,7 @@ pub fn outside(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn filled_in(text: &str) -> String {
+    fn substitute(text: &str) -> String {
         parts(text)
             .iter()
             .map(|part| match part {
@@ -125,10 +125,10 @@ mod tests {
             ("${a-b}", "${a-b}"),
             ("{A}", "{A}"),
         ] {
-            assert_eq!(filled_in(text), expected, "{text}");
-            assert_eq!(filled_in(&escaped(text)), text);
+            assert_eq!(substitute(text), expected, "{text}");
+            assert_eq!(substitute(&escaped(text)), text);
         }
         assert!(is_variable("${A}") && !is_variable("${A}${B}") && !is_variable("$${A}") && !is_variable("A"));
-        assert_eq!(outside("a/${B}/{c}/$${D}/e"), "a//{c}//e");
+        assert_eq!(strip_variables("a/${B}/{c}/$${D}/e"), "a//{c}//e");
     }
 }

@@ -92,7 +92,7 @@ fn is_implicit(plan: &Plan, id: NodeId) -> bool {
     match node.op {
         Op::Input(_) | Op::Retype(_) | Op::Reorder { .. } | Op::Emit => true,
         Op::Table(ref table) => table.is_view,
-        _ => plan.leaves_out_table_records(node),
+        _ => plan.filters_table_records(node),
     }
 }
 
@@ -119,13 +119,13 @@ pub(crate) fn operators(plan: &Plan, items: &[&Item], sources: &[SourceText]) ->
             let Some(node) = node else { continue };
             let line = file.source.position(range.start).line as u32;
             let name = || (number > 0).then(|| file.source.name.clone());
-            let of_node = written[node as usize].get_or_insert_with(|| WrittenOperator {
+            let entry = written[node as usize].get_or_insert_with(|| WrittenOperator {
                 line,
                 file: name(),
                 text: String::new(),
             });
-            of_node.line = if is_own { line } else { of_node.line };
-            file.append(range, &mut of_node.text);
+            entry.line = if is_own { line } else { entry.line };
+            file.append(range, &mut entry.text);
         }
     }
     written
@@ -143,7 +143,7 @@ fn assign(plan: &Plan, nodes: &[NodeId], parts: &[(&str, Range<u32>)]) -> Vec<(O
         }
     }
     let head = nodes.iter().copied().find(|id| matches!(op(id), Op::Sequence(_) | Op::Table(_) | Op::View(_)));
-    let timed = nodes.iter().copied().find(|id| op(id).goes_by_watermark());
+    let timed = nodes.iter().copied().find(|id| op(id).uses_watermark());
     let is_keyed = |id: &NodeId| {
         matches!(op(id), Op::AggregateReleased { .. })
             || matches!(op(id).properties().distribution, Distribution::ByKey(_))

@@ -1,7 +1,7 @@
 //! Dead letters: records that could not be processed. They are written to a file as JSON lines, passed to a store, or only
 //! counted, with a few samples shown to the user.
 
-use crate::checkpoint::{OutputPosition, TruncationError, cut_back, position};
+use crate::checkpoint::{OutputPosition, TruncationError, position, truncate_to};
 use crate::files;
 use crate::reporter::{Reporter, on_one_line};
 use crate::unusable_input::UnusableRecord;
@@ -132,8 +132,8 @@ impl DeadFile {
     }
 
     /// Truncates the file to its length at a checkpoint.
-    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), TruncationError> {
-        self.lock().map_or(Ok(()), |open| cut_back(open.out.get_ref(), "the dead letter file", to))
+    pub fn truncate_to(&self, to: &OutputPosition) -> Result<(), TruncationError> {
+        self.lock().map_or(Ok(()), |open| truncate_to(open.out.get_ref(), "the dead letter file", to))
     }
 
     /// Flushes buffered dead letters to the operating system. Returns the first error since the start.
@@ -220,7 +220,7 @@ impl DeadLetters {
             let mut reasons = self.reasons();
             let sum = reasons.entry(record.reason).or_insert_with(|| ReasonSum {
                 count: 0,
-                first: UnusableRecord { detail: record.detail.clone(), text: beginning(&record.raw) },
+                first: UnusableRecord { detail: record.detail.clone(), text: excerpt(&record.raw) },
             });
             sum.count += 1;
             sum.count
@@ -279,7 +279,7 @@ pub fn hex(raw: &[u8]) -> Option<String> {
 }
 
 /// Truncates a record for display in a sample.
-fn beginning(raw: &[u8]) -> String {
+fn excerpt(raw: &[u8]) -> String {
     let text = String::from_utf8_lossy(raw);
     let mut shown: String = text.chars().take(SAMPLE_CHARS).collect();
     if shown.len() < text.len() {
@@ -289,7 +289,7 @@ fn beginning(raw: &[u8]) -> String {
 }
 
 fn sample(record: &DeadRecord, place: &RecordOrigin, count: u64) -> String {
-    let shown = beginning(&record.raw);
+    let shown = excerpt(&record.raw);
     let of =
         |word: &str, name: &Option<Arc<str>>| name.as_ref().map(|name| format!(" {word} {name}")).unwrap_or_default();
     let offset =

@@ -13,7 +13,7 @@ pub fn is_stdin(path: &Path) -> bool {
 pub fn cannot_read(path: &Path, error: &io::Error) -> String {
     let shown = path.display();
     match error.kind() {
-        ErrorKind::NotFound => format!("cannot read {shown}: there is no such file{}", instead(path)),
+        ErrorKind::NotFound => format!("cannot read {shown}: there is no such file{}", suggestion(path)),
         ErrorKind::IsADirectory => format!("cannot read {shown}: it is a directory; specify a file in it"),
         ErrorKind::PermissionDenied => {
             format!("cannot read {shown}: permission denied; chmod u+r {shown}, if it is yours")
@@ -36,7 +36,7 @@ pub fn cannot_write(path: &Path, error: &io::Error) -> String {
 }
 
 /// Returns a "did you mean" hint for a missing file.
-fn instead(path: &Path) -> String {
+fn suggestion(path: &Path) -> String {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),

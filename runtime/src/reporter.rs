@@ -43,14 +43,14 @@ impl fmt::Debug for Reporter {
 }
 
 /// Returns whether a character is invisible and can break a line or alter the display of others.
-pub fn is_unseen(character: char) -> bool {
+pub fn is_invisible(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Escapes [invisible](is_unseen) characters other than tabs, so that event data stays on one line.
+/// Escapes [invisible](is_invisible) characters other than tabs, so that event data stays on one line.
 pub fn on_one_line(text: &str) -> Cow<'_, str> {
-    let is_escaped = |character: char| character != '\t' && is_unseen(character);
+    let is_escaped = |character: char| character != '\t' && is_invisible(character);
     if !text.contains(is_escaped) {
         return text.into();
     }

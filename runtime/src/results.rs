@@ -1,6 +1,6 @@
 //! Counts results and writes them to stdout as whole lines, in the order of the records that caused them.
 
-use crate::reporter::is_unseen;
+use crate::reporter::is_invisible;
 use crate::stop::Stop;
 use rarog_dataflow::batch::{EventTypes, Rows};
 use rarog_dataflow::encode::ResultEncoder;
@@ -38,7 +38,7 @@ impl ResultTable {
     /// Creates the table for the outputs of these plans.
     pub fn new<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> ResultTable {
         let layouts = plans.into_iter().flat_map(|plan| {
-            let outputs = plan.nodes.iter().filter(|node| node.op.gives_results());
+            let outputs = plan.nodes.iter().filter(|node| node.op.emits_results());
             outputs.map(|node| &plan.layouts[node.layout as usize])
         });
         ResultTable { table: CsvTable::new(layouts), has_header: AtomicBool::new(false) }
@@ -148,7 +148,7 @@ impl Results {
     /// Flushes buffered results.
     pub fn flush(&mut self) {
         let mut out = io::stdout().lock();
-        let shown = if self.on_terminal { seen(&self.buffer) } else { (&self.buffer).into() };
+        let shown = if self.on_terminal { escape_for_terminal(&self.buffer) } else { (&self.buffer).into() };
         let written = out.write_all(&shown).and_then(|()| out.flush());
         self.buffer.clear();
         let Err(error) = written else { return };
@@ -174,8 +174,8 @@ impl Results {
 }
 
 /// Replaces control and formatting characters with JSON escapes, so that results are safe to show on a terminal.
-fn seen(results: &[u8]) -> Cow<'_, [u8]> {
-    let is_escaped = |character: char| !matches!(character, '\n' | '\t') && is_unseen(character);
+fn escape_for_terminal(results: &[u8]) -> Cow<'_, [u8]> {
+    let is_escaped = |character: char| !matches!(character, '\n' | '\t') && is_invisible(character);
     let text = String::from_utf8_lossy(results);
     if !text.contains(is_escaped) {
         return results.into();
@@ -224,7 +224,8 @@ mod tests {
 
     #[test]
     fn terminal_control_characters_are_escaped() {
-        let shown = |text: &str| String::from_utf8(seen(text.as_bytes()).into_owned()).expect("valid UTF-8");
+        let shown =
+            |text: &str| String::from_utf8(escape_for_terminal(text.as_bytes()).into_owned()).expect("valid UTF-8");
         assert_eq!(shown("{\"a\":\"é\\u001b\"}\n"), "{\"a\":\"é\\u001b\"}\n");
         assert_eq!(shown("\u{9b}2J\u{202e}x\n"), "\\u009b2J\\u202ex\n");
     }

@@ -123,14 +123,14 @@ impl RunReport {
         let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
         let results = self.results();
         let dead = self.dead.counts();
-        let came_in = count(&counters.records) + self.refused();
+        let total_in = count(&counters.records) + self.refused();
         let mut text = format!(
-            "{label}in {came_in}, out {}, late {}, dead {}, {:.2} s, {} events/s\n",
+            "{label}in {total_in}, out {}, late {}, dead {}, {:.2} s, {} events/s\n",
             results.written().values().sum::<u64>(),
             count(&counters.late),
             dead.values().sum::<u64>(),
             elapsed.as_secs_f64(),
-            abbreviated(came_in as f64 / elapsed.as_secs_f64().max(1e-9)),
+            abbreviated(total_in as f64 / elapsed.as_secs_f64().max(1e-9)),
         );
         // Writing to memory does not fail.
         let mut line = |line: String| _ = writeln!(text, "{label}  {line}");

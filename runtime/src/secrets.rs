@@ -27,12 +27,12 @@ pub const WORKER_PREFIX: &str = "RAROG_SECRET_";
 /// The maximum size of a secret file.
 const FILE_BYTES: u64 = 64 * 1024;
 /// Shorter values are not redacted, because they often occur in unrelated text.
-const HIDDEN_BYTES: usize = 4;
+const MIN_REDACTED_BYTES: usize = 4;
 /// The range of numeric placeholders for variables during validation.
-const FIRST_STAND_IN: u64 = 60_000;
-const STAND_INS: u64 = 5_000;
+const FIRST_PLACEHOLDER: u64 = 60_000;
+const PLACEHOLDER_COUNT: u64 = 5_000;
 /// Each parameter that names a secret file, paired with the parameter that the file supplies.
-const IN_FILES: [(&str, &str); 2] = [("password_file", "password"), ("token_file", "token")];
+const FILE_PARAMS: [(&str, &str); 2] = [("password_file", "password"), ("token_file", "token")];
 
 /// A variable or a secret file cannot be resolved. The message never contains a secret value.
 #[derive(Debug, thiserror::Error)]
@@ -90,14 +90,14 @@ pub struct Secrets {
 #[derive(Default)]
 struct SecretTexts {
     /// Maps each secret value to the text that replaces it.
-    written: BTreeMap<String, String>,
+    replacements: BTreeMap<String, String>,
     /// File contents by path. They are cached because some files, such as pipes, can be read only once.
     files: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for SecretTexts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.written.values()).finish()
+        f.debug_set().entries(self.replacements.values()).finish()
     }
 }
 
@@ -131,14 +131,14 @@ impl Secrets {
         for (name, value) in params {
             let of_param = |error| SecretError::InParameter { name: name.clone(), error: Box::new(error) };
             let value = self.value(kind, name, value).map_err(of_param)?;
-            match (IN_FILES.iter().find(|(file, _)| **name == **file), &value) {
+            match (FILE_PARAMS.iter().find(|(file, _)| **name == **file), &value) {
                 (Some((_, secret)), Value::Str(path)) => {
                     read.push(((*secret).into(), Value::Str(self.file(path).map_err(of_param)?.into())));
                 }
                 _ => read.push((name.clone(), value)),
             }
         }
-        for (file, secret) in IN_FILES {
+        for (file, secret) in FILE_PARAMS {
             if read.iter().filter(|(name, _)| **name == *secret).count() > 1 {
                 return Err(SecretError::Conflict { secret, file });
             }
@@ -183,13 +183,13 @@ impl Secrets {
             return Err(SecretError::NotForWorkers(name.into()));
         }
         let value = match &self.access {
-            SecretAccess::Check { .. } => stand_in(name, place),
+            SecretAccess::Check { .. } => placeholder(name, place),
             SecretAccess::Run | SecretAccess::Worker(_) => env::var(name).map_err(|error| match error {
                 VarError::NotPresent => SecretError::Unset(name.into()),
                 VarError::NotUnicode(_) => SecretError::NotUnicode(name.into()),
             })?,
         };
-        self.note(&value, format!("${{{name}}}"));
+        self.add_redaction(&value, format!("${{{name}}}"));
         Ok(value)
     }
 
@@ -200,7 +200,7 @@ impl Secrets {
         }
         let place = match &self.access {
             SecretAccess::Check { .. } => return Ok("1".into()),
-            SecretAccess::Worker(folder) => below(folder.as_deref(), path)?,
+            SecretAccess::Worker(folder) => resolve_within(folder.as_deref(), path)?,
             SecretAccess::Run => path.into(),
         };
         let wrong = |error| SecretError::Unreadable { path: path.into(), error };
@@ -215,27 +215,27 @@ impl Secrets {
         if text.is_empty() {
             return Err(SecretError::Empty(path.into()));
         }
-        self.note(text, format!("the content of {path}"));
+        self.add_redaction(text, format!("the content of {path}"));
         self.known().files.insert(path.to_owned(), text.to_owned());
         Ok(text.to_owned())
     }
 
-    fn note(&self, value: &str, shown: String) {
-        if value.len() >= HIDDEN_BYTES {
-            self.known().written.insert(value.to_owned(), shown);
+    fn add_redaction(&self, value: &str, shown: String) {
+        if value.len() >= MIN_REDACTED_BYTES {
+            self.known().replacements.insert(value.to_owned(), shown);
         }
     }
 
     /// Converts an error for display: its kind is kept, and secret values in its message are redacted.
     pub fn redact(&self, error: impl Into<PipelineError>) -> PipelineError {
-        error.into().with_message(|message| self.hidden(&message))
+        error.into().with_message(|message| self.redact_text(&message))
     }
 
     /// Replaces each resolved value in a text with the variable or file that it came from.
-    pub fn hidden(&self, text: &str) -> String {
+    pub fn redact_text(&self, text: &str) -> String {
         let known = self.known();
         let mut values: Vec<(&String, &String)> =
-            known.written.iter().filter(|(value, _)| text.contains(&**value)).collect();
+            known.replacements.iter().filter(|(value, _)| text.contains(&**value)).collect();
         // One value may be a part of another.
         values.sort_by_key(|(value, _)| Reverse(value.len()));
         values.into_iter().fold(text.to_owned(), |text, (value, shown)| text.replace(value, shown))
@@ -243,7 +243,7 @@ impl Secrets {
 }
 
 /// Resolves a file path within `folder`. Errors do not reveal whether files outside it exist.
-fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
+fn resolve_within(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
     let folder = folder.ok_or(SecretError::NoSecretsDir)?;
     let found = folder.canonicalize().and_then(|folder| Ok((folder.join(path).canonicalize()?, folder)));
     match found {
@@ -254,9 +254,9 @@ fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
 
 /// Returns a placeholder that is valid for the parameter. `is_first` means that the variable starts the value. A number
 /// is valid as both a host and a port.
-fn stand_in(name: &str, place: VariableUse<'_>) -> String {
+fn placeholder(name: &str, place: VariableUse<'_>) -> String {
     let VariableUse { kind, parameter, is_first } = place;
-    let number = FIRST_STAND_IN + hash128(name.as_bytes()).0 % STAND_INS;
+    let number = FIRST_PLACEHOLDER + hash128(name.as_bytes()).0 % PLACEHOLDER_COUNT;
     match (parameter, kind) {
         ("url" | "base_url", "http") if is_first => format!("http://{number}"),
         ("url", "database" | "postgres") if is_first => format!("postgres://{number}"),
@@ -294,7 +294,7 @@ mod tests {
         let secrets = Secrets::of_run();
         let read = secrets.params("http", &named("token", "a ${PATH}")).expect("it is set");
         assert_eq!(read, named("token", &format!("a {path}")));
-        assert_eq!(secrets.hidden(&format!("no answer from {path}!")), "no answer from ${PATH}!");
+        assert_eq!(secrets.redact_text(&format!("no answer from {path}!")), "no answer from ${PATH}!");
         assert!(!format!("{secrets:?}").contains(&path));
         let missing =
             secrets.params("mqtt", &named("password", "${RAROG_TEST_UNSET}")).expect_err("it is not set").to_string();
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(read("http", "method", "${METHOD}"), "POST");
         let port = read("mqtt", "url", "mqtt://h:${PORT}");
         assert!(port.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok()), "{port}");
-        assert_eq!(secrets.hidden(&port), "mqtt://h:${PORT}");
+        assert_eq!(secrets.redact_text(&port), "mqtt://h:${PORT}");
     }
 
     #[test]
@@ -338,7 +338,7 @@ mod tests {
             assert!(
                 secrets
                     .params("mqtt", &named("password", "${PATH}"))
-                    .is_err_and(|why| why.to_string().contains(WORKER_PREFIX))
+                    .is_err_and(|reason| reason.to_string().contains(WORKER_PREFIX))
             );
         }
         fs::remove_dir_all(folder).expect("the entry exists");
@@ -351,17 +351,19 @@ mod tests {
         let long = folder.join("long");
         fs::write(&empty, "\n").expect("it is writable");
         fs::write(&long, vec![b'x'; FILE_BYTES as usize + 1]).expect("it is writable");
-        for (path, why) in [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder, "directory")]
+        for (path, reason) in
+            [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder, "directory")]
         {
             let path = path.to_str().expect("text");
-            let refusal = Secrets::of_run().params("mqtt", &named("password_file", path)).expect_err(why).to_string();
-            assert!(refusal.contains(path) && refusal.contains(why), "{refusal}");
+            let refusal =
+                Secrets::of_run().params("mqtt", &named("password_file", path)).expect_err(reason).to_string();
+            assert!(refusal.contains(path) && refusal.contains(reason), "{refusal}");
         }
         let both = [named("password", "a"), named("password_file", "b")].concat();
         assert!(
             Secrets::of_check(false)
                 .params("mqtt", &both)
-                .is_err_and(|why| why.to_string().contains("remove one of them"))
+                .is_err_and(|reason| reason.to_string().contains("remove one of them"))
         );
         fs::remove_dir_all(folder).expect("the entry exists");
     }

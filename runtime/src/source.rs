@@ -40,7 +40,7 @@ const CHUNK_PAYLOAD_BYTES: usize = 4 << 20;
 /// The maximum number of messages in a multi-source chunk. Some per-chunk work grows with messages times sources.
 const MIXED_MESSAGES: usize = 512;
 /// The capacity of the topic route cache.
-const TOPICS_REMEMBERED: usize = 4096;
+const TOPIC_CACHE_SIZE: usize = 4096;
 
 /// Consecutive messages of an endpoint.
 #[derive(Default)]
@@ -132,13 +132,13 @@ impl OpenSource {
             }
             OpenConnectorSource::Polled(polled) => {
                 let route = &routes[0];
-                let say = Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}")));
+                let log = Box::new(move |line: &str| (start.log)(&format!("{what} (in): {line}")));
                 OpenSource::Polled(Box::new(PolledTable::new(
                     polled,
                     route.source,
                     route.tables[0].clone(),
                     decoder,
-                    say,
+                    log,
                 )))
             }
             OpenConnectorSource::Text(text) => {
@@ -197,9 +197,9 @@ impl OpenSource {
     }
 
     /// Returns whether the last batch was skipped entirely, so that more input may be buffered without a wake-up.
-    pub fn has_passed_over(&self) -> bool {
+    pub fn skipped_last_batch(&self) -> bool {
         match self {
-            OpenSource::Messages(messages) => messages.has_passed_over,
+            OpenSource::Messages(messages) => messages.skipped_last_batch,
             OpenSource::Text(_) | OpenSource::Polled(_) => false,
         }
     }
@@ -260,7 +260,7 @@ pub struct RoutedMessages {
     markers: SessionMarkers,
     is_at_marker: bool,
     /// Whether the last batch was skipped entirely. If so, more input may be buffered without a wake-up.
-    has_passed_over: bool,
+    skipped_last_batch: bool,
     /// Whether a chunk may have several sources.
     pub(crate) mixes: bool,
 }
@@ -327,7 +327,7 @@ impl RoutedMessages {
             payloads,
             markers,
             is_at_marker,
-            has_passed_over,
+            skipped_last_batch: has_passed_over,
             mixes: false,
         }
     }
@@ -349,11 +349,11 @@ impl RoutedMessages {
 
     /// Gathers messages into chunks, and acknowledges those that are not for this pipeline.
     fn route(&mut self, messages: Vec<Message>, bounds: &ClockBounds) -> Vec<ChunkBody> {
-        self.has_passed_over = false;
+        self.skipped_last_batch = false;
         if self.is_at_marker {
             return Vec::new();
         }
-        let has_come = !messages.is_empty();
+        let has_messages = !messages.is_empty();
         let mut gathered: Vec<MessageChunk> = Vec::new();
         let mut last: Option<(Arc<str>, bool, TopicRoute)> = None;
         for message in messages {
@@ -376,7 +376,7 @@ impl RoutedMessages {
                 !Arc::ptr_eq(topic, &message.topic) || *is_snapshot != message.is_snapshot
             });
             let (.., known) = &*last.get_or_insert_with(|| {
-                (message.topic.clone(), message.is_snapshot, self.known(&message.topic, message.is_snapshot))
+                (message.topic.clone(), message.is_snapshot, self.cached_route(&message.topic, message.is_snapshot))
             });
             if known.sources.is_empty() {
                 self.leftovers += 1;
@@ -409,7 +409,7 @@ impl RoutedMessages {
                 }
             }
         }
-        self.has_passed_over = has_come && gathered.is_empty() && !self.is_at_marker;
+        self.skipped_last_batch = has_messages && gathered.is_empty() && !self.is_at_marker;
         gathered.into_iter().map(|chunk| chunk.body(bounds.clone())).collect()
     }
 
@@ -421,7 +421,7 @@ impl RoutedMessages {
         chunk
     }
 
-    fn known(&mut self, topic: &Arc<str>, is_snapshot: bool) -> TopicRoute {
+    fn cached_route(&mut self, topic: &Arc<str>, is_snapshot: bool) -> TopicRoute {
         if let Some(known) = self.known[usize::from(is_snapshot)].get(topic) {
             return known.clone();
         }
@@ -438,7 +438,7 @@ impl RoutedMessages {
         let can_mix = self.mixes && !is_snapshot && sources.len() == 1 && routes().all(|route| route.tables.is_empty());
         let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own, can_mix };
         let known = &mut self.known[usize::from(is_snapshot)];
-        if known.len() >= TOPICS_REMEMBERED {
+        if known.len() >= TOPIC_CACHE_SIZE {
             known.clear();
         }
         known.insert(topic.clone(), route.clone());
@@ -446,8 +446,8 @@ impl RoutedMessages {
     }
 
     /// Returns the source for a topic and how to decode its messages, or `None` if no subscription matches.
-    pub fn way_of(&mut self, topic: &Arc<str>) -> Option<(u32, Arc<TopicReading>)> {
-        let TopicRoute { sources, reading, .. } = self.known(topic, false);
+    pub fn route_topic(&mut self, topic: &Arc<str>) -> Option<(u32, Arc<TopicReading>)> {
+        let TopicRoute { sources, reading, .. } = self.cached_route(topic, false);
         sources.first().map(|source| (*source, reading))
     }
 

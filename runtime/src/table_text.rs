@@ -3,7 +3,7 @@
 use crate::chunks::ChunkCutter;
 use crate::error::TextError;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_behind};
+use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_after};
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use std::io::{ErrorKind, Read};
@@ -19,7 +19,7 @@ pub struct TableText {
     /// The offset of the latest `.evt` BATCH, in ns.
     batch: i64,
     has_rows: bool,
-    complaint: Option<String>,
+    first_error: Option<String>,
 }
 
 impl TableText {
@@ -33,7 +33,16 @@ impl TableText {
     ) -> TableText {
         let cutter = ChunkCutter::new(format, None, 0, None).for_reading(&decoder, &reading);
 
-        TableText { input: Box::new(input), cutter, decoder, reading, time, batch: 0, has_rows: false, complaint: None }
+        TableText {
+            input: Box::new(input),
+            cutter,
+            decoder,
+            reading,
+            time,
+            batch: 0,
+            has_rows: false,
+            first_error: None,
+        }
     }
 
     /// Returns the next records, or `None` at the end. Fails on a read error, or if there are records but no valid row.
@@ -47,17 +56,17 @@ impl TableText {
                 _ => {}
             }
         }
-        self.complaint().filter(|_| !self.has_rows).map_or(Ok(None), |why| Err(TextError::NoRows(why.into())))
+        self.first_error().filter(|_| !self.has_rows).map_or(Ok(None), |reason| Err(TextError::NoRows(reason.into())))
     }
 
     /// Returns the error for the first invalid row.
-    pub fn complaint(&self) -> Option<&str> {
-        self.complaint.as_deref()
+    pub fn first_error(&self) -> Option<&str> {
+        self.first_error.as_deref()
     }
 
     /// Returns notes on the detected format and on missing columns, only once.
     pub fn remarks(&mut self) -> Vec<String> {
-        let Some(taken) = self.cutter.taken() else { return Vec::new() };
+        let Some(taken) = self.cutter.take_detection_note() else { return Vec::new() };
         let missing =
             self.cutter.form().and_then(|form| self.decoder.missing_columns(Some(&self.reading), &form.syntax));
         std::iter::once(taken).chain(missing).collect()
@@ -67,12 +76,12 @@ impl TableText {
     pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
         let decoded = self.decoder.text_of(&self.reading, chunk, part, self.batch, &TimeCarry::fixed(self.time));
         if part.syntax == TextSyntax::Evt {
-            self.batch = batch_offset_behind(&part.text, self.batch);
+            self.batch = batch_offset_after(&part.text, self.batch);
         }
         self.has_rows |= decoded.records > decoded.no_reader;
         let of_type = || (decoded.no_reader > 0).then(|| "they have other event types".to_owned());
-        self.complaint =
-            self.complaint.take().or_else(|| decoded.dead.first().map(|dead| dead.detail.clone())).or_else(of_type);
+        self.first_error =
+            self.first_error.take().or_else(|| decoded.dead.first().map(|dead| dead.detail.clone())).or_else(of_type);
         decoded
     }
 }

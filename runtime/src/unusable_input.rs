@@ -77,10 +77,10 @@ mod tests {
         assert_eq!(expected(&many), "E, or E, or E, or E, or E, or 2 more");
         assert!(expected(&Plan::default()).contains("no event"));
         let example = UnusableRecord { detail: "it is no object".into(), text: "[\n1]".into() };
-        let said = message(&plan, 2, &example);
+        let text = message(&plan, 2, &example);
         assert!(
-            said.starts_with("cannot use any of the 2 events received: it is no object\n") && said.contains(r"[\n1]"),
-            "{said}"
+            text.starts_with("cannot use any of the 2 events received: it is no object\n") && text.contains(r"[\n1]"),
+            "{text}"
         );
     }
 }

@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 const SUBCOMMANDS: [&str; 2] = ["coordinator", "server"];
 
 /// Attaches an environment variable to each server option.
-pub fn named(mut command: Command) -> Command {
+pub fn with_env_vars(mut command: Command) -> Command {
     for subcommand in SUBCOMMANDS {
         command = command.mut_subcommand(subcommand, |of| of.mut_args(|arg| with_variable(subcommand, arg)));
     }
@@ -33,13 +33,13 @@ fn with_variable(subcommand: &str, arg: Arg) -> Arg {
 }
 
 /// Variables that select the cluster. The client reads them itself, because one of them overrides the others.
-const OF_CLIENTS: [(&str, &str); 3] =
+const CLIENT_VARIABLES: [(&str, &str); 3] =
     [("coordinator", "RAROG_COORDINATOR"), ("context", "RAROG_CONTEXT"), ("api-key", "RAROG_API_KEY")];
 
 /// Returns the name of the environment variable for this option of a client command, if the variable is set.
 pub fn variable_of(command: &Command, arg: &Arg) -> Option<String> {
     let is_client = command.get_arguments().any(|arg| arg.get_long() == Some("context"));
-    let (_, variable) = OF_CLIENTS.iter().find(|(option, _)| is_client && arg.get_long() == Some(option))?;
+    let (_, variable) = CLIENT_VARIABLES.iter().find(|(option, _)| is_client && arg.get_long() == Some(option))?;
     std::env::var_os(variable).filter(|value| !value.is_empty()).map(|_| variable.to_string())
 }
 

@@ -58,7 +58,7 @@ pub struct Cli {
 
 /// Builds the clap command, including its environment variables.
 pub fn command() -> clap::Command {
-    environment::named(Cli::command())
+    environment::with_env_vars(Cli::command())
 }
 
 /// Parses the command line and merges in the configuration files. Exits the process on a usage error or after printing
@@ -72,8 +72,8 @@ pub fn parse() -> Cli {
     let cli = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
     cli.unwrap_or_else(|mut error| {
         let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
-        if let Some(meant) = typed.and_then(|typed| meant(&typed)) {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![meant]));
+        if let Some(suggestion) = typed.and_then(|typed| suggest_subcommand(&typed)) {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![suggestion]));
         }
         let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
         let option = option.split([' ', '=', '[']).next().and_then(|option| option.strip_prefix("--"));
@@ -86,7 +86,7 @@ pub fn parse() -> Cli {
 }
 
 /// Returns the subcommand closest to a mistyped one. Unlike clap's own suggestions, this handles transposed letters.
-fn meant(typed: &str) -> Option<String> {
+fn suggest_subcommand(typed: &str) -> Option<String> {
     let command = Cli::command();
     nearest(typed, command.get_subcommands().map(clap::Command::get_name)).map(String::from)
 }
@@ -321,7 +321,7 @@ pub struct GraphArgs {
 
 impl GraphArgs {
     /// Returns the output format, taking `--json` into account.
-    pub fn shape(&self) -> GraphFormat {
+    pub fn output_format(&self) -> GraphFormat {
         if self.json { GraphFormat::Json } else { self.format }
     }
 }

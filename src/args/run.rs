@@ -323,7 +323,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 fn time_zone(name: &str) -> Result<Arc<str>, String> {
     let known = rarog_lang::time_zone::find(name).map(|_| name.into());
-    known.ok_or_else(|| match rarog_lang::time_zone::of_city(name) {
+    known.ok_or_else(|| match rarog_lang::time_zone::for_city(name) {
         Some(zone) => format!("unknown time zone; did you mean {zone}?"),
         None => "unknown time zone; use a name such as Europe/Berlin or UTC, or an offset such as +01:00".into(),
     })

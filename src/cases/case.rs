@@ -45,26 +45,26 @@ struct CaseError {
     message: String,
     difference: String,
     /// The contents that `--bless` would write, by file name. An empty dead-letter file is removed.
-    would_be: Vec<(&'static str, String)>,
+    updates: Vec<(&'static str, String)>,
 }
 
 impl CaseError {
-    fn only(message: String) -> CaseError {
-        CaseError { message, difference: String::new(), would_be: Vec::new() }
+    fn from_message(message: String) -> CaseError {
+        CaseError { message, difference: String::new(), updates: Vec::new() }
     }
 }
 
 /// Opens the case in `folder`.
-pub fn of(folder: &Path) -> Result<Case, Failure> {
+pub fn open(folder: &Path) -> Result<Case, Failure> {
     let program = folder.join(PROGRAM);
     fs::metadata(&program).map_err(|error| Failure::usage(files::cannot_read(&program, &error)))?;
     Ok(Case { folder: folder.into() })
 }
 
 /// Finds all cases at or under `folder`, sorted by name.
-pub fn below(folder: &Path) -> Result<Vec<Case>, Failure> {
+pub fn discover(folder: &Path) -> Result<Vec<Case>, Failure> {
     let case = Case { folder: folder.into() };
-    if case.is_one() {
+    if case.is_case() {
         return Ok(vec![case]);
     }
     let entries = fs::read_dir(folder).map_err(|error| Failure::usage(files::cannot_read(folder, &error)))?;
@@ -72,13 +72,13 @@ pub fn below(folder: &Path) -> Result<Vec<Case>, Failure> {
     let folders = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let mut folders: Vec<PathBuf> = folders.map(|entry| entry.path()).filter(|path| !is_hidden(path)).collect();
     folders.sort();
-    let found = folders.iter().map(|folder| below(folder)).collect::<Result<Vec<_>, _>>()?;
+    let found = folders.iter().map(|folder| discover(folder)).collect::<Result<Vec<_>, _>>()?;
     Ok(found.into_iter().flatten().collect())
 }
 
 impl Case {
     /// Returns whether the directory is a case: it needs a program and either an input or expected errors.
-    fn is_one(&self) -> bool {
+    fn is_case(&self) -> bool {
         self.program().is_file() && (self.input().is_some() || self.folder.join(ERRORS).is_file())
     }
 
@@ -96,7 +96,7 @@ impl Case {
 
     /// How many outputs are expected.
     pub fn expected(&self) -> Result<usize, Failure> {
-        let text = self.read(OUTPUTS).map_err(|wrong| Failure::failed(wrong.message))?;
+        let text = self.read(OUTPUTS).map_err(|error| Failure::failed(error.message))?;
         Ok(text.unwrap_or_default().lines().count())
     }
 
@@ -114,7 +114,7 @@ impl Case {
         let outcome = |verdict, message, difference| CaseOutcome { case, verdict, message, difference };
         match result {
             Ok(()) => outcome(CaseVerdict::Passed, None, String::new()),
-            Err(CaseError { would_be, .. }) if bless && !would_be.is_empty() => match self.write(&would_be) {
+            Err(CaseError { updates, .. }) if bless && !updates.is_empty() => match self.write(&updates) {
                 Ok(()) => outcome(CaseVerdict::Blessed, None, String::new()),
                 Err(message) => outcome(CaseVerdict::Failed, Some(message), String::new()),
             },
@@ -123,24 +123,26 @@ impl Case {
     }
 
     fn check_outputs(&self, input: &Path, connectors: &ConnectorArgs) -> Result<(), CaseError> {
-        let got = run_on(&self.program(), input, connectors).map_err(CaseError::only)?;
-        let would_be = || vec![(OUTPUTS, got.printed.clone()), (DEAD, dead_text(&got.dead))];
+        let got = run_on(&self.program(), input, connectors).map_err(CaseError::from_message)?;
+        let updates = || vec![(OUTPUTS, got.printed.clone()), (DEAD, dead_text(&got.dead))];
         let Some(expected) = self.read(OUTPUTS)? else {
             let message = format!("there is no {OUTPUTS}: rarog test --bless writes it from the actual output");
-            return Err(CaseError { message, difference: unified("", &got.text()), would_be: would_be() });
+            return Err(CaseError { message, difference: unified("", &got.text()), updates: updates() });
         };
-        let unreadable =
-            |name: &str, why: String| CaseError { would_be: would_be(), ..CaseError::only(format!("{name}: {why}")) };
-        let outputs = ExpectedOutputs::parse(&expected).map_err(|why| unreadable(OUTPUTS, why))?;
+        let unreadable = |name: &str, reason: String| CaseError {
+            updates: updates(),
+            ..CaseError::from_message(format!("{name}: {reason}"))
+        };
+        let outputs = ExpectedOutputs::parse(&expected).map_err(|reason| unreadable(OUTPUTS, reason))?;
         let dead = self.read(DEAD)?.map_or(Ok(BTreeMap::new()), |text| compare::dead(&text, true));
-        let dead = dead.map_err(|why| unreadable(DEAD, why))?;
+        let dead = dead.map_err(|reason| unreadable(DEAD, reason))?;
         let message = match (got.outputs.compare(&outputs), got.dead == dead) {
             (Ok(()), true) => return Ok(()),
             (Ok(()), false) => "the dead letters differ from the expected ones".into(),
             (Err(_), _) => "the outputs differ from the expected ones".into(),
         };
         let difference = unified(&(outputs.text() + &dead_text(&dead)), &got.text());
-        Err(CaseError { message, difference, would_be: would_be() })
+        Err(CaseError { message, difference, updates: updates() })
     }
 
     fn check_errors(&self) -> Result<(), CaseError> {
@@ -150,15 +152,15 @@ impl Case {
                 .map(|(code, line)| format!("{{\"code\": \"{code}\", \"line\": {line}}}\n"))
                 .collect::<String>()
         };
-        let got = errors_of(&self.program()).map_err(CaseError::only)?;
+        let got = errors_of(&self.program()).map_err(CaseError::from_message)?;
         let expected = compare::errors(&self.read(ERRORS)?.unwrap_or_default());
-        let expected = expected.map_err(|why| CaseError::only(format!("{ERRORS}: {why}")))?;
+        let expected = expected.map_err(|reason| CaseError::from_message(format!("{ERRORS}: {reason}")))?;
         if got == expected {
             return Ok(());
         }
         let difference = unified(&text(&expected), &text(&got));
-        let would_be = vec![(ERRORS, text(&got))];
-        Err(CaseError { message: "the errors differ from the expected ones".into(), difference, would_be })
+        let updates = vec![(ERRORS, text(&got))];
+        Err(CaseError { message: "the errors differ from the expected ones".into(), difference, updates })
     }
 
     fn read(&self, name: &str) -> Result<Option<String>, CaseError> {
@@ -166,7 +168,7 @@ impl Case {
         if !path.exists() {
             return Ok(None);
         }
-        fs::read_to_string(&path).map(Some).map_err(|error| CaseError::only(files::cannot_read(&path, &error)))
+        fs::read_to_string(&path).map(Some).map_err(|error| CaseError::from_message(files::cannot_read(&path, &error)))
     }
 
     fn write(&self, files: &[(&str, String)]) -> Result<(), String> {

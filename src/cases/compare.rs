@@ -53,16 +53,16 @@ impl ExpectedOutputs {
 
     /// Compares these outputs with the expected ones.
     pub fn compare(&self, expected: &ExpectedOutputs) -> Result<(), String> {
-        let mut wrong = Vec::new();
+        let mut mismatches = Vec::new();
         let types: std::collections::BTreeSet<&String> = self.by_type.keys().chain(expected.by_type.keys()).collect();
         for event in types {
             let got = self.by_type.get(event).map(Vec::as_slice).unwrap_or_default();
             let wanted = expected.by_type.get(event).map(Vec::as_slice).unwrap_or_default();
             if let Err(message) = compare_type(got, wanted) {
-                wrong.push(format!("{event}: {message}"));
+                mismatches.push(format!("{event}: {message}"));
             }
         }
-        if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
+        if mismatches.is_empty() { Ok(()) } else { Err(mismatches.join("\n")) }
     }
 }
 
@@ -112,7 +112,7 @@ fn compare_run(got: &[&Json], wanted: &[&Json]) -> Result<(), String> {
     let mut left: Vec<&Json> = got.to_vec();
     let mut missing = Vec::new();
     for data in wanted {
-        match left.iter().position(|other| other.agrees(data)) {
+        match left.iter().position(|other| other.approx_eq(data)) {
             Some(index) => drop(left.remove(index)),
             None => missing.push(*data),
         }

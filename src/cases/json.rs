@@ -53,15 +53,15 @@ impl Json {
     }
 
     /// Compares two values, with a tolerance for floats.
-    pub fn agrees(&self, other: &Json) -> bool {
+    pub fn approx_eq(&self, other: &Json) -> bool {
         match (self, other) {
             (Json::Float(a), Json::Float(b)) => {
                 let apart = (a - b).abs();
                 a == b || apart <= TOLERANCE || apart <= TOLERANCE * a.abs().max(b.abs())
             }
-            (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.agrees(b)),
+            (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.approx_eq(b)),
             (Json::Object(a), Json::Object(b)) => {
-                a.len() == b.len() && a.iter().zip(b).all(|((k, a), (l, b))| k == l && a.agrees(b))
+                a.len() == b.len() && a.iter().zip(b).all(|((k, a), (l, b))| k == l && a.approx_eq(b))
             }
             (a, b) => a == b,
         }

@@ -25,14 +25,14 @@ use std::thread;
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     let mut cases = Vec::new();
     for folder in &args.folders {
-        let found = case::below(folder)?;
+        let found = case::discover(folder)?;
         if found.is_empty() {
             let message = format!("there are no cases in {}; see rarog test --help", folder.display());
             return Err(Failure::usage(message));
         }
         cases.extend(found);
     }
-    let outcomes = side_by_side(&cases, |case| case.check(&args.connectors, args.bless));
+    let outcomes = check_in_parallel(&cases, |case| case.check(&args.connectors, args.bless));
     let count = |verdict| outcomes.iter().filter(|outcome| outcome.verdict == verdict).count();
     let passed = count(CaseVerdict::Passed);
     let failed = count(CaseVerdict::Failed);
@@ -44,7 +44,7 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
 
 /// Saves a case's actual output as its expected output, and returns the number of outputs.
 pub fn expect(folder: &Path) -> Result<usize, Failure> {
-    let case = case::of(folder)?;
+    let case = case::open(folder)?;
     let CaseOutcome { verdict, message, .. } = case.check(&ConnectorArgs::default(), true);
     if verdict == CaseVerdict::Failed {
         return Err(cannot_run(folder, &message.unwrap_or_default()));
@@ -58,20 +58,22 @@ pub fn expect_recorded(
     results: String,
     dead: &BTreeMap<String, i128>,
 ) -> Result<Option<String>, Failure> {
-    let case = case::of(folder)?;
+    let case = case::open(folder)?;
     case.set_expected(results, dead).map_err(Failure::usage)?;
     match case.check(&ConnectorArgs::default(), false) {
-        CaseOutcome { message: Some(why), difference, .. } if difference.is_empty() => Err(cannot_run(folder, &why)),
+        CaseOutcome { message: Some(reason), difference, .. } if difference.is_empty() => {
+            Err(cannot_run(folder, &reason))
+        }
         outcome => Ok(outcome.message),
     }
 }
 
-fn cannot_run(folder: &Path, why: &str) -> Failure {
-    Failure::failed(format!("{} is written, but its program cannot run on it: {why}", folder.display()))
+fn cannot_run(folder: &Path, reason: &str) -> Failure {
+    Failure::failed(format!("{} is written, but its program cannot run on it: {reason}", folder.display()))
 }
 
 /// Checks the cases in parallel and returns the outcomes in their original order.
-fn side_by_side(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {
+fn check_in_parallel(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -107,7 +109,7 @@ impl Document for CasesReport {
         for CaseOutcome { case, verdict, message, difference } in &self.cases {
             match verdict {
                 CaseVerdict::Passed => {}
-                CaseVerdict::Blessed => text += &format!("{} {case}\n", style.uneasy("written")),
+                CaseVerdict::Blessed => text += &format!("{} {case}\n", style.warning("written")),
                 CaseVerdict::Failed => {
                     let message = message.as_deref().unwrap_or_default().trim_end().replace('\n', "\n  ");
                     let difference = style.diff(difference);
@@ -122,7 +124,7 @@ impl Document for CasesReport {
 
 /// Runs two versions of a program on the same input. Returns `false` if their outputs differ.
 pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
-    let case = case::of(&args.case)?;
+    let case = case::open(&args.case)?;
     let input = case.input().ok_or_else(|| {
         Failure::usage(format!("{} has no input.jsonl and no input.evt to replay", args.case.display()))
     })?;

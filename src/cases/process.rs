@@ -44,7 +44,7 @@ pub fn run_on(program: &Path, input: &Path, connectors: &ConnectorArgs) -> Resul
     let mut command = rarog()?;
     command.arg("run").arg(program).arg("--input").arg(input).args(["--output", "jsonl"]);
     command.args(["--accept-unusable", "--dead-letters"]);
-    command.arg(&dead.0).args(with_stand_ins(program, connectors)?);
+    command.arg(&dead.0).args(connector_options(program, connectors)?);
     let Output { status, stdout, stderr } = command.output().map_err(|error| format!("cannot run: {error}"))?;
     if !status.success() {
         return Err(format!("it ended with {status}\n{}", String::from_utf8_lossy(&stderr)));
@@ -71,12 +71,12 @@ fn rarog() -> Result<Command, String> {
 
 /// Returns a `--connector` option for each undeclared connector, with the given URL or a placeholder. A placeholder
 /// suffices because the input file replaces all sources and nothing is sent.
-fn with_stand_ins(program: &Path, given: &ConnectorArgs) -> Result<Vec<String>, String> {
+fn connector_options(program: &Path, given: &ConnectorArgs) -> Result<Vec<String>, String> {
     let none = ConnectorArgs::default();
     let compiled = program::front_end(program, &none).map_err(|_| "the program cannot be read".to_owned())?;
     let option = |name: &str| {
-        let is_meant = |url: &&String| url.split_once('=').is_some_and(|(of, _)| of == name);
-        let url = given.urls.iter().find(is_meant).cloned().unwrap_or_else(|| format!("{name}=mqtt://localhost"));
+        let has_name = |url: &&String| url.split_once('=').is_some_and(|(of, _)| of == name);
+        let url = given.urls.iter().find(has_name).cloned().unwrap_or_else(|| format!("{name}=mqtt://localhost"));
         format!("--connector={url}")
     };
     Ok(unknown_connectors(&compiled).into_iter().map(option).collect())

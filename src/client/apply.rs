@@ -28,7 +28,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     let projects = project::read(args.files.all())?;
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;
-    if client.is_of_worker() {
+    if client.targets_worker() {
         return on_worker(&client, &projects, args.keep_state);
     }
     let of_cluster = client.connectors()?;
@@ -47,7 +47,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
             .extend(split.map(|(pipeline, it)| partitioning::loss_warning(&format!("{}/{pipeline}", diff.group), it)));
         changed_connectors.push(diff.connectors);
     }
-    refuse(&losses, args.keep_state)?;
+    reject_state_loss(&losses, args.keep_state)?;
     partitioning::warn(&warnings);
     let mut ids = Vec::new();
     for (DeployGroup { group, connectors, .. }, changed_connectors) in projects.iter().zip(changed_connectors) {
@@ -90,14 +90,14 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
 pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
-        let asked = settings.settings();
+        let requested = settings.settings();
         let now = now.settings();
         // A scaling policy can have chosen the workers.
         let parallelism =
-            Parallelism { workers: settings.workers.unwrap_or(now.parallelism.workers), ..asked.parallelism };
-        let is_taken = (settings.state.is_none() || asked.state == now.state)
-            && PipelineSettings { state: now.state, is_paused: now.is_paused, parallelism, ..asked } == now;
-        if !is_taken {
+            Parallelism { workers: settings.workers.unwrap_or(now.parallelism.workers), ..requested.parallelism };
+        let is_applied = (settings.state.is_none() || requested.state == now.state)
+            && PipelineSettings { state: now.state, is_paused: now.is_paused, parallelism, ..requested } == now;
+        if !is_applied {
             let message = format!(
                 "{}/{} runs without its settings (workers, threads, state, checkpoint_interval, max_state): coordinators of an \
                  earlier version do not support them; upgrade all coordinators, then apply again",
@@ -114,18 +114,18 @@ pub(super) fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
 }
 
 /// Fails if any state would be lost.
-pub(super) fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
+pub(super) fn reject_state_loss(losses: &[String], keep_state: bool) -> Result<(), Failure> {
     if losses.is_empty() {
         return Ok(());
     }
-    let (why, way_out) = if keep_state {
+    let (reason, hint) = if keep_state {
         ("--keep-state", "remove --keep-state")
     } else {
-        let way_out = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
-        ("state = \"required\"", way_out)
+        let hint = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
+        ("state = \"required\"", hint)
     };
     let message = format!(
-        "nothing was changed: no operator may lose its state ({why}), but these would{}\nto discard the state, {way_out}",
+        "nothing was changed: no operator may lose its state ({reason}), but these would{}\nto discard the state, {hint}",
         losses.concat()
     );
     Err(Failure::failed(message))
@@ -141,8 +141,8 @@ fn register(client: &ClusterClient, of_cluster: &[ConnectorView], spec: &Connect
 /// Applies to a standalone worker, which has no groups or registered connectors. Each program is a pipeline and keeps
 /// its id across updates.
 fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool) -> Result<(), Failure> {
-    let there = client.pipelines()?;
-    let own = |name: &str| there.iter().find(|it| it.name == name && !it.read_only);
+    let existing = client.pipelines()?;
+    let own = |name: &str| existing.iter().find(|it| it.name == name && !it.read_only);
     let mut losses = Vec::new();
     for project in projects {
         if let Some(connector) = project.connectors.first() {
@@ -159,7 +159,7 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
             }
         }
     }
-    refuse(&losses, keep_state)?;
+    reject_state_loss(&losses, keep_state)?;
     for PipelineRequest { spec, settings } in projects.iter().flat_map(|project| &project.group.pipelines) {
         let name = &*spec.name;
         let source = &*spec.source;

@@ -104,7 +104,7 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
     let refused = |message: String| Failure { code: exit::REFUSED, message };
     let file = std::fs::read(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)))?;
     let (definitions, states) = parse(file.into())
-        .map_err(|why| refused(format!("{} cannot be used, and nothing has changed: {why}", path.display())))?;
+        .map_err(|reason| refused(format!("{} cannot be used, and nothing has changed: {reason}", path.display())))?;
     let client = ClusterClient::of(cluster)?;
     // An interrupted restore leaves paused groups.
     let is_left = |view: &GroupView| {

@@ -32,8 +32,8 @@ pub const CONNECTORS: &str = "/api/v1/cluster/connectors";
 pub const PIPELINES: &str = "/api/v1/pipelines";
 
 /// The path prefix that only coordinators serve.
-const OF_CLUSTERS: &str = "/api/v1/cluster/";
-const PATIENCE: Duration = Duration::from_secs(15);
+const CLUSTER_PREFIX: &str = "/api/v1/cluster/";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The page size for list requests.
 const PAGE: usize = 1000;
 
@@ -47,7 +47,7 @@ pub struct ClusterClient {
 impl ClusterClient {
     /// Creates a client for the servers that the arguments select.
     pub fn of(args: &Cluster) -> Result<ClusterClient, Failure> {
-        ClusterClient::to(Target::of(args)?, &args.trust, args.timeout.unwrap_or(PATIENCE))
+        ClusterClient::to(Target::of(args)?, &args.trust, args.timeout.unwrap_or(DEFAULT_TIMEOUT))
     }
 
     /// Creates a client for `target` with a per-request timeout.
@@ -66,7 +66,7 @@ impl ClusterClient {
     }
 
     /// Returns whether the target is a single worker rather than a cluster.
-    pub fn is_of_worker(&self) -> bool {
+    pub fn targets_worker(&self) -> bool {
         self.target.is_worker
     }
 
@@ -77,8 +77,8 @@ impl ClusterClient {
 
     /// Like `get`, but returns `None` on 404.
     pub fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
-        let (server, answer) = self.send(Method::GET, path, Bytes::new(), true)?;
-        if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { parse(read(&server, &answer)?).map(Some) }
+        let (server, response) = self.send(Method::GET, path, Bytes::new(), true)?;
+        if response.status == StatusCode::NOT_FOUND { Ok(None) } else { parse(read(&server, &response)?).map(Some) }
     }
 
     pub fn groups(&self) -> Result<Vec<GroupView>, Failure> {
@@ -128,8 +128,8 @@ impl ClusterClient {
 
     /// Sends and receives binary data, in a request that may be repeated.
     pub fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
-        let (server, answer) = self.send(method, path, body, true)?;
-        if answer.status.is_success() { Ok(answer.body) } else { Err(refusal(&server, &answer)) }
+        let (server, response) = self.send(method, path, body, true)?;
+        if response.status.is_success() { Ok(response.body) } else { Err(refusal(&server, &response)) }
     }
 
     /// The same client with another request timeout.
@@ -139,7 +139,7 @@ impl ClusterClient {
 
     /// Rejects cluster paths if the target is a single worker.
     fn check(&self, path: &str) -> Result<(), Failure> {
-        if self.target.is_worker && path.starts_with(OF_CLUSTERS) {
+        if self.target.is_worker && path.starts_with(CLUSTER_PREFIX) {
             return Err(Failure::usage(
                 "this command needs a cluster, but --server is a single worker; use --coordinator",
             ));
@@ -153,12 +153,12 @@ impl ClusterClient {
         let headers: Vec<(&str, &str)> = self.target.key.iter().map(|key| ("x-api-key", key.as_str())).collect();
         let mut failures = Vec::new();
         for server in self.servers() {
-            match self.wait_for(self.http.follow(server, path, &headers, self.timeout)) {
+            match self.block_on(self.http.follow(server, path, &headers, self.timeout)) {
                 Ok(following) if following.status.is_success() => return Ok(following),
                 Ok(refused) => {
-                    let answer =
-                        self.wait_for(refused.whole()).map_err(|error| self.unreachable(&[error.to_string()]))?;
-                    return Err(refusal(server, &answer));
+                    let response =
+                        self.block_on(refused.whole()).map_err(|error| self.unreachable(&[error.to_string()]))?;
+                    return Err(refusal(server, &response));
                 }
                 Err(error) => failures.push(error.to_string()),
             }
@@ -177,14 +177,14 @@ impl ClusterClient {
     }
 
     /// Runs a future on the client's runtime.
-    pub fn wait_for<T>(&self, what: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(what)
     }
 
     fn call(&self, method: Method, path: &str, body: Option<&Value>, repeatable: bool) -> Result<Value, Failure> {
         let body = body.map(|body| body.to_string().into()).unwrap_or_default();
-        let (server, answer) = self.send(method, path, body, repeatable)?;
-        read(&server, &answer)
+        let (server, response) = self.send(method, path, body, repeatable)?;
+        read(&server, &response)
     }
 
     /// Tries the servers in order and returns the first response.
@@ -201,7 +201,7 @@ impl ClusterClient {
         for server in self.servers() {
             let began = Instant::now();
             let error = match self.once(server, method.clone(), path, body.clone()) {
-                Ok(answer) => return Ok((server.clone(), answer)),
+                Ok(response) => return Ok((server.clone(), response)),
                 Err(error) => error,
             };
             is_late |= error.may_have_been_sent() && began.elapsed() >= self.timeout;
@@ -218,7 +218,7 @@ impl ClusterClient {
     fn once(&self, server: &str, method: Method, path: &str, body: Bytes) -> Result<HttpResponse, HttpError> {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.target.key.iter().map(|key| ("x-api-key", key.as_str())));
-        self.wait_for(self.http.request(server, method, path, &headers, body, self.timeout))
+        self.block_on(self.http.request(server, method, path, &headers, body, self.timeout))
     }
 }
 
@@ -234,36 +234,36 @@ pub fn segment(name: &str) -> String {
     path
 }
 
-fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
-    serde_json::from_value(answer).map_err(|error| {
+fn parse<T: DeserializeOwned>(response: Value) -> Result<T, Failure> {
+    serde_json::from_value(response).map_err(|error| {
         let message = format!("unexpected response ({error}): is the server running a different version?");
         Failure::failed(message)
     })
 }
 
 /// Returns the response body, or a failure for an error status.
-fn read(server: &str, answer: &HttpResponse) -> Result<Value, Failure> {
-    if answer.status.is_success() {
-        return Ok(serde_json::from_slice(&answer.body).unwrap_or(Value::Null));
+fn read(server: &str, response: &HttpResponse) -> Result<Value, Failure> {
+    if response.status.is_success() {
+        return Ok(serde_json::from_slice(&response.body).unwrap_or(Value::Null));
     }
-    Err(refusal(server, answer))
+    Err(refusal(server, response))
 }
 
 /// Converts an error response to a failure with the server's message.
-fn refusal(server: &str, answer: &HttpResponse) -> Failure {
+fn refusal(server: &str, response: &HttpResponse) -> Failure {
     // A proxy may respond with any body.
-    let body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| ErrorBody {
-        error: format!("{server} answered {}", answer.status),
+    let body = serde_json::from_slice(&response.body).unwrap_or_else(|_| ErrorBody {
+        error: format!("{server} answered {}", response.status),
         code: String::new(),
         retry_after_seconds: None,
         diagnostics: None,
     });
-    let hint = match answer.status.as_u16() {
+    let hint = match response.status.as_u16() {
         401 => "; pass a key with --api-key, RAROG_API_KEY or `rarog context set`",
         403 => "; the key's role does not allow it",
         _ => "",
     };
-    let code = code(answer.status.as_u16(), &body.code);
+    let code = code(response.status.as_u16(), &body.code);
     let diagnostics: String = body.diagnostics.iter().flatten().map(diagnostic).collect();
     Failure { code, message: format!("{}{hint}{diagnostics}", body.error) }
 }

@@ -39,14 +39,14 @@ pub fn test(args: &TestConnectorArgs) -> Result<bool, Failure> {
         }
     };
     print(&tests, args.json);
-    Ok(tests.is_well())
+    Ok(tests.is_healthy())
 }
 
 fn declared(file: &Path, name: &str) -> Result<Connector, Failure> {
     let compiled = program::compile_with(file, &[], &[]).map_err(Failure::usage)?;
     let plan = compiled
         .plan
-        .ok_or_else(|| Failure::usage(program::shown_diagnostics(&compiled.diagnostics, &compiled.sources)))?;
+        .ok_or_else(|| Failure::usage(program::render_diagnostics(&compiled.diagnostics, &compiled.sources)))?;
     let found = plan.connectors.iter().find(|connector| *connector.name == *name).cloned();
     found.ok_or_else(|| {
         super::names::unknown("connector", name, plan.connectors.iter().map(|connector| &*connector.name))
@@ -73,7 +73,7 @@ impl Document for ConnectorTests {
         self.tests.iter().map(test).chain(untested).collect()
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.untested.is_empty() && self.tests.iter().all(|test| test.failed.is_none())
     }
 }

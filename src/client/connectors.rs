@@ -36,9 +36,9 @@ pub fn path(name: &str) -> String {
 }
 
 fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
-    let connector = program::connector(&format!("{}={}", args.name, args.url)).map_err(|why| {
+    let connector = program::connector(&format!("{}={}", args.name, args.url)).map_err(|message| {
         // Strip `--connector`, which is an option of other commands.
-        Failure::usage(why.strip_prefix("--connector ").unwrap_or(&why).to_owned())
+        Failure::usage(message.strip_prefix("--connector ").unwrap_or(&message).to_owned())
     })?;
     let of_url = connector.params.iter().map(|(name, value)| (name.to_string(), to_text(value).to_string()));
     let mut params: std::collections::BTreeMap<String, String> = of_url.collect();

@@ -12,7 +12,7 @@ use std::io;
 
 pub fn context(args: &ContextArgs) -> Result<(), Failure> {
     let mut known = Contexts::load()?;
-    let said = match &args.action {
+    let message = match &args.action {
         None | Some(ContextAction::Ls { .. }) => {
             let as_json = matches!(args.action, Some(ContextAction::Ls { json: true }));
             print(&ContextList::of(&known), as_json);
@@ -34,7 +34,7 @@ pub fn context(args: &ContextArgs) -> Result<(), Failure> {
         }
     };
     known.store()?;
-    stdout::print(&said);
+    stdout::print(&message);
     Ok(())
 }
 

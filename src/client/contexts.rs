@@ -35,7 +35,7 @@ pub struct ClusterContext {
 impl Contexts {
     /// Loads the user's contexts. A missing file is treated as empty.
     pub fn load() -> Result<Contexts, Failure> {
-        place().map_or_else(|| Ok(Contexts::default()), |path| Contexts::read(&path))
+        file_path().map_or_else(|| Ok(Contexts::default()), |path| Contexts::read(&path))
     }
 
     fn read(path: &Path) -> Result<Contexts, Failure> {
@@ -54,7 +54,7 @@ impl Contexts {
 
     /// Saves the user's contexts.
     pub fn store(&self) -> Result<(), Failure> {
-        let path = place().ok_or_else(|| {
+        let path = file_path().ok_or_else(|| {
             Failure::usage(format!("there is no home directory to store contexts in; specify a file with {VARIABLE}"))
         })?;
         self.write(&path).map_err(|error| Failure::usage(files::cannot_write(&path, &error)))
@@ -79,7 +79,7 @@ impl Contexts {
 }
 
 /// Returns the path of the contexts file, if one can be determined.
-pub fn place() -> Option<PathBuf> {
+pub fn file_path() -> Option<PathBuf> {
     let named = std::env::var_os(VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
     named.or_else(|| Some(files::settings_folder()?.join("contexts.json")))
 }

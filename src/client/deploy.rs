@@ -57,7 +57,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;
     }
-    stdout::print(&described(&group));
+    stdout::print(&describe_group(&group));
     Ok(())
 }
 
@@ -67,16 +67,16 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     if cluster.server.is_some() {
         let all = client.pipelines()?;
-        let mut meant: Vec<&LocalPipeline> =
+        let mut matching: Vec<&LocalPipeline> =
             all.iter().filter(|it| it.name == *name || it.id.to_string() == *name).collect();
-        if meant.is_empty() {
+        if matching.is_empty() {
             return Err(names::unknown("pipeline", name, all.iter().map(|it| it.name.as_str())));
         }
         // Skip cluster-managed pipelines. If there are no others, let the worker report the error.
-        if meant.iter().any(|it| !it.read_only) {
-            meant.retain(|it| !it.read_only);
+        if matching.iter().any(|it| !it.read_only) {
+            matching.retain(|it| !it.read_only);
         }
-        for pipeline in meant {
+        for pipeline in matching {
             client.change::<Value>(Method::DELETE, &format!("{PIPELINES}/{}", pipeline.id), None)?;
         }
         stdout::print(&format!("deleted {name}\n"));
@@ -87,8 +87,8 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     if args.changing.wait {
         until(cluster, || {
             let left = client.sessions_to_remove()?;
-            let why = || format!("{left} sessions of deleted pipelines are still to be removed at their brokers");
-            Ok(if left == 0 { PollResult::Done(()) } else { PollResult::NotYet(why()) })
+            let reason = || format!("{left} sessions of deleted pipelines are still to be removed at their brokers");
+            Ok(if left == 0 { PollResult::Done(()) } else { PollResult::NotYet(reason()) })
         })?;
     }
     stdout::print(&format!("deleted {}\n", group.name));
@@ -119,7 +119,7 @@ pub fn name_of(path: &Path) -> String {
 }
 
 /// Formats one line for the group and one for each pipeline.
-pub(super) fn described(group: &GroupView) -> String {
+pub(super) fn describe_group(group: &GroupView) -> String {
     let mut lines = format!("{}  {}  {}\n", group.name, group.status, group.id);
     for placement in &group.placements {
         let worker = super::wording::shown(&placement.worker_id);

@@ -73,11 +73,13 @@ fn pipeline(client: &ClusterClient, name: &str) -> Result<PipelineRow, Failure> 
     let wanted = group.pipelines.iter().position(|wanted| wanted.name == name);
     let wanted = wanted.ok_or_else(|| names::unknown("pipeline", &name, None))?;
     let ClusterMetrics { pipelines } = client.get("/api/v1/cluster/metrics")?;
-    let is_meant = |flow: &&ReplicaMetrics| {
+    let is_selected = |flow: &&ReplicaMetrics| {
         flow.group_name == group.name && placements.iter().any(|it| it.pipeline_name == flow.pipeline_name)
     };
-    let (events_in, events_out) =
-        pipelines.iter().filter(is_meant).fold((0, 0), |sum, flow| (sum.0 + flow.events_in, sum.1 + flow.events_out));
+    let (events_in, events_out) = pipelines
+        .iter()
+        .filter(is_selected)
+        .fold((0, 0), |sum, flow| (sum.0 + flow.events_in, sum.1 + flow.events_out));
     Ok(PipelineRow {
         wanted: group.pipelines.swap_remove(wanted),
         source: group.sources.remove(&name).unwrap_or_default(),

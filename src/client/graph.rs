@@ -52,9 +52,9 @@ struct LiveOperator {
 pub fn graph(args: &GraphArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let name = args.program.to_str().ok_or_else(|| Failure::usage("the pipeline name is not valid UTF-8"))?;
-    let looks = RateSampler::new(args.every);
-    let read = || read(&client, name, &looks);
-    match args.shape() {
+    let sampler = RateSampler::new(args.every);
+    let read = || read(&client, name, &sampler);
+    match args.output_format() {
         GraphFormat::Json => print(&read()?, true),
         GraphFormat::Dot => stdout::print(&read()?.drawing().dot()),
         GraphFormat::Mermaid => stdout::print(&read()?.drawing().mermaid()),
@@ -65,9 +65,9 @@ pub fn graph(args: &GraphArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) -> Result<LiveGraph, Failure> {
-    let PipelineUrl { path, pipeline, worker, status, .. } = names::place(client, name)?;
-    let (before, now) = looks.next(|| client.get(&format!("{path}/topology")))?;
+fn read(client: &ClusterClient, name: &str, sampler: &RateSampler<PipelineGraph>) -> Result<LiveGraph, Failure> {
+    let PipelineUrl { path, pipeline, worker, status, .. } = names::resolve_one(client, name)?;
+    let (before, now) = sampler.next(|| client.get(&format!("{path}/topology")))?;
     let Some(at_ns) = now.at_ns else {
         return Err(Failure::failed(format!("{pipeline} is not running: it is {status}")));
     };
@@ -81,10 +81,10 @@ fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) 
 
 fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, passed_ns: f64) -> LiveOperator {
     let metrics = now.metrics.unwrap_or_default();
-    let grown = |counter: fn(OperatorFlow) -> u64| growth(counter(before), counter(metrics));
-    let taken = grown(|it| it.events_received);
-    let given = grown(|it| it.events_emitted);
-    let batches = grown(|it| it.batches);
+    let delta = |counter: fn(OperatorFlow) -> u64| growth(counter(before), counter(metrics));
+    let received = delta(|it| it.events_received);
+    let emitted = delta(|it| it.events_emitted);
+    let batches = delta(|it| it.batches);
     let per_second = |count: f64| count / passed_ns * 1e9;
     let is_source = now.stream.is_none();
     let times = graph.event_times.iter().flatten();
@@ -94,11 +94,11 @@ fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, pa
         stream: now.stream.clone(),
         operation: now.operation.clone(),
         inputs: now.inputs.clone(),
-        events_in_per_second: per_second(taken),
-        events_out_per_second: per_second(given),
-        selectivity: (taken > 0.0 && !is_source).then(|| given / taken),
-        queue_age_ms: (batches > 0.0 && !is_source).then(|| grown(|it| it.queue_time_ns) / batches / 1e6),
-        busy: grown(|it| it.processing_time_ns) / passed_ns,
+        events_in_per_second: per_second(received),
+        events_out_per_second: per_second(emitted),
+        selectivity: (received > 0.0 && !is_source).then(|| emitted / received),
+        queue_age_ms: (batches > 0.0 && !is_source).then(|| delta(|it| it.queue_time_ns) / batches / 1e6),
+        busy: delta(|it| it.processing_time_ns) / passed_ns,
         state_bytes: metrics.state_bytes,
         watermark_lag_ms: lag,
     }
@@ -158,10 +158,10 @@ impl Document for LiveGraph {
                 None => name,
             };
             let age = it.queue_age_ms.map_or_else(|| "-".into(), |age| format!("{age:.1} ms"));
-            let taken = short(it.events_in_per_second);
-            let given = short(it.events_out_per_second);
+            let received = short(it.events_in_per_second);
+            let emitted = short(it.events_out_per_second);
             let passes = it.selectivity.map_or_else(|| "-".into(), percent);
-            [name, taken, given, passes, age, percent(it.busy), size(it.state_bytes), span(it.watermark_lag_ms)]
+            [name, received, emitted, passes, age, percent(it.busy), size(it.state_bytes), span(it.watermark_lag_ms)]
         };
         let rows: Vec<_> = self.tree().into_iter().map(row).collect();
         let worker = self.worker.as_deref().map(|worker| format!(" on {}", shown(worker))).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! `rarog history`, `rollback`, `pause`, `resume` and `audit`.
 
 use super::call::{ClusterClient, GROUPS, segment};
-use super::deploy::described;
+use super::deploy::describe_group;
 use super::show::{Document, show};
 use super::style::Style;
 use super::table::table;
@@ -69,7 +69,7 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
     let target = revisions.iter().rfind(|past| args.to.is_none_or(|wanted| wanted == past.revision));
     if let Some((current, target)) = current.zip(target) {
         let losses = losses(&client, &current.group, &target.group)?;
-        apply::refuse(if args.keep_state { &losses } else { &[] }, true)?;
+        apply::reject_state_loss(if args.keep_state { &losses } else { &[] }, true)?;
         for loss in &losses {
             say_line!("warning: {} loses its state", loss.trim_start());
         }
@@ -104,7 +104,7 @@ fn change(client: &ClusterClient, path: &str, body: Option<&Value>, args: &Chang
     if args.wait {
         group = until_running(client, &args.cluster, group.id)?;
     }
-    stdout::print(&described(&group));
+    stdout::print(&describe_group(&group));
     Ok(())
 }
 

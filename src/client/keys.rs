@@ -10,19 +10,19 @@ use std::thread;
 use std::time::Instant;
 
 /// The original terminal settings, while they are overridden.
-static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
+static SAVED_MODE: Mutex<Option<Termios>> = Mutex::new(None);
 
 pub struct KeyInput(());
 
 impl KeyInput {
     /// Returns whether both stdin and stdout are terminals.
-    pub fn are_there() -> bool {
+    pub fn is_available() -> bool {
         io::stdin().is_terminal() && io::stdout().is_terminal()
     }
 
     /// Starts reading key presses. Returns `None` without a terminal.
     pub fn listen() -> Option<KeyInput> {
-        if !KeyInput::are_there() {
+        if !KeyInput::is_available() {
             return None;
         }
         let before = tcgetattr(io::stdin()).ok()?;
@@ -31,7 +31,7 @@ impl KeyInput {
         now.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         now.special_codes[SpecialCodeIndex::VMIN] = 1;
         now.special_codes[SpecialCodeIndex::VTIME] = 0;
-        *BEFORE.lock() = Some(before);
+        *SAVED_MODE.lock() = Some(before);
         let keys = KeyInput(());
         tcsetattr(io::stdin(), OptionalActions::Now, &now).ok()?;
         Some(keys)
@@ -62,13 +62,13 @@ impl KeyInput {
 
 impl Drop for KeyInput {
     fn drop(&mut self) {
-        give_back();
+        restore_terminal();
     }
 }
 
 /// Restores the original terminal settings.
-pub fn give_back() {
-    if let Some(before) = BEFORE.lock().take() {
+pub fn restore_terminal() {
+    if let Some(before) = SAVED_MODE.lock().take() {
         // The terminal may already be closed.
         _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
     }

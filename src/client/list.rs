@@ -127,7 +127,7 @@ impl Document for RaftView {
         let row = |node: &CoordinatorView| {
             let role = match (node.answers, node.votes) {
                 (Some(false), _) => style.bad("away"),
-                (_, false) => style.uneasy("catching up"),
+                (_, false) => style.warning("catching up"),
                 _ => node.role.to_string(),
             };
             [node.id.to_string(), node.address.clone(), role]

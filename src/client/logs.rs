@@ -5,7 +5,7 @@
 
 use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
-use super::show::end_by_signals;
+use super::show::exit_on_signal;
 use super::wording::shown;
 use crate::args::{Cluster, LogsArgs, TapArgs};
 use crate::exit;
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::stdout;
 use bytes::Bytes;
 use rarog_control::http_client::HttpError;
-use rarog_runtime::reporter::is_unseen;
+use rarog_runtime::reporter::is_invisible;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -41,12 +41,12 @@ pub fn tap(args: &TapArgs) -> Result<(), Failure> {
     let sample = args.sample.map(|sample| sample.to_string());
     let params = [("stream", &args.stream), ("where", &args.condition), ("sample", &sample)];
     let given = params.iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_deref()?))));
-    let what = format!("tap?{}", given.collect::<Vec<_>>().join("&"));
-    follow(&args.cluster, &args.pipeline, &what, args.limit, args.json)
+    let subpath = format!("tap?{}", given.collect::<Vec<_>>().join("&"));
+    follow(&args.cluster, &args.pipeline, &subpath, args.limit, args.json)
 }
 
 /// A message from a replica's reader thread.
-enum ReplicaNews {
+enum ReplicaUpdate {
     Events(Vec<ServerSentEvent>),
     Connected(String),
     /// Its stream has ended for this reason, or could not be opened.
@@ -58,20 +58,20 @@ struct ReplicaFollower<'f> {
     client: Arc<ClusterClient>,
     pipeline: &'f str,
     /// The endpoint, relative to a replica's path.
-    what: &'f str,
-    news: SyncSender<ReplicaNews>,
+    subpath: &'f str,
+    updates: SyncSender<ReplicaUpdate>,
     /// The paths of the replicas that have a thread, and of those whose absence was reported.
     followed: BTreeSet<String>,
     absent: BTreeSet<String>,
     has_run: bool,
 }
 
-fn follow(cluster: &Cluster, pipeline: &str, what: &str, limit: Option<u64>, as_json: bool) -> Result<(), Failure> {
-    end_by_signals()?;
+fn follow(cluster: &Cluster, pipeline: &str, subpath: &str, limit: Option<u64>, as_json: bool) -> Result<(), Failure> {
+    exit_on_signal()?;
     let client = Arc::new(ClusterClient::of(cluster)?);
-    let (news, received) = sync_channel(QUEUED_BATCHES);
+    let (updates, received) = sync_channel(QUEUED_BATCHES);
     let (followed, absent) = Default::default();
-    let mut follower = ReplicaFollower { client, pipeline, what, news, followed, absent, has_run: false };
+    let mut follower = ReplicaFollower { client, pipeline, subpath, updates, followed, absent, has_run: false };
     let mut left = limit.unwrap_or(u64::MAX);
     let mut resolve_at = Some(Instant::now());
     loop {
@@ -82,7 +82,7 @@ fn follow(cluster: &Cluster, pipeline: &str, what: &str, limit: Option<u64>, as_
             }
         }
         match received.recv_timeout(PAUSE) {
-            Ok(ReplicaNews::Events(events)) => {
+            Ok(ReplicaUpdate::Events(events)) => {
                 for event in events {
                     left -= u64::from(event.kind != MISSED);
                     if !show(&event, as_json) || left == 0 {
@@ -90,11 +90,11 @@ fn follow(cluster: &Cluster, pipeline: &str, what: &str, limit: Option<u64>, as_
                     }
                 }
             }
-            Ok(ReplicaNews::Connected(path)) => {
+            Ok(ReplicaUpdate::Connected(path)) => {
                 follower.absent.remove(&path);
                 follower.has_run = true;
             }
-            Ok(ReplicaNews::Ended(place, end)) => {
+            Ok(ReplicaUpdate::Ended(place, end)) => {
                 follower.ended(place, end)?;
                 resolve_at.get_or_insert(Instant::now() + PAUSE);
             }
@@ -110,20 +110,23 @@ fn is_transient(failure: &Failure) -> bool {
 impl ReplicaFollower<'_> {
     /// Resolves the name again, because a rescale changes the replicas, and follows those that have no thread.
     fn follow_missing(&mut self) -> Result<(), Failure> {
-        for place in names::places(&self.client, self.pipeline)? {
+        for place in names::resolve_all(&self.client, self.pipeline)? {
             if !self.followed.insert(place.path.clone()) {
                 continue;
             }
             let client = self.client.clone();
-            let news = self.news.clone();
-            let path = format!("{}/{}", place.path, self.what);
+            let updates = self.updates.clone();
+            let path = format!("{}/{}", place.path, self.subpath);
             // Sending fails only when the command is exiting.
             let follow = move || {
                 let end = client.follow(&path).map(|mut stream| {
-                    _ = news.send(ReplicaNews::Connected(place.path.clone()));
-                    forward(|| client.wait_for(stream.chunk()), |events| _ = news.send(ReplicaNews::Events(events)))
+                    _ = updates.send(ReplicaUpdate::Connected(place.path.clone()));
+                    forward(
+                        || client.block_on(stream.chunk()),
+                        |events| _ = updates.send(ReplicaUpdate::Events(events)),
+                    )
                 });
-                _ = news.send(ReplicaNews::Ended(place, end));
+                _ = updates.send(ReplicaUpdate::Ended(place, end));
             };
             let started = thread::Builder::new().name("replica".into()).spawn(follow);
             started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
@@ -134,15 +137,15 @@ impl ReplicaFollower<'_> {
     /// Reports that a replica is missing. Fails if the request is refused, or if no replica could ever be reached.
     fn ended(&mut self, place: PipelineUrl, end: Result<String, Failure>) -> Result<(), Failure> {
         self.followed.remove(&place.path);
-        let why = match end {
-            Ok(why) => why,
+        let reason = match end {
+            Ok(reason) => reason,
             Err(failure) if is_transient(&failure) && (self.has_run || !self.followed.is_empty()) => failure.message,
             // A rescale has removed it since the name was resolved.
             Err(failure) if failure.code == exit::FAILED && self.has_run => failure.message,
             Err(failure) => return Err(failure),
         };
         if self.absent.insert(place.path) {
-            say_line!("rarog: {why}; records are not shown until {} is found again", place.pipeline);
+            say_line!("rarog: {reason}; records are not shown until {} is found again", place.pipeline);
         }
         Ok(())
     }
@@ -156,7 +159,7 @@ fn forward(
     let mut events = EventStreamParser::default();
     loop {
         match next() {
-            Ok(Some(chunk)) => send(events.take(&chunk)),
+            Ok(Some(chunk)) => send(events.feed(&chunk)),
             Ok(None) => return "it has stopped on its worker".into(),
             Err(HttpError::Unknown { url, reason }) => return format!("{url}: {reason}"),
             Err(error) => return error.to_string(),
@@ -172,7 +175,7 @@ fn show(event: &ServerSentEvent, as_json: bool) -> bool {
         return true;
     }
     if as_json {
-        return stdout::offer(&format!("{}\n", escaped(&event.data)));
+        return stdout::try_print(&format!("{}\n", escaped(&event.data)));
     }
     let output: Value = serde_json::from_str(&event.data).unwrap_or_default();
     let text = |name: &str| shown(output[name].as_str().unwrap_or_default());
@@ -180,16 +183,16 @@ fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     for name in crate::cases::compare::PAYLOAD_MEMBERS {
         line.extend(output.get(name).map(|payload| format!("  {name}: {payload}")));
     }
-    stdout::offer(&format!("{}\n", escaped(&line)))
+    stdout::try_print(&format!("{}\n", escaped(&line)))
 }
 
 /// Escapes control and invisible characters in JSON without changing its value. Serializers escape only the ASCII ones.
 fn escaped(json: &str) -> Cow<'_, str> {
-    if !json.contains(is_unseen) {
+    if !json.contains(is_invisible) {
         return json.into();
     }
     let escape = |character: char| {
-        if is_unseen(character) { format!("\\u{:04x}", u32::from(character)) } else { character.to_string() }
+        if is_invisible(character) { format!("\\u{:04x}", u32::from(character)) } else { character.to_string() }
     };
     json.chars().map(escape).collect::<String>().into()
 }
@@ -210,7 +213,7 @@ pub struct EventStreamParser {
 
 impl EventStreamParser {
     /// Appends a chunk and returns the events that it completes.
-    pub fn take(&mut self, chunk: &[u8]) -> Vec<ServerSentEvent> {
+    pub fn feed(&mut self, chunk: &[u8]) -> Vec<ServerSentEvent> {
         self.rest.extend_from_slice(chunk);
         let mut events = Vec::new();
         while let Some(end) = self.rest.windows(2).position(|pair| pair == b"\n\n") {
@@ -259,7 +262,7 @@ mod tests {
         let event = |kind: &str, data: &str| ServerSentEvent { kind: kind.into(), data: data.into() };
         for size in [1, 7, text.len()] {
             let mut events = EventStreamParser::default();
-            let got: Vec<ServerSentEvent> = text.chunks(size).flat_map(|piece| events.take(piece)).collect();
+            let got: Vec<ServerSentEvent> = text.chunks(size).flat_map(|chunk| events.feed(chunk)).collect();
             assert_eq!(got, [event("", "{\"a\":1}"), event("warning", "{}")], "pieces of {size}");
         }
     }

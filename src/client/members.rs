@@ -31,7 +31,7 @@ pub fn members(args: &MembersArgs) -> Result<bool, Failure> {
 pub fn workers(args: &WorkersArgs) -> Result<bool, Failure> {
     match &args.action {
         None => return list::workers(&args.reading),
-        Some(WorkersAction::Rm { worker, cluster }) => moves::forget(worker, cluster)?,
+        Some(WorkersAction::Rm { worker, cluster }) => moves::remove_worker(worker, cluster)?,
         Some(WorkersAction::Adopt { state_dir }) => cluster::state::adopt(state_dir)?,
         Some(WorkersAction::Reset { state_dir }) => cluster::state::reset(state_dir)?,
     }

@@ -13,6 +13,7 @@ mod connector_test;
 mod connectors;
 mod context;
 mod contexts;
+mod dead_letters;
 mod deploy;
 mod diff;
 mod emit;
@@ -21,7 +22,6 @@ mod graph;
 mod health;
 mod history;
 mod keys;
-mod letters;
 mod list;
 mod logs;
 mod members;
@@ -51,13 +51,13 @@ pub use backup::backup;
 pub use connectors::connectors;
 pub use context::context;
 pub use contexts::{ClusterContext, Contexts};
+pub use dead_letters::dlq;
 pub use deploy::{delete, deploy};
 pub use diff::diff;
 pub use get::get;
 pub use graph::graph;
 pub use health::health;
 pub use history::{audit, history, rollback, set_paused};
-pub use letters::dlq;
 pub use list::{groups, topology};
 pub use logs::{logs, tap};
 pub use members::{members, workers};
@@ -88,7 +88,7 @@ use crate::failure::{Failure, exit_code};
 use std::process::ExitCode;
 
 /// Returns the exit code of a checking command, where `Ok(false)` means that the check failed.
-pub fn judged(command: &str, result: Result<bool, Failure>) -> ExitCode {
+pub fn check_exit_code(command: &str, result: Result<bool, Failure>) -> ExitCode {
     match result {
         Ok(false) => ExitCode::from(exit::FAILED),
         result => exit_code(command, result.map(drop)),

@@ -49,8 +49,8 @@ fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: Uuid) -> Re
         match it.status {
             MigrationProgress::Completed => Ok(PollResult::Done(it)),
             MigrationProgress::Failed => {
-                let why = because(it.error.as_deref().or(Some("no reason was reported")));
-                Err(Failure::failed(format!("{name} has not moved to {target}{why}")))
+                let reason = because(it.error.as_deref().or(Some("no reason was reported")));
+                Err(Failure::failed(format!("{name} has not moved to {target}{reason}")))
             }
             _ => Ok(PollResult::NotYet(format!("{name} is still moving to {target}"))),
         }
@@ -142,7 +142,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
 }
 
 /// Removes a worker from the cluster.
-pub fn forget(name: &str, cluster: &Cluster) -> Result<(), Failure> {
+pub fn remove_worker(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let worker = names::worker(&client, name)?;
     client.ensure::<Value>(Method::DELETE, &format!("{WORKERS}/{}", segment(&worker.id)), None)?;

@@ -6,19 +6,19 @@ use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, Placem
 use rarog_lang::check::suggestion::nearest;
 
 /// Maximum number of names listed when there is no close match.
-const TOLD_NAMES: usize = 10;
+const MAX_LISTED_NAMES: usize = 10;
 
 /// Builds an unknown-name error with a suggestion or the list of known names.
 pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Failure {
     let known: Vec<&str> = known.into_iter().collect();
-    let way_out = match (nearest(name, known.iter().copied()), known.len()) {
-        (Some(meant), _) => format!("did you mean {meant}?"),
+    let hint = match (nearest(name, known.iter().copied()), known.len()) {
+        (Some(matched), _) => format!("did you mean {matched}?"),
         (None, 0) => "there are none".into(),
         (None, 1) => format!("there is only {}", known[0]),
-        (None, count) if count > TOLD_NAMES => format!("there are {count} others"),
+        (None, count) if count > MAX_LISTED_NAMES => format!("there are {count} others"),
         (None, _) => format!("there are {}", known.join(", ")),
     };
-    Failure::failed(format!("there is no {kind} {name}; {way_out}"))
+    Failure::failed(format!("there is no {kind} {name}; {hint}"))
 }
 
 /// Looks up a group by name or id.
@@ -104,8 +104,8 @@ impl PipelineUrl {
 }
 
 /// Resolves a name to exactly one pipeline or replica.
-pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure> {
-    if client.is_of_worker() {
+pub fn resolve_one(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure> {
+    if client.targets_worker() {
         return Ok(PipelineUrl::of_worker(&local(client, name)?.1));
     }
     let named = pipeline(client, name)?;
@@ -113,8 +113,8 @@ pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure>
 }
 
 /// Resolves a name to all matching replicas.
-pub fn places(client: &ClusterClient, name: &str) -> Result<Vec<PipelineUrl>, Failure> {
-    if !client.is_of_worker() {
+pub fn resolve_all(client: &ClusterClient, name: &str) -> Result<Vec<PipelineUrl>, Failure> {
+    if !client.targets_worker() {
         let named = pipeline(client, name)?;
         return Ok(named.placements.iter().map(|placement| named.url(placement)).collect());
     }
@@ -128,9 +128,9 @@ pub fn places(client: &ClusterClient, name: &str) -> Result<Vec<PipelineUrl>, Fa
 /// The pipelines of a worker, and the first that has this name or id.
 fn local(client: &ClusterClient, name: &str) -> Result<(Vec<LocalPipeline>, LocalPipeline), Failure> {
     let all = client.pipelines()?;
-    let meant = all.iter().find(|it| it.name == name || it.id.to_string() == name).cloned();
-    let meant = meant.ok_or_else(|| unknown("pipeline", name, all.iter().map(|it| it.name.as_str())))?;
-    Ok((all, meant))
+    let matched = all.iter().find(|it| it.name == name || it.id.to_string() == name).cloned();
+    let matched = matched.ok_or_else(|| unknown("pipeline", name, all.iter().map(|it| it.name.as_str())))?;
+    Ok((all, matched))
 }
 
 /// Resolves `NAME`, `GROUP/NAME` or `NAME#REPLICA`.
@@ -139,11 +139,11 @@ pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Fail
         Some((of, name)) => (vec![group(client, of)?], name),
         None => (client.groups()?, text),
     };
-    let is_meant =
+    let is_match =
         |placement: &&PlacementView| placement.pipeline_name == name || base(&placement.pipeline_name) == name;
     let mut found = Vec::new();
     for group in &groups {
-        let placements: Vec<PlacementView> = group.placements.iter().filter(is_meant).cloned().collect();
+        let placements: Vec<PlacementView> = group.placements.iter().filter(is_match).cloned().collect();
         if !placements.is_empty() {
             found.push(PipelineName { group: group.clone(), name: base(name).to_owned(), placements });
         }
@@ -171,11 +171,11 @@ mod tests {
 
     #[test]
     fn unknown_name_suggests_alternatives() {
-        let said = |name: &str, known: &[&str]| unknown("group", name, known.iter().copied()).message;
-        assert_eq!(said("sensor", &["sensors", "orders"]), "there is no group sensor; did you mean sensors?");
-        assert_eq!(said("x", &["sensors", "orders"]), "there is no group x; there are sensors, orders");
-        assert_eq!(said("x", &["sensors"]), "there is no group x; there is only sensors");
-        assert_eq!(said("x", &[]), "there is no group x; there are none");
-        assert_eq!(said("x", &["long"; 11]), "there is no group x; there are 11 others");
+        let message = |name: &str, known: &[&str]| unknown("group", name, known.iter().copied()).message;
+        assert_eq!(message("sensor", &["sensors", "orders"]), "there is no group sensor; did you mean sensors?");
+        assert_eq!(message("x", &["sensors", "orders"]), "there is no group x; there are sensors, orders");
+        assert_eq!(message("x", &["sensors"]), "there is no group x; there is only sensors");
+        assert_eq!(message("x", &[]), "there is no group x; there are none");
+        assert_eq!(message("x", &["long"; 11]), "there is no group x; there are 11 others");
     }
 }

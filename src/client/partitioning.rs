@@ -2,7 +2,7 @@
 //!
 //! The checks run in the client, so they also work with coordinators of earlier versions.
 
-use super::apply::{loss, refuse};
+use super::apply::{loss, reject_state_loss};
 use super::call::ClusterClient;
 use super::names::PipelineName;
 use super::project::known_connectors;
@@ -56,18 +56,18 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
     let new = PipelineSpec { replicas: args.replicas.unwrap_or(old.replicas), partition_key, ..old.clone() };
     let pipeline = format!("{}/{name}", group.name);
     let Some((_, plan)) = plans(client, [&old])?.pop_first() else {
-        let why =
+        let reason =
             format!("{pipeline}: this version of rarog cannot compile its program to check whether state is lost");
         return if args.keep_state {
-            Err(Failure::failed(format!("nothing was changed: {why}; upgrade rarog, or remove --keep-state")))
+            Err(Failure::failed(format!("nothing was changed: {reason}; upgrade rarog, or remove --keep-state")))
         } else {
-            Ok(vec![why])
+            Ok(vec![reason])
         };
     };
     let mut lost = state_changes::of_pipeline(&old, &plan, &new, &plan, !view.settings().is_in_memory());
     lost.retain(StatefulOperator::is_lost);
     if args.keep_state {
-        refuse(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;
+        reject_state_loss(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;
     }
     let mut warnings = key_warnings(&pipeline, &new, &plan);
     warnings.extend(order_warnings(&pipeline, args.parallelism.workers, &plan));
@@ -76,11 +76,11 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
 }
 
 pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
-    let why = match operator.state {
+    let reason = match operator.state {
         StateChange::Split => "state is redistributed only if its key is exactly the partition key, before and after",
         _ => "with state = \"memory\", new replicas start empty",
     };
-    format!("{pipeline}: {} may lose state: {why}; --keep-state refuses such a change", operator.name())
+    format!("{pipeline}: {} may lose state: {reason}; --keep-state refuses such a change", operator.name())
 }
 
 pub fn warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
@@ -131,9 +131,11 @@ fn undeclared_key(plan: &Plan, key: &str) -> Option<String> {
     if fields.contains(&key) {
         return None;
     }
-    let meant = fields.iter().copied().find(|field| field.eq_ignore_ascii_case(key)).or_else(|| nearest(key, fields));
-    let way_out = meant.map_or_else(|| "choose a declared field".into(), |meant| format!("did you mean {meant}?"));
-    Some(format!("no event declares the partition key {key}, and records without it all go to one replica; {way_out}"))
+    let suggestion =
+        fields.iter().copied().find(|field| field.eq_ignore_ascii_case(key)).or_else(|| nearest(key, fields));
+    let hint =
+        suggestion.map_or_else(|| "choose a declared field".into(), |suggestion| format!("did you mean {suggestion}?"));
+    Some(format!("no event declares the partition key {key}, and records without it all go to one replica; {hint}"))
 }
 
 fn shared_subscription(plan: &Plan) -> Option<String> {

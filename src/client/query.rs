@@ -105,7 +105,7 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
         print(&ListedTables { tables: tables(&client, None)? }, args.json);
         return Ok(true);
     }
-    let ListedTable { group, path, .. } = meant(&client, &args.table.join("/"))?;
+    let ListedTable { group, path, .. } = resolve_table(&client, &args.table.join("/"))?;
     let key = match args.key.as_slice() {
         [] => None,
         [only] => Some(only.clone()),
@@ -126,7 +126,7 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
 }
 
 /// Resolves `NAME` or `GROUP/NAME` to a table.
-fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
+fn resolve_table(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
     let (group, name) = text.rsplit_once('/').map_or((None, text), |(group, name)| (Some(group), name));
     let (mut found, others): (Vec<_>, Vec<_>) = tables(client, group)?.into_iter().partition(|of| of.table == name);
     found.dedup_by(|a, b| a.path == b.path);
@@ -143,8 +143,8 @@ fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
 fn tables(client: &ClusterClient, group: Option<&str>) -> Result<Vec<ListedTable>, Failure> {
     let of_group = |group: GroupView| (group.name, format!("/api/v1/groups/{}", group.id));
     let of_pipeline = |of: LocalPipeline| (of.name, format!("{PIPELINES}/{}", of.id));
-    let owners: Vec<(String, String)> = match (group, client.is_of_worker()) {
-        (Some(name), true) => vec![(name.into(), names::place(client, name)?.path)],
+    let owners: Vec<(String, String)> = match (group, client.targets_worker()) {
+        (Some(name), true) => vec![(name.into(), names::resolve_one(client, name)?.path)],
         (Some(name), false) => vec![of_group(names::group(client, name)?)],
         (None, true) => client.pipelines()?.into_iter().map(of_pipeline).collect(),
         (None, false) => client.groups()?.into_iter().map(of_group).collect(),

@@ -18,16 +18,16 @@ impl<T: Clone> RateSampler<T> {
     }
 
     /// Takes a sample and returns the previous and the new one.
-    pub fn next(&self, look: impl Fn() -> Result<T, Failure>) -> Result<(T, T), Failure> {
+    pub fn next(&self, sample: impl Fn() -> Result<T, Failure>) -> Result<(T, T), Failure> {
         let before = match self.before.take() {
             Some(before) => before,
             None => {
-                let first = look()?;
+                let first = sample()?;
                 thread::sleep(self.every);
                 first
             }
         };
-        let now = look()?;
+        let now = sample()?;
         self.before.replace(Some(now.clone()));
         Ok((before, now))
     }

@@ -24,7 +24,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How often to check whether the recording should stop.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A recording in progress.
 struct Recording {
@@ -52,7 +52,7 @@ struct Recording {
 /// Records a case. Returns `false` if it has gaps.
 pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let PipelineUrl { path, pipeline, source, .. } = names::place(&client, &args.pipeline)?;
+    let PipelineUrl { path, pipeline, source, .. } = names::resolve_one(&client, &args.pipeline)?;
     let mut recording = Recording::begin(args, &pipeline)?;
     let program = args.output.join("program.vpl");
     fs::write(&program, source).map_err(|error| Failure::usage(files::cannot_write(&program, &error)))?;
@@ -70,10 +70,10 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     ended?;
     let outputs = if header.is_some() {
         let count = results.lines().count();
-        if let Some(why) = cases::expect_recorded(&args.output, results, &dead)? {
+        if let Some(reason) = cases::expect_recorded(&args.output, results, &dead)? {
             let folder = args.output.display();
             say_line!(
-                "rarog record: warning: a replay does not reproduce the live run: {why}; `rarog test {folder}` shows \
+                "rarog record: warning: a replay does not reproduce the live run: {reason}; `rarog test {folder}` shows \
                  how, and --bless accepts the replay"
             );
         }
@@ -133,7 +133,7 @@ impl Recording {
         })
     }
 
-    fn is_over(&self) -> bool {
+    fn is_finished(&self) -> bool {
         let is_late = self.until.is_some_and(|until| Instant::now() >= until);
         self.left == 0 || is_late || self.stopped.load(Ordering::Relaxed)
     }
@@ -141,7 +141,7 @@ impl Recording {
     /// Records until finished, reconnecting if the pipeline moves.
     fn follow(&mut self, client: &ClusterClient, path: &str) -> Result<(), Failure> {
         let mut has_run = false;
-        while !self.is_over() {
+        while !self.is_finished() {
             match self.connect(client, path) {
                 Ok(stream) => {
                     if has_run {
@@ -151,12 +151,12 @@ impl Recording {
                         say_line!("rarog record: recording; press Ctrl-C to stop");
                     }
                     has_run = true;
-                    self.take_all(client, stream)?;
+                    self.read_stream(client, stream)?;
                 }
                 Err(failure) if has_run && failure.code == exit::UNREACHABLE => {}
                 Err(failure) => return Err(failure),
             }
-            if !self.is_over() {
+            if !self.is_finished() {
                 thread::sleep(PAUSE);
             }
         }
@@ -174,12 +174,12 @@ impl Recording {
         client.follow(&format!("{path}/tap?raw=true&recording={}", self.left)).inspect_err(|_| self.refusal = None)
     }
 
-    fn take_all(&mut self, client: &ClusterClient, mut stream: StreamedResponse) -> Result<(), Failure> {
+    fn read_stream(&mut self, client: &ClusterClient, mut stream: StreamedResponse) -> Result<(), Failure> {
         let mut events = EventStreamParser::default();
-        while !self.is_over() {
-            match client.wait_for(async { tokio::time::timeout(LOOK, stream.chunk()).await }) {
+        while !self.is_finished() {
+            match client.block_on(async { tokio::time::timeout(POLL_INTERVAL, stream.chunk()).await }) {
                 Err(_) => {}
-                Ok(Ok(Some(chunk))) => events.take(&chunk).iter().try_for_each(|event| self.take(event))?,
+                Ok(Ok(Some(chunk))) => events.feed(&chunk).iter().try_for_each(|event| self.handle_event(event))?,
                 // Treat an error as the end of the stream.
                 Ok(_) => return Ok(()),
             }
@@ -187,7 +187,7 @@ impl Recording {
         Ok(())
     }
 
-    fn take(&mut self, event: &ServerSentEvent) -> Result<(), Failure> {
+    fn handle_event(&mut self, event: &ServerSentEvent) -> Result<(), Failure> {
         if self.left == 0 {
             return Ok(());
         }
@@ -226,7 +226,7 @@ impl Recording {
                 RecordingItem::Result(line) => self.results.extend([&line, "\n"]),
                 RecordingItem::Dead(reason) => *self.dead.entry(reason).or_default() += 1,
                 RecordingItem::Warning(text) => {
-                    let cause = self.refusal.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+                    let cause = self.refusal.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
                     say_line!("rarog record: warning: {text}{cause}");
                     self.write(&format!("# {text}"))?;
                 }

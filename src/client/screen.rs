@@ -26,7 +26,7 @@ impl TerminalScreen {
         // If the terminal's size is unknown, let it scroll.
         let rows = tcgetwinsize(io::stdout()).map_or(0, |size| size.ws_row);
         let text = fitted(text, rows.into()).replace('\n', END_OF_LINE);
-        stdout::offer(&format!("{start}{CUT}{text}{WRAP}{END}"))
+        stdout::try_print(&format!("{start}{CUT}{text}{WRAP}{END}"))
     }
 }
 

@@ -26,7 +26,7 @@ pub trait Document: Serialize {
     fn text(&self, style: Style) -> String;
 
     /// Returns whether the result is healthy. If not, the exit code is 1.
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         true
     }
 
@@ -49,7 +49,7 @@ pub fn show<D: Document>(
     }
     let found = read(&client)?;
     print(&found, args.wants_json());
-    Ok(found.is_well())
+    Ok(found.is_healthy())
 }
 
 pub fn print<D: Document>(found: &D, as_json: bool) {
@@ -72,7 +72,7 @@ pub fn watch_with_keys<D: Document>(
     read: impl Fn() -> Result<D, Failure>,
     mut press: impl FnMut(char, &mut D) -> bool,
 ) -> Result<bool, Failure> {
-    end_by_signals()?;
+    exit_on_signal()?;
     let mut shown = PrintedDocument::new(as_json);
     let keys = if shown.screen.is_some() { KeyInput::listen() } else { None };
     loop {
@@ -124,18 +124,18 @@ impl PrintedDocument {
         self.text = now;
         match &mut self.screen {
             Some(screen) => screen.draw(&self.text),
-            None => stdout::offer(&self.text),
+            None => stdout::try_print(&self.text),
         }
     }
 }
 
 /// Exits with code 0 on Ctrl-C or SIGTERM, the normal way to stop a command that runs indefinitely.
-pub fn end_by_signals() -> Result<(), Failure> {
+pub fn exit_on_signal() -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::failed(format!("cannot listen to signals: {error}"));
     let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(failed)?;
     let end = move || {
         if signals.forever().next().is_some() {
-            keys::give_back();
+            keys::restore_terminal();
             process::exit(0);
         }
     };

@@ -52,7 +52,7 @@ pub fn text<'s>(pipelines: impl IntoIterator<Item = (&'s str, &'s SpreadRates)>)
             let state = size(of.state_bytes);
             [pipeline.to_owned(), shown(&of.worker), threads.to_string(), taken, percent(of.cpu), state]
         }));
-        remarks.extend(shortage.iter().map(|why| format!("{pipeline} lacks workers: {}\n", shown(why))));
+        remarks.extend(shortage.iter().map(|reason| format!("{pipeline} lacks workers: {}\n", shown(reason))));
         remarks.extend(hot_key.iter().map(|hot| format!("{pipeline} has a hot key: {hot}\n")));
     }
     if rows.is_empty() {

@@ -12,7 +12,7 @@ use rarog_control::units::span;
 use serde::Serialize;
 
 /// How long an input's event time may stand still before it counts as stalled.
-const PATIENCE_MS: u64 = 2000;
+const STALL_THRESHOLD_MS: u64 = 2000;
 
 #[derive(Serialize)]
 struct StalledStreams {
@@ -28,7 +28,7 @@ struct StalledStreams {
 /// Prints the report. Returns `false` if the pipeline is stalled or not running.
 pub fn why_stalled(args: &WhyStalledArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let places = names::places(&client, &args.pipeline)?;
+    let places = names::resolve_all(&client, &args.pipeline)?;
     let has_replicas = places.len() > 1;
     let of_replica = |PipelineUrl { path, pipeline, status, reason, .. }| {
         let event_times = match client.get::<PipelineGraph>(&format!("{path}/topology")) {
@@ -42,7 +42,7 @@ pub fn why_stalled(args: &WhyStalledArgs) -> Result<bool, Failure> {
     let mut replicas = places.into_iter().map(of_replica).collect::<Result<Vec<_>, _>>()?;
     let found = if has_replicas { StalledStreams::of_replicas(replicas) } else { replicas.remove(0) };
     print(&found, args.json);
-    Ok(found.is_well())
+    Ok(found.is_healthy())
 }
 
 impl StalledStreams {
@@ -65,7 +65,7 @@ impl StalledStreams {
 }
 
 fn is_held(clock: &StreamClock) -> bool {
-    clock.held_by.is_some() && clock.held_ms > PATIENCE_MS
+    clock.held_by.is_some() && clock.held_ms > STALL_THRESHOLD_MS
 }
 
 fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String {
@@ -84,16 +84,17 @@ fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String
     }
     let since = clock.since.as_deref().unwrap_or("its start");
     let held = span(i64::try_from(clock.held_ms).ok());
-    let silence =
-        if clock.silent_ms > PATIENCE_MS && (status != PipelineStatus::Running || clock.silent_ms > clock.idle_ms) {
-            "it delivers no records, and is not idle while it has a backlog, is disconnected or waits for another input"
-                .into()
-        } else if clock.silent_ms > PATIENCE_MS {
-            let idle = span(i64::try_from(clock.idle_ms).ok());
-            format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
-        } else {
-            "it delivers records, but none with a later time: check their timestamps".into()
-        };
+    let silence = if clock.silent_ms > STALL_THRESHOLD_MS
+        && (status != PipelineStatus::Running || clock.silent_ms > clock.idle_ms)
+    {
+        "it delivers no records, and is not idle while it has a backlog, is disconnected or waits for another input"
+            .into()
+    } else if clock.silent_ms > STALL_THRESHOLD_MS {
+        let idle = span(i64::try_from(clock.idle_ms).ok());
+        format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
+    } else {
+        "it delivers records, but none with a later time: check their timestamps".into()
+    };
     format!("{name} {watermark}\n  held by {} since {since} ({held}): {silence}\n", style.bad(input))
 }
 
@@ -116,7 +117,7 @@ impl Document for StalledStreams {
         text
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.status == PipelineStatus::Running && !self.event_times.iter().any(is_held)
     }
 }

@@ -114,8 +114,8 @@ fn load(paths: &[PathBuf]) -> Result<Bytes, Failure> {
 impl SelectedReplicas {
     pub fn of(args: &Cluster, text: &str) -> Result<SelectedReplicas, Failure> {
         let client = ClusterClient::of(args)?;
-        let (name, replicas) = if client.is_of_worker() {
-            let PipelineUrl { path, pipeline, .. } = names::place(&client, text)?;
+        let (name, replicas) = if client.targets_worker() {
+            let PipelineUrl { path, pipeline, .. } = names::resolve_one(&client, text)?;
             (pipeline.clone(), vec![ReplicaUrl { name: pipeline, path, worker: String::new(), layout: None }])
         } else {
             in_cluster(&client, text)?
@@ -248,7 +248,8 @@ fn in_cluster(client: &ClusterClient, text: &str) -> Result<(String, Vec<Replica
 /// Describes the outcome for each stateful operator, in the same words as `rarog run`.
 fn operators(restored: &RestoredOperators) -> String {
     let RestoredOperators { kept, new, dropped } = restored;
-    let became = [("kept", kept), ("new, starts without state", new), ("dropped with its state", dropped)];
-    let lines = became.iter().flat_map(|(what, all)| all.iter().map(move |operator| format!("  {what}: {operator}\n")));
+    let outcomes = [("kept", kept), ("new, starts without state", new), ("dropped with its state", dropped)];
+    let lines =
+        outcomes.iter().flat_map(|(what, all)| all.iter().map(move |operator| format!("  {what}: {operator}\n")));
     lines.collect()
 }

@@ -22,12 +22,12 @@ use std::collections::BTreeMap;
 /// Prints the status, or waits until the cluster is healthy.
 pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
     if !args.wait {
-        return show(&args.reading, look);
+        return show(&args.reading, fetch_status);
     }
     let cluster = &args.reading.cluster;
     let client = ClusterClient::of(cluster)?;
     let status = until(cluster, || {
-        let status = look(&client)?;
+        let status = fetch_status(&client)?;
         let missing = args.workers.saturating_sub(status.workers);
         let missing = (missing > 0).then(|| format!("{} missing", counted(missing, "worker")));
         let open = status.problems.first().map(|it| it.what.clone()).or_else(|| status.under_way.first().cloned());
@@ -112,23 +112,23 @@ impl ServerHealth {
     }
 }
 
-fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
+fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let health: ServerHealth = client.get("/health")?;
     let is_open = health.is_open();
-    if client.is_of_worker() {
-        return client.pipelines().map(|pipelines| judge_alone(is_open, health.disk_problem(), &pipelines));
+    if client.targets_worker() {
+        return client.pipelines().map(|pipelines| worker_status(is_open, health.disk_problem(), &pipelines));
     }
     let raft = raft(client)?;
     let workers = client.workers()?;
     let groups = client.groups()?;
-    Ok(judge(is_open, &raft, &workers, &groups))
+    Ok(cluster_status(is_open, &raft, &workers, &groups))
 }
 
 /// Builds the status of a single worker.
-fn judge_alone(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeline]) -> ClusterStatus {
+fn worker_status(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeline]) -> ClusterStatus {
     let is_under_way = |it: &&LocalPipeline| matches!(it.status, PipelineStatus::Deploying | PipelineStatus::Moving);
     let troubled = pipelines.iter().filter(|it| it.status.is_problem());
-    let troubled = troubled.map(|it| of_pipeline(&it.name, it.status, &it.reason, None));
+    let troubled = troubled.map(|it| pipeline_problem(&it.name, it.status, &it.reason, None));
     let problems: Vec<Problem> = of_disk.into_iter().chain(troubled).collect();
     let under_way = pipelines.iter().filter(is_under_way);
     ClusterStatus {
@@ -145,9 +145,9 @@ fn judge_alone(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeli
     }
 }
 
-fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
-    let mut problems = of_coordinators(raft);
-    problems.extend(workers.iter().filter_map(of_worker));
+fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
+    let mut problems = coordinator_problems(raft);
+    problems.extend(workers.iter().filter_map(worker_problem));
     if !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
         problems.push(Problem::no_worker());
     }
@@ -166,7 +166,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
                 PipelineStatus::Moving | PipelineStatus::Deploying | PipelineStatus::Paused => {
                     under_way.push(format!("pipeline {name} is {}", placement.status))
                 }
-                status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since)),
+                status => problems.push(pipeline_problem(&name, status, &placement.reason, placement.since)),
             }
         }
     }
@@ -185,15 +185,15 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
     }
 }
 
-fn of_coordinators(raft: &RaftView) -> Vec<Problem> {
+fn coordinator_problems(raft: &RaftView) -> Vec<Problem> {
     let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
     problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
     let away = raft.nodes.iter().filter(|node| node.answers == Some(false));
-    problems.extend(away.map(|node| Problem::coordinator_away(node.id, &node.address)));
+    problems.extend(away.map(|node| Problem::coordinator_unreachable(node.id, &node.address)));
     problems
 }
 
-fn of_worker(worker: &WorkerView) -> Option<Problem> {
+fn worker_problem(worker: &WorkerView) -> Option<Problem> {
     if let Some(error) = &worker.disk_problem {
         return Some(Problem::of_disk(&worker.id, error));
     }
@@ -201,14 +201,14 @@ fn of_worker(worker: &WorkerView) -> Option<Problem> {
     (worker.status == WorkerStatus::Unhealthy).then(|| problem().since(Some(worker.since)))
 }
 
-fn of_pipeline(name: &str, status: PipelineStatus, reason: &Option<String>, since: Option<Moment>) -> Problem {
+fn pipeline_problem(name: &str, status: PipelineStatus, reason: &Option<String>, since: Option<Moment>) -> Problem {
     Problem::of_pipeline(name, status.name(), &because(reason.as_deref())).since(since)
 }
 
 impl Document for ClusterStatus {
     const SCHEMA: &'static str = "rarog.status/1";
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.ok
     }
 
@@ -217,13 +217,13 @@ impl Document for ClusterStatus {
         let workers = counted(self.workers, "worker");
         let pipelines = counted(self.pipelines, "pipeline");
         let groups = counted(self.pipeline_groups, "group");
-        let there_is = match self.coordinators {
+        let inventory = match self.coordinators {
             0 => format!("{pipelines} on this worker"),
             _ => format!("{coordinators}, {workers}, {pipelines} in {groups}"),
         };
         let mut text = match self.problems.len() {
-            0 => format!("{}: {there_is}\n", style.good("all is well")),
-            count => format!("{}: {there_is}\n", style.bad(&counted(count, "problem"))),
+            0 => format!("{}: {inventory}\n", style.good("all is well")),
+            count => format!("{}: {inventory}\n", style.bad(&counted(count, "problem"))),
         };
         text += &self.stored_state.text();
         text.extend(self.spread.iter().map(|(name, of)| format!("{name} runs on {}\n", super::spread::summary(of))));
@@ -250,7 +250,7 @@ mod tests {
 
     const ID: &str = "00000000-0000-0000-0000-000000000001";
 
-    fn judged(raft: Value, workers: Value, placements: Value) -> ClusterStatus {
+    fn status_from_json(raft: Value, workers: Value, placements: Value) -> ClusterStatus {
         let groups = json!([{
             "id": ID, "name": "g", "status": "running", "placements": placements,
             "pipeline_count": 1, "pipelines": [], "routes": [], "sources": {}, "revision": 1,
@@ -258,7 +258,7 @@ mod tests {
         let parsed = "the shapes are right";
         let raft: RaftView = serde_json::from_value(raft).expect(parsed);
         let workers: Vec<WorkerView> = serde_json::from_value(workers).expect(parsed);
-        judge(false, &raft, &workers, &serde_json::from_value::<Vec<GroupView>>(groups).expect(parsed))
+        cluster_status(false, &raft, &workers, &serde_json::from_value::<Vec<GroupView>>(groups).expect(parsed))
     }
 
     fn raft(leader: Option<u64>, answers: bool) -> Value {
@@ -288,16 +288,16 @@ mod tests {
             placement
         };
         let placements = json!([stored(0.2), stored(1.26), pipeline("running")]);
-        let text = judged(raft(Some(1), true), json!([worker("ready")]), placements).text(Style::default());
-        let said = "state of 2 pipelines is stored, 10.4 MB; if a worker dies it is back within 1.3 s\n";
-        assert!(text.ends_with(said), "{text}");
+        let text = status_from_json(raft(Some(1), true), json!([worker("ready")]), placements).text(Style::default());
+        let expected = "state of 2 pipelines is stored, 10.4 MB; if a worker dies it is back within 1.3 s\n";
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]
     fn problems_include_advice() {
-        let well = judged(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("running")]));
+        let well = status_from_json(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("running")]));
         assert_eq!(well.text(Style::default()), "all is well: 2 coordinators, 1 worker, 1 pipeline in 1 group\n");
-        for (raft, workers, pipelines, said) in [
+        for (raft, workers, pipelines, expected) in [
             (raft(None, true), json!([worker("ready")]), json!([]), "the coordinators have no leader"),
             (raft(Some(1), false), json!([worker("ready")]), json!([]), "coordinator 2 at http://c does not answer"),
             (raft(Some(1), true), json!([]), json!([]), "no worker is ready"),
@@ -309,9 +309,12 @@ mod tests {
             ),
             (raft(Some(1), true), json!([worker("ready")]), json!([pipeline("failed")]), "pipeline g/p has failed"),
         ] {
-            let status = judged(raft, workers, pipelines);
+            let status = status_from_json(raft, workers, pipelines);
             let text = status.text(Style::default());
-            assert!(!status.is_well() && text.starts_with("1 problem: ") && text.contains(said), "{said}:\n{text}");
+            assert!(
+                !status.is_healthy() && text.starts_with("1 problem: ") && text.contains(expected),
+                "{expected}:\n{text}"
+            );
         }
     }
 
@@ -333,27 +336,27 @@ mod tests {
             }))
         };
         let named = |status: ClusterStatus| {
-            assert!(status.is_well() && status.text(Style::default()).starts_with("all is well: "));
+            assert!(status.is_healthy() && status.text(Style::default()).starts_with("all is well: "));
             status.without_key
         };
-        assert_eq!(named(judge_alone(worker_health(Some(false)), None, &[])), ["this worker"]);
-        assert_eq!(named(judge_alone(worker_health(None), None, &[])), [""; 0]);
+        assert_eq!(named(worker_status(worker_health(Some(false)), None, &[])), ["this worker"]);
+        assert_eq!(named(worker_status(worker_health(None), None, &[])), [""; 0]);
         let mut workers = [("a", false), ("b", true)].map(|(id, has_key)| {
             let mut worker = worker("ready");
             (worker["id"], worker["has_key"]) = (id.into(), has_key.into());
             serde_json::from_value::<WorkerView>(worker).expect("the shape is right")
         });
         let raft: RaftView = serde_json::from_value(raft(Some(1), true)).expect("the shape is right");
-        assert_eq!(named(judge(coordinator_health("open"), &raft, &workers, &[])), ["the coordinators", "a"]);
+        assert_eq!(named(cluster_status(coordinator_health("open"), &raft, &workers, &[])), ["the coordinators", "a"]);
         workers[0].has_key = None;
         let locked = coordinator_health("key required");
-        assert_eq!(named(judge(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not report it");
+        assert_eq!(named(cluster_status(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not report it");
     }
 
     #[test]
     fn migration_in_progress_is_healthy() {
-        let moving = judged(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("moving")]));
-        assert!(moving.is_well());
+        let moving = status_from_json(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("moving")]));
+        assert!(moving.is_healthy());
         assert!(moving.text(Style::default()).ends_with("\nin progress: pipeline g/p is moving\n"));
     }
 }

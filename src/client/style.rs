@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 /// Context lines in a diff.
-const AROUND: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 /// The style of human-readable output.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +33,7 @@ impl Style {
     }
 
     /// Yellow, for conditions that may be transient.
-    pub fn uneasy(self, text: &str) -> String {
+    pub fn warning(self, text: &str) -> String {
         self.in_colour("33", text)
     }
 
@@ -54,7 +54,7 @@ impl Style {
             "running" | "ready" | "healthy" => self.good(status),
             "failed" | "unhealthy" | "critical" => self.bad(status),
             "-" => status.into(),
-            _ => self.uneasy(status),
+            _ => self.warning(status),
         }
     }
 
@@ -76,7 +76,7 @@ impl Style {
 
 /// Returns a unified diff, which is empty if the texts are equal.
 pub fn unified(old: &str, new: &str) -> String {
-    TextDiff::from_lines(old, new).unified_diff().context_radius(AROUND).missing_newline_hint(false).to_string()
+    TextDiff::from_lines(old, new).unified_diff().context_radius(CONTEXT_LINES).missing_newline_hint(false).to_string()
 }
 
 /// Returns the number of visible characters, ignoring colour codes.

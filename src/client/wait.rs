@@ -10,8 +10,8 @@ use rarog_control::model::ids::Uuid;
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(200);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of one poll.
 pub enum PollResult<T> {
@@ -22,21 +22,21 @@ pub enum PollResult<T> {
 }
 
 /// Polls until the condition holds, retrying while the cluster is unreachable.
-pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, Failure>) -> Result<T, Failure> {
-    let patience = args.timeout.unwrap_or(PATIENCE);
-    let deadline = Instant::now() + patience;
+pub fn until<T>(args: &Cluster, mut poll: impl FnMut() -> Result<PollResult<T>, Failure>) -> Result<T, Failure> {
+    let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
+    let deadline = Instant::now() + timeout;
     loop {
-        let why = match look() {
+        let detail = match poll() {
             Ok(PollResult::Done(found)) => return Ok(found),
-            Ok(PollResult::NotYet(why)) => why,
+            Ok(PollResult::NotYet(detail)) => detail,
             Err(failure) if [exit::UNREACHABLE, exit::TIMED_OUT].contains(&failure.code) => failure.message,
             Err(failure) => return Err(failure),
         };
         if Instant::now() >= deadline {
-            let message = format!("after {patience:?} {why}; it may still complete: check with `rarog status`");
+            let message = format!("after {timeout:?} {detail}; it may still complete: check with `rarog status`");
             return Err(Failure { code: exit::TIMED_OUT, message });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -45,16 +45,20 @@ pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result
     until(args, || {
         let group: GroupView = client.get(&format!("{GROUPS}/{id}"))?;
         // Report a failed pipeline first, then one with a reason, since the others may be waiting for it.
-        let tells =
+        let priority =
             |placement: &&PlacementView| (placement.status != PipelineStatus::Failed, placement.reason.is_none());
-        let away = group
+        let pending = group
             .placements
             .iter()
             .filter(|placement| ![PipelineStatus::Running, PipelineStatus::Paused].contains(&placement.status))
-            .min_by_key(tells);
-        let Some(placement) = away else { return Ok(PollResult::Done(group)) };
+            .min_by_key(priority);
+        let Some(placement) = pending else { return Ok(PollResult::Done(group)) };
         let reason = because(placement.reason.as_deref());
-        let why = format!("{}/{} is {}{reason}", group.name, placement.pipeline_name, placement.status);
-        if placement.status == PipelineStatus::Failed { Err(Failure::failed(why)) } else { Ok(PollResult::NotYet(why)) }
+        let detail = format!("{}/{} is {}{reason}", group.name, placement.pipeline_name, placement.status);
+        if placement.status == PipelineStatus::Failed {
+            Err(Failure::failed(detail))
+        } else {
+            Ok(PollResult::NotYet(detail))
+        }
     })
 }

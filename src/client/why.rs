@@ -12,7 +12,7 @@ pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Resu
     let query_text = serde_urlencoded::to_string(query).expect("it has only texts and numbers");
     let mut answers = Vec::new();
     let mut failures = Vec::new();
-    for place in names::places(&client, name)? {
+    for place in names::resolve_all(&client, name)? {
         match client.get::<Explanation>(&format!("{}/why?{query_text}", place.path)) {
             Ok(answer) if query.result.is_some() => return Ok(answer),
             Ok(answer) => answers.push(answer),

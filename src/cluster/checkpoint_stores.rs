@@ -40,7 +40,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 /// Maximum retries per request. Callers retry as well.
-const REPEATS: usize = 2;
+const MAX_RETRIES: usize = 2;
 
 /// The default of `--checkpoint-store-interval` for stores that charge for each request.
 const CLOUD_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,18 +52,18 @@ pub fn open(urls: &[String], interval: Option<Duration>, entropy: &Arc<dyn Entro
         return Ok(stores);
     }
     let connector = OwnConnector(HttpClient::new(tls::of_object_stores()?).with_connect_timeout(REQUEST_LIMIT));
-    for (place, url) in urls.iter().enumerate().filter(|(_, url)| *url != WORKERS) {
-        let wrong = |why: String| Failure::usage(format!("--checkpoint-store: {why}"));
-        let address = StoreAddress::parse(url).map_err(wrong)?;
+    for (index, url) in urls.iter().enumerate().filter(|(_, url)| *url != WORKERS) {
+        let invalid = |reason: String| Failure::usage(format!("--checkpoint-store: {reason}"));
+        let address = StoreAddress::parse(url).map_err(invalid)?;
         let store = address.open(&connector).map_err(|failure| Failure {
             message: format!("--checkpoint-store: {}: {}", address.name, failure.message),
             ..failure
         })?;
         let copies = ObjectCopies::new(WorkerId::new(&address.name), Arc::new(store), entropy.clone());
-        if place == 0 && address.scheme != ObjectStoreScheme::Local {
+        if index == 0 && address.scheme != ObjectStoreScheme::Local {
             stores.min_interval = interval.unwrap_or(CLOUD_INTERVAL);
         }
-        match place {
+        match index {
             0 => stores.target = Some(copies),
             _ => stores.former.push(copies),
         }
@@ -103,15 +103,15 @@ impl StoreAddress {
             ObjectStoreScheme::Local => return self.open_folder(),
             ObjectStoreScheme::AmazonS3 => {
                 let builder = AmazonS3Builder::from_env().with_url(url).with_http_connector(connector);
-                builder.with_retry(repeats()).build().map(|store| open(Arc::new(store)))
+                builder.with_retry(retry_config()).build().map(|store| open(Arc::new(store)))
             }
             ObjectStoreScheme::GoogleCloudStorage => {
                 let builder = GoogleCloudStorageBuilder::from_env().with_url(url).with_http_connector(connector);
-                builder.with_retry(repeats()).build().map(|store| open(Arc::new(store)))
+                builder.with_retry(retry_config()).build().map(|store| open(Arc::new(store)))
             }
             ObjectStoreScheme::MicrosoftAzure => {
                 let builder = MicrosoftAzureBuilder::from_env().with_url(url).with_http_connector(connector);
-                builder.with_retry(repeats()).build().map(|store| open(Arc::new(store)))
+                builder.with_retry(retry_config()).build().map(|store| open(Arc::new(store)))
             }
             _ => {
                 return Err(Failure::usage(
@@ -133,10 +133,10 @@ impl StoreAddress {
     }
 }
 
-fn repeats() -> RetryConfig {
+fn retry_config() -> RetryConfig {
     let backoff =
         BackoffConfig { init_backoff: Duration::from_millis(50), max_backoff: Duration::from_millis(500), base: 2.0 };
-    RetryConfig { backoff, max_retries: REPEATS, retry_timeout: REQUEST_LIMIT }
+    RetryConfig { backoff, max_retries: MAX_RETRIES, retry_timeout: REQUEST_LIMIT }
 }
 
 struct OpenStore {
@@ -249,18 +249,18 @@ struct OwnService {
 
 impl OwnService {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let wrong = |why: &str| HttpError::new(HttpErrorKind::Unknown, io::Error::other(why.to_owned()));
+        let invalid = |reason: &str| HttpError::new(HttpErrorKind::Unknown, io::Error::other(reason.to_owned()));
         let (head, body) = request.into_parts();
         let scheme = head.uri.scheme_str().unwrap_or_default();
         let server = head.uri.authority();
         if scheme != "https" && !self.allows_http {
-            return Err(wrong("its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true"));
+            return Err(invalid("its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true"));
         }
-        let base = format!("{scheme}://{}", server.ok_or_else(|| wrong("its address has no host"))?);
+        let base = format!("{scheme}://{}", server.ok_or_else(|| invalid("its address has no host"))?);
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let texts = head.headers.iter().map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let headers =
-            texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| wrong("a header is not valid text"))?;
+            texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| invalid("a header is not valid text"))?;
         let body = body.collect().await?.to_bytes();
         let answer = self.http.0.request(&base, head.method, path, &headers, body, REQUEST_LIMIT).await;
         // Omit the URL, which may contain credentials.
@@ -268,7 +268,7 @@ impl OwnService {
             let kind = if error.may_have_been_sent() { HttpErrorKind::Timeout } else { HttpErrorKind::Connect };
             HttpError::new(kind, io::Error::other(error.reason().to_owned()))
         })?;
-        let body = if answer.status.is_success() { answer.body } else { refusal(&answer.body).into() };
+        let body = if answer.status.is_success() { answer.body } else { error_summary(&answer.body).into() };
         let mut response = HttpResponse::new(HttpResponseBody::from(body));
         (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
         Ok(response)
@@ -277,7 +277,7 @@ impl OwnService {
 
 /// Extracts the code and message from an error response. The rest is dropped because it may echo credentials, such as
 /// an expired token.
-fn refusal(body: &[u8]) -> String {
+fn error_summary(body: &[u8]) -> String {
     // Token endpoints respond with JSON whose `error` is a fixed code.
     if let Ok(Value::Object(answer)) = serde_json::from_slice(body) {
         return answer.get("error").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -318,10 +318,13 @@ mod tests {
     fn error_summary_omits_credentials() {
         let answer = b"<?xml version=\"1.0\"?>\n<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message>\
                        <Token-0>c2VjcmV0</Token-0><HostId>h</HostId></Error>";
-        assert_eq!(refusal(answer), "ExpiredToken: The provided token has expired.");
-        assert_eq!(refusal(b"{\"assertion\": \"c2VjcmV0\"}"), "");
-        assert_eq!(refusal(b"{\"error\": \"invalid_grant\", \"error_description\": \"c2VjcmV0\"}"), "invalid_grant");
-        assert_eq!(refusal(b"<Message>cut"), "");
+        assert_eq!(error_summary(answer), "ExpiredToken: The provided token has expired.");
+        assert_eq!(error_summary(b"{\"assertion\": \"c2VjcmV0\"}"), "");
+        assert_eq!(
+            error_summary(b"{\"error\": \"invalid_grant\", \"error_description\": \"c2VjcmV0\"}"),
+            "invalid_grant"
+        );
+        assert_eq!(error_summary(b"<Message>cut"), "");
     }
 
     #[test]

@@ -66,16 +66,16 @@ async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) ->
         rarog_ui::beside(rest, pages)
     });
     let coordinator = coordinator.await.map_err(|error| cannot_start(&error))?;
-    let given_up = tokio::select! {
+    let fatal_error = tokio::select! {
         () = stop.notified() => None,
         Some(()) = OptionFuture::from(pod.as_ref().map(|pod| pod.run(&coordinator, own_api, key))) => None,
-        why = coordinator.until_given_up() => Some(why),
+        reason = coordinator.until_given_up() => Some(reason),
     };
     if timeout(GRACE, coordinator.shutdown()).await.is_err() {
         tracing::warn!("shutdown timed out");
     }
     // Exit with an error, so that the supervisor restarts the process.
-    given_up.map_or(Ok(()), |why| Err(Failure::failed(why)))
+    fatal_error.map_or(Ok(()), |reason| Err(Failure::failed(reason)))
 }
 
 fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {

@@ -32,8 +32,8 @@ mod tests {
         let locked = keys(Some("hush"), None, false).expect("it is a key");
         for (address, level) in [("127.0.0.1:9000", " WARN "), ("0.0.0.0:9000", "ERROR "), ("10.0.0.7:9000", "ERROR ")]
         {
-            let said = logged(|| open.warn_if_open("worker", address));
-            assert!(said.contains(level) && said.contains(address) && said.contains("--api-key"), "{said}");
+            let log = logged(|| open.warn_if_open("worker", address));
+            assert!(log.contains(level) && log.contains(address) && log.contains("--api-key"), "{log}");
             assert_eq!(logged(|| locked.warn_if_open("worker", address)), "");
         }
     }

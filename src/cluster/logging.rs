@@ -5,7 +5,7 @@
 //! they contain keys.
 
 use crate::args::LogFormat;
-use rarog_runtime::reporter::is_unseen;
+use rarog_runtime::reporter::is_invisible;
 use std::io::{self, IsTerminal, Write};
 use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
@@ -36,8 +36,8 @@ fn filter(wanted: &str) -> Result<Targets, String> {
         let targets = Targets::new().with_default(tracing::Level::INFO).with_targets(quiet);
         return Ok(targets.with_target("openraft", LevelFilter::OFF));
     }
-    let wrong = |error| format!("RUST_LOG={wanted}: {error}; use a level such as info, or target=level,…");
-    wanted.parse::<Targets>().map_err(wrong)
+    let invalid = |error| format!("RUST_LOG={wanted}: {error}; use a level such as info, or target=level,…");
+    wanted.parse::<Targets>().map_err(invalid)
 }
 
 /// Returns a filter that blocks only the dependencies' per-frame traces.
@@ -65,7 +65,7 @@ fn single_line(event: &str) -> String {
     let line = event.strip_suffix('\n').unwrap_or(event);
     let mut shown = String::with_capacity(event.len());
     for character in line.chars() {
-        if is_unseen(character) && !['\t', '\x1b'].contains(&character) {
+        if is_invisible(character) && !['\t', '\x1b'].contains(&character) {
             shown.extend(character.escape_default())
         } else {
             shown.push(character)

@@ -37,9 +37,9 @@ use tokio::time::Instant;
 /// Timeout for graceful shutdown, within the 8 s in which the process must exit.
 const GRACE: Duration = Duration::from_millis(7_500);
 /// The part of `GRACE` reserved for in-flight responses after the pipelines have stopped.
-const ANSWERS: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 /// The part of `GRACE` reserved for aborting pipelines that have not stopped.
-const CUT: Duration = Duration::from_millis(500);
+const ABORT_GRACE: Duration = Duration::from_millis(500);
 /// Runtime threads for the control plane. Pipelines have their own threads.
 const CONTROL_THREADS: usize = 2;
 
@@ -81,16 +81,16 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     let seams = Seams { net: tls::of_server(args)?, ..seams };
     let listener = listen(&seams, &args.bind, args.port, "--port").await?;
     let address = listener.address().map_err(|error| Failure::failed(error.to_string()))?;
-    let reached = args.advertise_address.clone().unwrap_or_else(|| format!("{}://{address}", seams.net.scheme()));
-    if args.tls.tls_cert.is_some() && reached.starts_with("http://") {
-        let message = format!("--advertise-address {reached} is this worker, which speaks https with --tls-cert");
+    let advertised = args.advertise_address.clone().unwrap_or_else(|| format!("{}://{address}", seams.net.scheme()));
+    if args.tls.tls_cert.is_some() && advertised.starts_with("http://") {
+        let message = format!("--advertise-address {advertised} is this worker, which speaks https with --tls-cert");
         return Err(Failure::usage(message));
     }
     let dead_letters = DeadLetterFolders::new(folder.join("dead-letters"), u64::from(args.max_dead_letters) << 20);
-    let secrets_dir = args.secrets_dir.as_deref().map(folder_of_secrets).transpose()?;
+    let secrets_dir = args.secrets_dir.as_deref().map(resolve_secrets_dir).transpose()?;
     let policy = AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen)
         .map_err(|error| Failure::usage(error.to_string()))?;
-    say_what_is_unlimited(&policy);
+    log_unrestricted_access(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
     let dead_letters = Some(Arc::new(dead_letters));
     let mut disks = vec![seams.disk.clone()];
@@ -103,7 +103,8 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         policy,
     };
     let engine = Arc::new(LiveEngine::new(engine));
-    let agent = join(args, WorkerHome { name: &name, folder: &folder }, &reached, engine.clone(), &seams, &mut disks)?;
+    let agent =
+        join(args, WorkerHome { name: &name, folder: &folder }, &advertised, engine.clone(), &seams, &mut disks)?;
     keys.warn_if_open("worker", &address);
     let (worker, handover) =
         worker(args, WorkerHome { name: &name, folder: &folder }, keys, engine.clone(), &agent, &seams, &mut disks)?;
@@ -111,15 +112,15 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     let (closing, closed) = watch::channel(false);
     if args.metrics {
         let listener = listen(&seams, &args.bind, args.metrics_port, "--metrics-port").await?;
-        tokio::spawn(serve(listener, worker.clone().metrics_routes(), closed.clone(), ANSWERS));
+        tokio::spawn(serve(listener, worker.clone().metrics_routes(), closed.clone(), RESPONSE_GRACE));
     }
     let overview = Overview::new(worker.clone(), seams.clock.clone());
     let is_secure = args.tls.tls_cert.is_some();
     let pages = UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure, draft: None };
     let served =
         rarog_ui::beside(worker.routes(handover.and(overview.routes()).and(TrialProcess::default().routes())), pages);
-    let serving = tokio::spawn(serve(listener, served, closed, ANSWERS));
-    tokio::spawn(overview.keep_observing());
+    let serving = tokio::spawn(serve(listener, served, closed, RESPONSE_GRACE));
+    tokio::spawn(overview.run());
     tracing::info!(worker = name, %address, folder = %folder.display(), "the worker is up");
     let ended = match &agent {
         Some(agent) => tokio::select! {
@@ -133,12 +134,12 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     };
     let deadline = Instant::now() + GRACE;
     if let Some(agent) = agent {
-        agent.shutdown(deadline - ANSWERS - CUT).await;
+        agent.shutdown(deadline - RESPONSE_GRACE - ABORT_GRACE).await;
     }
     // The serving task holds the receiver.
     _ = closing.send(true);
     _ = serving.await;
-    engine.end(deadline.into_std());
+    engine.shutdown(deadline.into_std());
     match ended {
         None => Ok(()),
         Some(ended @ AgentEnd::Superseded(_)) => Err(Failure { code: exit::TAKEN_OVER, message: ended.to_string() }),
@@ -147,7 +148,7 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
 }
 
 /// Logs the unrestricted resources, since deployed programs run with this process's privileges.
-fn say_what_is_unlimited(policy: &AccessPolicy) {
+fn log_unrestricted_access(policy: &AccessPolicy) {
     let (things, options): (Vec<&str>, Vec<&str>) = policy.unlimited().into_iter().unzip();
     if !things.is_empty() {
         let things = things.join(", ");
@@ -157,7 +158,7 @@ fn say_what_is_unlimited(policy: &AccessPolicy) {
 }
 
 /// Resolves the secrets directory to an absolute path, independent of the working directory.
-fn folder_of_secrets(folder: &Path) -> Result<PathBuf, Failure> {
+fn resolve_secrets_dir(folder: &Path) -> Result<PathBuf, Failure> {
     let found = folder.canonicalize().and_then(|found| fs::read_dir(&found).map(|_| found));
     found.map_err(|error| Failure::usage(format!("--secrets-dir {}: {error}", folder.display())))
 }
@@ -180,7 +181,7 @@ fn name_of(args: &ServerArgs) -> String {
 fn join(
     args: &ServerArgs,
     home: WorkerHome<'_>,
-    reached: &str,
+    advertised: &str,
     engine: Arc<LiveEngine>,
     seams: &Seams,
     disks: &mut Vec<Arc<dyn Disk>>,
@@ -207,7 +208,7 @@ fn join(
         instance: Uuid::from_u64_pair(seams.entropy.next_u64(), seams.entropy.next_u64()),
         coordinators,
         api_key: args.api_key.clone().map(Secret::new),
-        address: reached.to_owned(),
+        address: advertised.to_owned(),
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: args.max_pipelines },
     };
     let objects = checkpoint_stores::open(&args.checkpoint_store, args.checkpoint_store_interval, &seams.entropy)?;
@@ -267,8 +268,8 @@ fn worker(
         name: name.to_owned(),
         engine: engine.clone(),
         outputs: engine.clone(),
-        insight: engine.clone(),
-        letters: engine.clone(),
+        observer: engine.clone(),
+        dead_letters: engine.clone(),
         states: Arc::new(WorkerStates::new(&engine, agent.as_ref())),
         transfers: Transfers::default(),
         standalone,

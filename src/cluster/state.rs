@@ -9,16 +9,16 @@ use std::path::Path;
 /// Clears the cluster id but keeps the placements, so that the worker can join any cluster.
 pub fn adopt(folder: &Path) -> Result<(), Failure> {
     let store = open(folder)?;
-    let stored = store.load().map_err(cannot)?;
+    let stored = store.load().map_err(state_error)?;
     let of = stored.cluster.map_or_else(|| "no cluster".to_owned(), |cluster| format!("cluster {cluster}"));
-    store.save_cluster(None).map_err(cannot)?;
+    store.save_cluster(None).map_err(state_error)?;
     stdout::print(&format!("{} belonged to {of} and can now join any cluster\n", folder.display()));
     Ok(())
 }
 
 /// Deletes the stored placements.
 pub fn reset(folder: &Path) -> Result<(), Failure> {
-    open(folder)?.clear().map_err(cannot)?;
+    open(folder)?.clear().map_err(state_error)?;
     stdout::print(&format!("{} holds no placements now\n", folder.display()));
     Ok(())
 }
@@ -34,6 +34,6 @@ fn open(folder: &Path) -> Result<AssignmentStore, Failure> {
     Ok(AssignmentStore::new(seams.disk))
 }
 
-fn cannot(error: std::io::Error) -> Failure {
+fn state_error(error: std::io::Error) -> Failure {
     Failure::failed(format!("cannot change the worker's state: {error}"))
 }

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// Minimum interval between checks for changed files.
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between logs of the same error.
-const SAID: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The only ALPN protocol.
 const HTTP: &[u8] = b"http/1.1";
 
@@ -33,9 +33,14 @@ pub fn of_coordinator(args: &TlsArgs) -> Result<Arc<TlsNet>, Failure> {
 /// Builds a worker's TLS transport.
 pub fn of_server(args: &ServerArgs) -> Result<Arc<TlsNet>, Failure> {
     let own = identity(&args.tls.tls_cert, &args.tls.tls_key);
-    let shown = identity(&args.tls_client_cert, &args.tls_client_key).or_else(|| own.clone());
+    let client_identity = identity(&args.tls_client_cert, &args.tls_client_key).or_else(|| own.clone());
     let names = TlsSettingNames { ca: "--tls-ca-cert", identity: "--tls-client-cert and --tls-client-key" };
-    net(TlsFiles { ca: args.tls.tls_ca_cert.clone(), identity: shown }, own, &args.tls.tls_client_ca_cert, names)
+    net(
+        TlsFiles { ca: args.tls.tls_ca_cert.clone(), identity: client_identity },
+        own,
+        &args.tls.tls_client_ca_cert,
+        names,
+    )
 }
 
 /// Builds the transport for object stores. They are outside the cluster, so it trusts the same CAs as the cloud's own
@@ -60,23 +65,23 @@ fn identity(certificates: &Option<PathBuf>, key: &Option<PathBuf>) -> Option<Tls
 }
 
 fn net(
-    calls: TlsFiles,
-    answers: Option<TlsIdentity>,
-    callers: &Option<PathBuf>,
+    outbound: TlsFiles,
+    inbound: Option<TlsIdentity>,
+    client_ca: &Option<PathBuf>,
     names: TlsSettingNames,
 ) -> Result<Arc<TlsNet>, Failure> {
-    let is_certified = calls != TlsFiles::default();
-    let callers = callers.clone();
+    let is_certified = outbound != TlsFiles::default();
+    let client_ca = client_ca.clone();
     let of = |identity: &TlsIdentity| [identity.certificates.clone(), identity.key.clone()];
-    let of_calls = calls.ca.iter().cloned().chain(calls.identity.iter().flat_map(of)).collect();
+    let client_files = outbound.ca.iter().cloned().chain(outbound.identity.iter().flat_map(of)).collect();
     let files = CertificateFiles {
-        client: FileBacked::new(of_calls, move || client(&calls)),
-        server: answers.map(|identity| {
-            let of_answers = of(&identity).into_iter().chain(callers.clone()).collect();
-            FileBacked::new(of_answers, move || server(&identity, callers.as_deref()))
+        client: FileBacked::new(client_files, move || client(&outbound)),
+        server: inbound.map(|identity| {
+            let server_files = of(&identity).into_iter().chain(client_ca.clone()).collect();
+            FileBacked::new(server_files, move || server(&identity, client_ca.as_deref()))
         }),
         names,
-        said: Mutex::default(),
+        last_logged: Mutex::default(),
     };
     // Without files, the system trust store is loaded lazily on the first TLS connection.
     let usable = if is_certified { files.client().map(drop) } else { Ok(()) };
@@ -92,10 +97,10 @@ fn client(files: &TlsFiles) -> Result<ClientConfig, TlsError> {
     Ok(config)
 }
 
-fn server(identity: &TlsIdentity, callers: Option<&Path>) -> Result<ServerConfig, TlsError> {
+fn server(identity: &TlsIdentity, client_ca: Option<&Path>) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider has suites for them");
-    let builder = match callers {
+    let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(path) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(authorities(path)?, provider()).build();
@@ -103,7 +108,7 @@ fn server(identity: &TlsIdentity, callers: Option<&Path>) -> Result<ServerConfig
         }
     };
     let (certificates, key) = identity.read()?;
-    let mut config = builder.with_single_cert(certificates, key).map_err(|error| identity.misfit(&error))?;
+    let mut config = builder.with_single_cert(certificates, key).map_err(|error| identity.explain_rejection(&error))?;
     config.alpn_protocols = vec![HTTP.to_vec()];
     Ok(config)
 }
@@ -114,7 +119,7 @@ struct CertificateFiles {
     server: Option<FileBacked<ServerConfig>>,
     names: TlsSettingNames,
     /// The time and text of the last logged error.
-    said: Mutex<Option<(Instant, String)>>,
+    last_logged: Mutex<Option<(Instant, String)>>,
 }
 
 impl Certificates for CertificateFiles {
@@ -126,17 +131,17 @@ impl Certificates for CertificateFiles {
         self.server.as_ref().ok_or_else(|| io::Error::other("there is no certificate to present"))?.get()
     }
 
-    fn are_shown(&self) -> bool {
+    fn serves_tls(&self) -> bool {
         self.server.is_some()
     }
 
     fn explain(&self, with: &str, error: io::Error) -> io::Error {
         let Some(text) = failure(&error, self.names) else { return error };
-        let mut said = self.said.lock();
-        if said.as_ref().is_none_or(|(when, before)| *before != text || when.elapsed() > SAID) {
+        let mut last_logged = self.last_logged.lock();
+        if last_logged.as_ref().is_none_or(|(when, before)| *before != text || when.elapsed() > LOG_INTERVAL) {
             // Log it here, because some callers would treat this permanent error as a transient outage.
             tracing::warn!(with, "{text}");
-            *said = Some((Instant::now(), text.clone()));
+            *last_logged = Some((Instant::now(), text.clone()));
         }
         io::Error::new(error.kind(), text)
     }
@@ -153,7 +158,7 @@ struct FileBacked<T> {
 }
 
 struct LoadedFiles<T> {
-    looked: Instant,
+    checked_at: Instant,
     stamps: Vec<FileStamp>,
     kept: Arc<T>,
 }
@@ -165,25 +170,25 @@ impl<T> FileBacked<T> {
 
     fn get(&self) -> io::Result<Arc<T>> {
         let mut last = self.last.lock();
-        if let Some(made) = &*last
-            && made.looked.elapsed() < LOOK
+        if let Some(loaded) = &*last
+            && loaded.checked_at.elapsed() < RELOAD_INTERVAL
         {
-            return Ok(made.kept.clone());
+            return Ok(loaded.kept.clone());
         }
-        let looked = Instant::now();
+        let checked_at = Instant::now();
         let stamps = self.files.iter().map(|file| stamp(file)).collect();
         let kept = match last.take() {
-            Some(made) if made.stamps == stamps => made.kept,
+            Some(loaded) if loaded.stamps == stamps => loaded.kept,
             before => match ((self.make)(), before) {
                 (Ok(new), _) => Arc::new(new),
-                (Err(error), Some(made)) => {
+                (Err(error), Some(loaded)) => {
                     tracing::warn!(%error, "cannot use the changed certificates: keeping the previous ones");
-                    made.kept
+                    loaded.kept
                 }
                 (Err(error), None) => return Err(io::Error::other(error.to_string())),
             },
         };
-        *last = Some(LoadedFiles { looked, stamps, kept: kept.clone() });
+        *last = Some(LoadedFiles { checked_at, stamps, kept: kept.clone() });
         Ok(kept)
     }
 }
@@ -209,8 +214,8 @@ mod tests {
         let kept = FileBacked::new(vec![file.clone()], make);
         let get = || {
             // Simulate expiry of the reload interval.
-            if let Some(made) = &mut *kept.last.lock() {
-                made.looked -= LOOK;
+            if let Some(loaded) = &mut *kept.last.lock() {
+                loaded.checked_at -= RELOAD_INTERVAL;
             }
             kept.get()
         };

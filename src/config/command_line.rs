@@ -62,7 +62,7 @@ impl<'c> CalledCommand<'c> {
     }
 
     /// Returns an option's source if it overrides files: the command line or an environment variable.
-    pub fn nearer(&self, arg: &Arg) -> Option<ValueSource> {
+    pub fn overriding_source(&self, arg: &Arg) -> Option<ValueSource> {
         let source = self.matches.value_source(arg.get_id().as_str());
         let source = source.filter(|source| *source != ValueSource::DefaultValue);
         source.or_else(|| variable_of(self.command, arg).map(|_| ValueSource::EnvVariable))
@@ -74,7 +74,7 @@ impl<'c> CalledCommand<'c> {
     }
 
     /// Returns whether two options can be used together.
-    fn go_together(&self, one: &Arg, other: &Arg) -> bool {
+    fn are_compatible(&self, one: &Arg, other: &Arg) -> bool {
         let refuses = |one: &Arg, other: &Arg| {
             self.command.get_arg_conflicts_with(one).iter().any(|conflict| conflict.get_id() == other.get_id())
         };
@@ -93,17 +93,18 @@ pub fn complete(words: Vec<OsString>) -> Result<CompletedArgs, String> {
         return Ok(CompletedArgs { words, ..CompletedArgs::default() });
     };
     let settings = ConfigFiles::load(called.matches.get_one::<PathBuf>("config").cloned(), &args::command())?;
-    let chosen = chosen(&called, &settings);
+    let chosen = effective_settings(&called, &settings);
     let mut words = words;
     let added = chosen.iter().map(|(arg, setting)| (name(arg).into(), setting.place.clone())).collect();
-    let options: Vec<OsString> = chosen.iter().flat_map(|(arg, setting)| typed(arg, setting)).collect();
+    let options: Vec<OsString> = chosen.iter().flat_map(|(arg, setting)| to_arguments(arg, setting)).collect();
     drop(words.splice(called.at..called.at, options));
     Ok(CompletedArgs { words, added })
 }
 
 /// Returns the file settings that take effect, each with its option.
-fn chosen<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(&'c Arg, &'c FileOption)> {
-    let mut near: Vec<&Arg> = called.command.get_arguments().filter(|arg| called.nearer(arg).is_some()).collect();
+fn effective_settings<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(&'c Arg, &'c FileOption)> {
+    let mut near: Vec<&Arg> =
+        called.command.get_arguments().filter(|arg| called.overriding_source(arg).is_some()).collect();
     let mut chosen: Vec<(&Arg, &FileOption)> = Vec::new();
     let is_client = called.is_client();
     let elsewhere = is_client && near.iter().any(|arg| CLUSTER.contains(&name(arg)));
@@ -112,7 +113,7 @@ fn chosen<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(
         let Some(arg) = called.command.get_arguments().find(has_name) else { continue };
         let is_known = near.iter().any(|other| other.get_id() == arg.get_id());
         if is_known
-            || !near.iter().all(|other| called.go_together(arg, other))
+            || !near.iter().all(|other| called.are_compatible(arg, other))
             || elsewhere && CLUSTER.contains(&option)
         {
             continue;
@@ -132,10 +133,10 @@ pub fn name(arg: &Arg) -> &str {
 }
 
 /// Converts a setting to command-line arguments.
-fn typed(arg: &Arg, setting: &FileOption) -> Vec<OsString> {
+fn to_arguments(arg: &Arg, setting: &FileOption) -> Vec<OsString> {
     let name = name(arg);
     let may_stand_alone = arg.get_num_args().is_some_and(|count| count.min_values() == 0);
-    match &setting.said {
+    match &setting.values {
         Ok(values) => values.iter().map(|value| format!("--{name}={value}").into()).collect(),
         Err(true) if may_stand_alone => vec![format!("--{name}").into()],
         Err(false) if may_stand_alone => Vec::new(),

@@ -1,7 +1,7 @@
 //! Parses and validates one configuration file.
 
 use super::command_line::FileLine;
-use super::shown;
+use super::display_path;
 use crate::files;
 use clap::{Arg, Command};
 use rarog_lang::check::suggestion::nearest;
@@ -13,13 +13,13 @@ use toml_edit::{ImDocument, Item, TableLike, Value};
 pub const ALL: &str = "all";
 
 /// Options that cannot be set in a file.
-const NEVER: [&str; 3] = ["help", "version", "config"];
+const COMMAND_LINE_ONLY: [&str; 3] = ["help", "version", "config"];
 
 /// An option's setting in a file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FileOption {
     /// The values, or `Err` with the state of a boolean flag.
-    pub said: Result<Vec<String>, bool>,
+    pub values: Result<Vec<String>, bool>,
     pub place: FileLine,
 }
 
@@ -39,7 +39,7 @@ impl File {
     /// Reads and validates a file. Errors include the location and how to fix them.
     pub fn read(path: &Path, command: &Command) -> Result<File, String> {
         let text = std::fs::read_to_string(path).map_err(|error| files::cannot_read(path, &error))?;
-        File::parse(&shown(path), &text, command)
+        File::parse(&display_path(path), &text, command)
     }
 
     fn parse(file: &str, text: &str, command: &Command) -> Result<File, String> {
@@ -56,7 +56,7 @@ impl File {
             }
             let commands = || command.get_subcommands().map(Command::get_name);
             let known = command.find_subcommand(name).ok_or_else(|| {
-                format!("{place}: there is no command {name}{}", meant(name, commands().chain([ALL])))
+                format!("{place}: there is no command {name}{}", suggestion(name, commands().chain([ALL])))
             })?;
             reader.command(name, known, table)?;
         }
@@ -70,13 +70,13 @@ fn options(command: &Command, below: bool) -> BTreeSet<&str> {
         .get_arguments()
         .filter_map(Arg::get_long_and_visible_aliases)
         .flatten()
-        .filter(|name| !NEVER.contains(name));
+        .filter(|name| !COMMAND_LINE_ONLY.contains(name));
     let below = command.get_subcommands().filter(|_| below).flat_map(|command| options(command, true));
     own.chain(below).collect()
 }
 
-fn meant<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
-    nearest(name, known).map_or_else(String::new, |meant| format!("; did you mean {meant}?"))
+fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
+    nearest(name, known).map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"))
 }
 
 impl ConfigParser<'_> {
@@ -104,12 +104,12 @@ impl ConfigParser<'_> {
                 let whose = if command == ALL { "of any command".into() } else { format!("of rarog {command}") };
                 return Err(format!(
                     "{place}: there is no option {name} {whose}{}",
-                    meant(&option, known.iter().copied())
+                    suggestion(&option, known.iter().copied())
                 ));
             }
-            let said = said(item)
+            let values = parse_values(item)
                 .ok_or_else(|| format!("{place}: {name} must be a string, a number, true, false or a list"))?;
-            self.tables.entry(command.into()).or_default().insert(option, FileOption { said, place });
+            self.tables.entry(command.into()).or_default().insert(option, FileOption { values, place });
         }
         let below = table.iter().find(|(name, item)| item.is_table() && !self.has(command, name));
         below.map_or(Ok(()), |(name, _)| {
@@ -124,7 +124,7 @@ impl ConfigParser<'_> {
     }
 }
 
-fn said(item: &Item) -> Option<Result<Vec<String>, bool>> {
+fn parse_values(item: &Item) -> Option<Result<Vec<String>, bool>> {
     let text = |value: &Value| match value {
         Value::String(text) => Some(text.value().clone()),
         Value::Integer(number) => Some(number.value().to_string()),
@@ -153,7 +153,7 @@ mod tests {
         let file = read(text).expect("it is right");
         let of = |command: &str, option: &str| {
             let setting = &file.tables[command][option];
-            (setting.said.clone(), setting.place.line)
+            (setting.values.clone(), setting.place.line)
         };
         assert_eq!(of("all", "timeout"), (Ok(vec!["3s".into()]), 2));
         assert_eq!(of("coordinator", "raft"), (Err(true), 5));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn invalid_entries_report_their_line() {
-        for (text, said) in [
+        for (text, expected) in [
             ("[coordinator]\nprot = 1", "f:2: there is no option prot of rarog coordinator; did you mean port?"),
             ("[cordinator]\nport = 1", "f:1: there is no command cordinator; did you mean coordinator?"),
             ("port = 1", "f:1: port is outside any table; put it under [all] or under a command"),
@@ -172,8 +172,8 @@ mod tests {
             ("[server]\nport = 1979-05-27", "f:2: port must be a string, a number, true, false or a list"),
             ("[server]\nhelp = true", "f:2: there is no option help of rarog server"),
         ] {
-            let why = read(text).expect_err(text);
-            assert!(why.starts_with(said), "{why}");
+            let message = read(text).expect_err(text);
+            assert!(message.starts_with(expected), "{message}");
         }
         assert!(read("[server]\nport = = 1").expect_err("it is no TOML").contains("line 2"));
     }

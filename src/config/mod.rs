@@ -52,14 +52,14 @@ impl ConfigFiles {
             [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
         };
         // Under `[all]`, `workers` means the threads of a local run, and must not resize deployed pipelines.
-        let is_meant = move |table: &str, option: &str| {
+        let applies = move |table: &str, option: &str| {
             (table, option) != (file::ALL, "workers") || !matches!(command, "deploy" | "rescale")
         };
         self.files.iter().flat_map(tables).flat_map(move |(table, options)| {
             options
                 .iter()
                 .map(|(option, setting)| (option.as_str(), setting))
-                .filter(move |(option, _)| is_meant(table, option))
+                .filter(move |(option, _)| applies(table, option))
         })
     }
 }
@@ -74,7 +74,7 @@ fn user() -> Option<PathBuf> {
 }
 
 /// Formats a path relative to the current directory if possible.
-fn shown(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     let here = std::env::current_dir().ok();
     here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).display().to_string()
 }

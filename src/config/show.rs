@@ -81,7 +81,7 @@ fn of_files(file: Option<PathBuf>) -> Result<Vec<ShownOption>, Failure> {
 }
 
 fn written(setting: &FileOption) -> String {
-    match &setting.said {
+    match &setting.values {
         Ok(values) => values.join(","),
         Err(value) => value.to_string(),
     }
@@ -123,7 +123,7 @@ fn row(called: &CalledCommand, completed: &CompletedArgs, arg: &Arg) -> ShownOpt
     let given = called.matches.get_raw(arg.get_id().as_str());
     let given = given.map(|values| values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(","));
     let variable = || variable_of(called.command, arg).or_else(|| Some(arg.get_env()?.to_string_lossy().into_owned()));
-    let (value, origin) = match (called.nearer(arg), completed.added.get(name(arg))) {
+    let (value, origin) = match (called.overriding_source(arg), completed.added.get(name(arg))) {
         (_, Some(place)) => (given, place.to_string()),
         (Some(ValueSource::EnvVariable), _) => {
             let variable = variable().unwrap_or_default();
@@ -137,8 +137,8 @@ fn row(called: &CalledCommand, completed: &CompletedArgs, arg: &Arg) -> ShownOpt
 
 /// Fills in the current context's settings if no option selects a cluster.
 fn context_in_use(rows: &mut [ShownOption]) -> Result<(), Failure> {
-    let is_said = |row: &ShownOption| ["coordinator", "server"].contains(&&*row.option) && row.value.is_some();
-    if rows.iter().any(is_said) {
+    let selects_cluster = |row: &ShownOption| ["coordinator", "server"].contains(&&*row.option) && row.value.is_some();
+    if rows.iter().any(selects_cluster) {
         return Ok(());
     }
     let contexts = Contexts::load()?;
@@ -167,7 +167,7 @@ fn masked(is_secret: bool, value: &str) -> String {
     parts.fold(first, |shown, rest| {
         let authority = rest.split(['/', ',']).next().unwrap_or_default();
         match authority.rsplit_once('@') {
-            Some((who, _)) => format!("{shown}://{HIDDEN}{}", &rest[who.len()..]),
+            Some((userinfo, _)) => format!("{shown}://{HIDDEN}{}", &rest[userinfo.len()..]),
             None => format!("{shown}://{rest}"),
         }
     })

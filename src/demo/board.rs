@@ -13,12 +13,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub const OUTPUT: &str = "e2e/output";
 /// Where alerts go.
 pub const ALERTS: &str = "demo/alerts";
-const BEAT: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The UI's address is repeated after this many reports.
-const REMINDER_BEATS: u64 = 5;
+const REPORTS_PER_REMINDER: u64 = 5;
 /// Maximum messages per receive call.
-const TAKE: usize = 4096;
-const WAIT: Duration = Duration::from_millis(100);
+const BATCH_SIZE: usize = 4096;
+const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum latency samples per report.
 const SAMPLES: usize = 100_000;
 
@@ -50,22 +50,22 @@ impl Board {
     /// Prints alerts and rates until `stop` is set and no messages remain.
     pub fn show(&self, published: &AtomicU64, stop: &AtomicBool) -> Result<BoardCounts, String> {
         let mut seen = BoardCounts::default();
-        let mut beat = RateInterval::default();
-        let mut next = Instant::now() + BEAT;
-        let mut beats = 0_u64;
+        let mut interval = RateInterval::default();
+        let mut next = Instant::now() + REPORT_INTERVAL;
+        let mut reports = 0_u64;
         loop {
             let stopping = stop.load(Ordering::Acquire);
-            let messages = self.source.receive(TAKE, WAIT).map_err(|error| error.to_string())?;
+            let messages = self.source.receive(BATCH_SIZE, RECEIVE_TIMEOUT).map_err(|error| error.to_string())?;
             for message in &messages {
-                self.take(message, &mut seen, &mut beat);
+                self.handle(message, &mut seen, &mut interval);
             }
             self.source.acknowledge(messages.iter().map(|message| message.receipt));
             if Instant::now() >= next {
-                (next, beats) = (next + BEAT, beats + 1);
-                if beats.is_multiple_of(REMINDER_BEATS) {
+                (next, reports) = (next + REPORT_INTERVAL, reports + 1);
+                if reports.is_multiple_of(REPORTS_PER_REMINDER) {
                     say_line!("{}", self.invitation);
                 }
-                say_line!("{}", beat.line(published.load(Ordering::Acquire), &seen));
+                say_line!("{}", interval.line(published.load(Ordering::Acquire), &seen));
             }
             if stopping && messages.is_empty() {
                 return Ok(seen);
@@ -73,7 +73,7 @@ impl Board {
         }
     }
 
-    fn take(&self, message: &Message, seen: &mut BoardCounts, beat: &mut RateInterval) {
+    fn handle(&self, message: &Message, seen: &mut BoardCounts, interval: &mut RateInterval) {
         let Ok(record) = serde_json::from_slice::<Value>(&message.payload) else { return };
         if &*message.topic == ALERTS {
             seen.alerts += 1;
@@ -83,8 +83,8 @@ impl Board {
         seen.outputs += 1;
         let sent = record["ts"].as_str().and_then(|text| parse_rfc3339(text.as_bytes()));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i64);
-        if let Some(sent) = sent.filter(|_| beat.latencies.len() < SAMPLES) {
-            beat.latencies.push(now.saturating_sub(sent) / 1_000_000);
+        if let Some(sent) = sent.filter(|_| interval.latencies.len() < SAMPLES) {
+            interval.latencies.push(now.saturating_sub(sent) / 1_000_000);
         }
     }
 }
@@ -132,9 +132,9 @@ mod tests {
 
     #[test]
     fn report_covers_only_last_interval() {
-        let mut beat = RateInterval { before: [10, 5, 1], latencies: (0..100).rev().collect() };
-        let line = beat.line(110, &BoardCounts { outputs: 45, alerts: 1 });
+        let mut interval = RateInterval { before: [10, 5, 1], latencies: (0..100).rev().collect() };
+        let line = interval.line(110, &BoardCounts { outputs: 45, alerts: 1 });
         assert_eq!(line, "100 readings/s in, 40/s above 50 degrees out, 0 alerts/s; in to out p50 50 ms, p99 99 ms");
-        assert!(beat.line(110, &BoardCounts { outputs: 45, alerts: 1 }).starts_with("0 readings/s in, 0/s"));
+        assert!(interval.line(110, &BoardCounts { outputs: 45, alerts: 1 }).starts_with("0 readings/s in, 0/s"));
     }
 }

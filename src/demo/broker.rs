@@ -59,13 +59,13 @@ pub fn start() -> Result<u16, String> {
 
 /// Serves a client until it disconnects, and logs protocol errors.
 fn serve(client: u64, stream: TcpStream, subscriptions: &Subscriptions) {
-    if let Err(error) = converse(client, stream, subscriptions) {
+    if let Err(error) = handle_connection(client, stream, subscriptions) {
         say_line!("rarog demo: the broker closed a connection: {error}");
     }
     subscriptions.0.lock().retain(|subscription| subscription.client != client);
 }
 
-fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io::Result<()> {
+fn handle_connection(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut packets = Packets { stream: stream.try_clone()?, buffer: BytesMut::new() };
     let Some(Packet::Connect(connect, ..)) = packets.next()? else {

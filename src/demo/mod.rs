@@ -82,19 +82,19 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     let output = ResultFormat::None;
     let dead = DeadFile::default();
     let context = RunContext { output, dead, reporter: on_stderr(), stop: Arc::default(), secrets: Secrets::of_run() };
-    signals::stop_by(&context.stop, &context.reporter)?;
+    signals::stop_on_signal(&context.stop, &context.reporter)?;
     let board = Board::open(mqtt(port, "board"), START, ui.invitation()).map_err(Failure::failed)?;
     let began = Instant::now();
-    let beside = start_beside(board, mqtt(port, "sensors"), args, &context.stop);
+    let threads = start_threads(board, mqtt(port, "sensors"), args, &context.stop);
     let options = PipelineOptions { several: true, retention: live::retention(None), ..PipelineOptions::default() };
     let ended = live::run_in(&context, options, 1, pipelines, RunViews { steps: false, metrics: None, ui: Some(ui) });
     context.stop.request();
     let seconds = began.elapsed().as_secs_f64();
-    let sensors = joined(beside.sensors);
-    beside.stop_board.store(true, Ordering::Release);
-    let seen = joined(beside.board)?;
+    let sensors = joined(threads.sensors);
+    threads.stop_board.store(true, Ordering::Release);
+    let seen = joined(threads.board)?;
     ended.and(sensors)?;
-    let published = beside.published.load(Ordering::Acquire);
+    let published = threads.published.load(Ordering::Acquire);
     say_line!(
         "in {seconds:.1} s: {published} readings in ({:.0}/s), {} above 50 degrees out, {} alerts",
         published as f64 / seconds,
@@ -106,7 +106,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
 
 /// Starts the display and the sensors. The sensors publish until the time limit or a stop request, and then stop the
 /// run.
-fn start_beside(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<Stop>) -> DemoThreads {
+fn start_threads(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<Stop>) -> DemoThreads {
     let stop_sensors = Arc::new(AtomicBool::new(false));
     let stop_board = Arc::new(AtomicBool::new(false));
     let published = Arc::new(AtomicU64::new(0));
@@ -121,16 +121,16 @@ fn start_beside(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<S
         let rate = args.rate.unwrap_or(RATE);
         move || sensors::publish(sensors, INPUT, rate, &stop, &published)
     };
-    let (asked, ask) = channel();
-    stop.on_request(move || _ = asked.send(()));
+    let (stop_sender, stop_receiver) = channel();
+    stop.on_request(move || _ = stop_sender.send(()));
     let limit = args.seconds.map(Duration::from_secs);
     let stop = stop.clone();
     let sensors = thread::spawn(move || {
         let publisher = thread::spawn(publishing);
         // A message and a closed channel both mean that the run has ended.
         match limit {
-            Some(limit) => drop(ask.recv_timeout(limit)),
-            None => drop(ask.recv()),
+            Some(limit) => drop(stop_receiver.recv_timeout(limit)),
+            None => drop(stop_receiver.recv()),
         }
         stop_sensors.store(true, Ordering::Release);
         let published = publisher.join().unwrap_or_else(|_| Err("the sensors have failed".into()));

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// How many sensors there are.
 const SENSORS: u64 = 20;
 /// Interval between batches of published readings.
-const BEAT: Duration = Duration::from_millis(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(1);
 /// The oscillation period of sensor 0. The others have longer periods.
 const SWING_SECONDS: f64 = 12.0;
 /// The faulty sensor, the time of its first invalid reading, and the interval between later ones.
@@ -53,7 +53,7 @@ pub fn publish(
             seq += 1;
             published.store(seq, Ordering::Release);
         }
-        thread::sleep(BEAT);
+        thread::sleep(PUBLISH_INTERVAL);
     }
     sink.flush(FLUSH);
     Ok(())

@@ -44,7 +44,7 @@ fn write(args: &GenerateArgs) -> io::Result<()> {
     };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
     let count = usize::try_from(args.count.unwrap_or(DEFAULT_COUNT)).unwrap_or(usize::MAX);
-    match SetLines::draw(args.set, count, args.seed) {
+    match SetLines::generate(args.set, count, args.seed) {
         Some(mut lines) => lines.write(&mut out)?,
         None => readings(args, &mut out)?,
     }

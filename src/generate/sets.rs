@@ -57,7 +57,7 @@ struct OrderLine {
 impl SetLines {
     /// Generates a set's columns, or returns `None` for the readings set. The line count of the orders set is rounded
     /// down to an even number.
-    pub fn draw(set: Set, count: usize, seed: Option<u64>) -> Option<SetLines> {
+    pub fn generate(set: Set, count: usize, seed: Option<u64>) -> Option<SetLines> {
         let pcg = |default| Pcg64::new(seed.unwrap_or(default));
         let columns = match set {
             Set::Readings => return None,
@@ -214,7 +214,7 @@ mod tests {
 
     fn text(set: Set, count: usize) -> String {
         let mut out = Vec::new();
-        SetLines::draw(set, count, None).expect("a set with columns").write(&mut out).expect("memory takes it");
+        SetLines::generate(set, count, None).expect("a set with columns").write(&mut out).expect("memory takes it");
         String::from_utf8(out).expect("text")
     }
 
@@ -222,13 +222,14 @@ mod tests {
     #[test]
     fn million_line_sets_match_numpy() {
         let Some(SetLines { columns: Columns::Sensors { hundredths, .. }, .. }) =
-            SetLines::draw(Set::Sensors, MILLION, None)
+            SetLines::generate(Set::Sensors, MILLION, None)
         else {
             panic!("sensors have columns")
         };
         assert_eq!(hundredths.iter().filter(|t| **t > 5000).count(), 499_598);
         assert_eq!(hundredths.iter().filter(|t| **t > 9000).count(), 99_708);
-        let Some(SetLines { columns: Columns::Ticks { symbol, .. }, .. }) = SetLines::draw(Set::Ticks, MILLION, None)
+        let Some(SetLines { columns: Columns::Ticks { symbol, .. }, .. }) =
+            SetLines::generate(Set::Ticks, MILLION, None)
         else {
             panic!("ticks have columns")
         };
@@ -237,7 +238,8 @@ mod tests {
             per_symbol[*key as usize] += 1;
         }
         assert_eq!(per_symbol.iter().map(|ticks| ticks / 100).sum::<u32>(), 9951);
-        let Some(SetLines { columns: Columns::Clicks { user, .. }, .. }) = SetLines::draw(Set::Clicks, MILLION, None)
+        let Some(SetLines { columns: Columns::Clicks { user, .. }, .. }) =
+            SetLines::generate(Set::Clicks, MILLION, None)
         else {
             panic!("clicks have columns")
         };
@@ -255,7 +257,7 @@ mod tests {
     #[test]
     fn payment_delays_are_exponential() {
         let Some(SetLines { columns: Columns::Orders { entries, cents }, .. }) =
-            SetLines::draw(Set::Orders, MILLION, None)
+            SetLines::generate(Set::Orders, MILLION, None)
         else {
             panic!("orders have columns")
         };

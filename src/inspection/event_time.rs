@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Returns the clock of each stream that waits for event time. `now` is the wall-clock time in nanoseconds.
-pub fn of_streams(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamClock> {
+pub fn stream_clocks(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamClock> {
     let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
     let streams: BTreeSet<u32> = waiting.map(|node| node.stream).collect();
-    streams.into_iter().map(|stream| of_stream(plan, stream, sources, now)).collect()
+    streams.into_iter().map(|stream| stream_clock(plan, stream, sources, now)).collect()
 }
 
 /// Returns the maximum watermark lag over those streams.
@@ -26,7 +26,7 @@ pub fn lag_ms(plan: &Plan, sources: &[ClockStatus], now: i64) -> Option<i64> {
     Some(now.saturating_sub(slowest) / 1_000_000)
 }
 
-fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> StreamClock {
+fn stream_clock(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> StreamClock {
     let stream = &plan.streams[stream as usize];
     let (watermark, holder) = watermark(plan, &stream.clock, sources);
     let held = holder.map(|source| &sources[source]);
@@ -34,7 +34,7 @@ fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> Str
         stream: stream.name.to_string(),
         watermark: watermark.map(moment),
         lag_ms: watermark.map(|watermark| now.saturating_sub(watermark) / 1_000_000),
-        held_by: held.map(|held| named(plan, held)),
+        held_by: held.map(|held| source_name(plan, held)),
         since: held.map(|held| moment(now.saturating_sub(i64::try_from(held.still.as_nanos()).unwrap_or(i64::MAX)))),
         held_ms: held.map_or(0, |held| millis(held.still)),
         idle_ms: held.map_or(0, |held| millis(held.idle_after)),
@@ -71,7 +71,7 @@ fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Opti
 }
 
 /// Formats a source as `Reading from plant (sensors/#)`.
-fn named(plan: &Plan, source: &ClockStatus) -> String {
+fn source_name(plan: &Plan, source: &ClockStatus) -> String {
     let Some(subscription) = source.subscription.map(|of| &plan.subscriptions[of as usize]) else {
         return "injected events".into();
     };
@@ -141,7 +141,7 @@ mod tests {
             ),
         ] {
             sources[1].subscription = Some(1);
-            let times = of_streams(&plan, &sources, 160 * SECOND);
+            let times = stream_clocks(&plan, &sources, 160 * SECOND);
             let [both] = times.as_slice() else { panic!("only the join waits: {times:?}") };
             assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (watermark, held_by), "{sources:?}");
             assert_eq!((&*both.stream, both.held_ms), ("Both", held_ms));

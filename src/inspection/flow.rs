@@ -57,7 +57,7 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
             .filter(|(.., table)| !table.is_view)
             .map(|(node, name, _)| (name.clone(), live.tables().ignored_removals(node)))
             .collect(),
-        event_times: event_time::of_streams(live.plan(), &live.intake().clock_statuses(), unix_ns()),
+        event_times: event_time::stream_clocks(live.plan(), &live.intake().clock_statuses(), unix_ns()),
     }
 }
 
@@ -96,11 +96,11 @@ pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRow
 }
 
 /// Starts a tap or a recording.
-pub fn look(live: &LivePipeline, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
-    if glance.raw || glance.recording.is_some() {
-        return Ok(recording::record(live, glance));
+pub fn open_tap(live: &LivePipeline, filter: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
+    if filter.raw || filter.recording.is_some() {
+        return Ok(recording::record(live, filter));
     }
-    probe::look(live.plan(), live.gauges(), glance)
+    probe::attach(live.plan(), live.gauges(), filter)
 }
 
 fn operator(passed: &OperatorCounts) -> OperatorFlow {

@@ -27,7 +27,7 @@ struct CausedRecords {
 }
 
 impl CausedRecords {
-    fn take(&self, index: usize, caused: Caused) {
+    fn complete_chunk(&self, index: usize, caused: Caused) {
         let mut collected = self.caused.lock();
         collected.0[index] = caused;
         collected.1 -= 1;
@@ -48,23 +48,23 @@ impl CausedRecords {
 
 /// Injects events into a pipeline.
 pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecord>) -> Result<CausedAnswer, Refused> {
-    let again = |InjectedRecord { event_type, mut fields }: InjectedRecord| {
+    let to_message = |InjectedRecord { event_type, mut fields }: InjectedRecord| {
         let source = source_of(pipeline, &event_type);
         fields.insert("event_type".into(), Value::String(event_type));
         ReinjectedMessage { inlet: None, topic: "".into(), payload: Value::Object(fields).to_string().into(), source }
     };
-    let_in(&pipeline.intake(), tap, events.into_iter().map(again).collect(), false)
+    enqueue(&pipeline.intake(), tap, events.into_iter().map(to_message).collect(), false)
 }
 
 /// Replays dead letters through their original source. If the program no longer has that connector, the record is
 /// injected as an event.
-pub fn send_again(
+pub fn replay(
     pipeline: &LivePipeline,
     tap: &Arc<Tap>,
     letters: Vec<Letter>,
     is_routed: bool,
 ) -> Result<CausedAnswer, Refused> {
-    let again = |letter: Letter| {
+    let to_message = |letter: Letter| {
         let payload = letter.bytes();
         let event: Option<Value> = serde_json::from_slice(&payload).ok();
         let event_type = event.as_ref().and_then(|event| event["event_type"].as_str().or(event["type"].as_str()));
@@ -75,18 +75,18 @@ pub fn send_again(
             payload,
         }
     };
-    let_in(&pipeline.intake(), tap, letters.into_iter().map(again).collect(), is_routed)
+    enqueue(&pipeline.intake(), tap, letters.into_iter().map(to_message).collect(), is_routed)
 }
 
 /// Waits for a replay and returns the number of new dead letters.
-pub fn dead_again(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
+pub fn count_new_dead_letters(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
     Box::pin(async move {
         let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
         answer?.await.map(|caused| caused.dead).map_err(ended)
     })
 }
 
-fn let_in(
+fn enqueue(
     intake: &LiveIntake,
     tap: &Arc<Tap>,
     messages: Vec<ReinjectedMessage>,
@@ -103,12 +103,14 @@ fn let_in(
         _ = answer.send(Caused::default());
         return Ok(receiver);
     }
-    let ways = intake.ways(messages);
-    let caused = ways.iter().map(|_| Caused::default()).collect();
+    let targets = intake.route_injected(messages);
+    let caused = targets.iter().map(|_| Caused::default()).collect();
     let collected =
-        Arc::new(CausedRecords { caused: Mutex::new((caused, ways.len())), answer: Mutex::new(Some(answer)) });
-    let bodies =
-        ways.into_iter().enumerate().map(|(index, way)| (way.inlet, body(way, is_routed, index, &collected, tap)));
+        Arc::new(CausedRecords { caused: Mutex::new((caused, targets.len())), answer: Mutex::new(Some(answer)) });
+    let bodies = targets
+        .into_iter()
+        .enumerate()
+        .map(|(index, target)| (target.inlet, body(target, is_routed, index, &collected, tap)));
     if intake.inject(bodies.collect()) {
         Ok(receiver)
     } else {
@@ -117,7 +119,7 @@ fn let_in(
 }
 
 fn body(
-    way: InjectionTarget,
+    target: InjectionTarget,
     is_routed: bool,
     index: usize,
     collected: &Arc<CausedRecords>,
@@ -126,11 +128,11 @@ fn body(
     let tap = tap.clone();
     let collected = collected.clone();
     ChunkBody::Injected {
-        messages: way.messages,
-        readings: way.readings,
-        source: way.source,
+        messages: target.messages,
+        readings: target.readings,
+        source: target.source,
         is_routed,
-        cut: Box::new(move |chunk| tap.expect(chunk, Box::new(move |caused| collected.take(index, caused)))),
+        cut: Box::new(move |chunk| tap.expect(chunk, Box::new(move |caused| collected.complete_chunk(index, caused)))),
     }
 }
 

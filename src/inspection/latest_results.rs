@@ -19,7 +19,7 @@ pub struct RecentLines(VecDeque<(RowId, Vec<u8>)>);
 
 impl RecentLines {
     /// Appends a chunk's results, evicting the oldest.
-    pub fn take(&mut self, encoder: &ResultEncoder, chunk: u64, OutputRows { node, rows }: &OutputRows) {
+    pub fn push(&mut self, encoder: &ResultEncoder, chunk: u64, OutputRows { node, rows }: &OutputRows) {
         for row in rows.len().saturating_sub(KEPT)..rows.len() {
             let oldest = (self.0.len() == KEPT).then(|| self.0.pop_front()).flatten();
             let mut line = oldest.map(|(_, line)| line).unwrap_or_default();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Converts a dead record, without assigning an id or a timestamp.
-pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
+pub fn from_record(record: &DeadRecord, place: &RecordOrigin) -> Letter {
     let raw = &record.raw[..record.raw.len().min(MESSAGE_BYTES)];
     let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
     Letter {

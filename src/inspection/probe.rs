@@ -28,21 +28,21 @@ use tokio::time::sleep;
 const BEHIND_LIMIT: usize = 64;
 /// How long a reader sleeps when the queue is empty. Waking it for each batch would cost more than processing the
 /// batch.
-const LULL: Duration = Duration::from_millis(5);
+const IDLE_SLEEP: Duration = Duration::from_millis(5);
 /// Up to this many records per second, none are skipped.
 const SHOWN_PER_SECOND: f64 = 5_000.0;
 /// Above that rate, bursts of this many records alternate with a [`PAUSE`].
-const SHOWN_AT_ONCE: f64 = 100.0;
+const BURST_RECORDS: f64 = 100.0;
 const PAUSE: Duration = Duration::from_millis(250);
 /// Minimum interval between reports of missed records.
-const TELL: Duration = Duration::from_secs(1);
+const MISSED_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pipeline's side of a tap.
 #[derive(Debug)]
 struct Probe {
     nodes: Vec<NodeId>,
     batches: Sender<(NodeId, Rows)>,
-    unseen: Arc<SkippedRecords>,
+    skipped: Arc<SkippedRecords>,
 }
 
 /// Skipped-record state shared by the probe and the reader.
@@ -62,14 +62,14 @@ impl SkippedRecords {
 }
 
 impl RecordObserver for Probe {
-    fn see(&self, node: NodeId, rows: &Rows) {
+    fn observe(&self, node: NodeId, rows: &Rows) {
         if !self.nodes.contains(&node) {
             return;
         }
         let is_seen =
-            !self.unseen.is_pausing.load(Ordering::Relaxed) && self.batches.try_send((node, rows.clone())).is_ok();
+            !self.skipped.is_pausing.load(Ordering::Relaxed) && self.batches.try_send((node, rows.clone())).is_ok();
         if !is_seen {
-            self.unseen.add(rows.len());
+            self.skipped.add(rows.len());
         }
     }
 
@@ -79,7 +79,7 @@ impl RecordObserver for Probe {
 
     fn miss(&self, node: NodeId, rows: u64) {
         if self.nodes.contains(&node) {
-            self.unseen.add(rows as usize);
+            self.skipped.add(rows as usize);
         }
     }
 
@@ -89,16 +89,16 @@ impl RecordObserver for Probe {
 }
 
 /// The reader's side of a tap.
-struct LookReader {
+struct ProbeReader {
     batches: Receiver<(NodeId, Rows)>,
-    unseen: Arc<SkippedRecords>,
-    told: Option<Instant>,
+    skipped: Arc<SkippedRecords>,
+    last_report: Option<Instant>,
     shown: BTreeMap<NodeId, NodeDisplay>,
     /// One in this many records is shown.
     sample: u64,
     passed: u64,
     /// The current batch and its remaining selected rows.
-    at_hand: Option<(NodeId, Rows, VecDeque<u32>)>,
+    current: Option<(NodeId, Rows, VecDeque<u32>)>,
     allowance: ReaderQuota,
 }
 
@@ -118,7 +118,7 @@ impl ReaderQuota {
 
     /// Refills the bucket after a pause.
     fn renew(&mut self) {
-        (self.left, self.at) = (SHOWN_AT_ONCE.min(self.per_second * PAUSE.as_secs_f64() + self.left), Instant::now());
+        (self.left, self.at) = (BURST_RECORDS.min(self.per_second * PAUSE.as_secs_f64() + self.left), Instant::now());
     }
 
     /// Takes one token, and returns whether one was available.
@@ -139,24 +139,24 @@ struct NodeDisplay {
 }
 
 /// Starts tapping the input, a stream or an operator. Returns an error message for an invalid request.
-pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
-    let nodes = match glance.operator {
+pub fn attach(plan: &Plan, gauges: &Gauges, filter: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
+    let nodes = match filter.operator {
         Some(operator) if operator as usize >= plan.nodes.len() => {
             return Err(format!("the pipeline has no operator {operator}; its graph has {}", plan.nodes.len()));
         }
         Some(operator) => vec![operator],
-        None => nodes(plan, glance.stream.as_deref())?,
+        None => nodes(plan, filter.stream.as_deref())?,
     };
     let shown = nodes.iter().map(|&node| {
         let layout = &plan.layouts[plan.nodes[node as usize].layout as usize];
-        let conditions = glance.condition.as_deref().map_or(Ok(Vec::new()), |text| conditions(text, layout));
+        let conditions = filter.condition.as_deref().map_or(Ok(Vec::new()), |text| conditions(text, layout));
         Ok((node, NodeDisplay { encoder: ResultEncoder::of_node(plan, node), conditions: conditions? }))
     });
     let shown = shown.collect::<Result<_, String>>()?;
     let (sender, batches) = channel(BEHIND_LIMIT);
-    let unseen = Arc::<SkippedRecords>::default();
-    gauges.watch(Arc::new(Probe { nodes, batches: sender, unseen: unseen.clone() }));
-    Ok(Box::new(LookReader::new(batches, unseen, shown, glance)))
+    let skipped = Arc::<SkippedRecords>::default();
+    gauges.watch(Arc::new(Probe { nodes, batches: sender, skipped: skipped.clone() }));
+    Ok(Box::new(ProbeReader::new(batches, skipped, shown, filter)))
 }
 
 /// Returns the node of the named stream or event type, or all input nodes if there is no name.
@@ -187,20 +187,20 @@ struct RecordCondition {
 /// Compiles a VPL filter expression for records with this layout.
 fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, String> {
     let compiled = compile(&format!("stream Shown = Passing\n    .where({text}\n)\n"), &CompileOptions::default());
-    let wrong = || {
+    let invalid = || {
         let problem = compiled.diagnostics.iter().find(|problem| problem.code.starts_with('E'));
-        let why = problem.map_or("it is not a single condition", |problem| &problem.message);
-        let why = if why.ends_with("found `)`") && !text.contains(')') { "it is not complete" } else { why };
-        format!("the condition {text} cannot be used: {why}; write it like `sensor == \"s1\" and celsius > 60`")
+        let reason = problem.map_or("it is not a single condition", |problem| &problem.message);
+        let reason = if reason.ends_with("found `)`") && !text.contains(')') { "it is not complete" } else { reason };
+        format!("the condition {text} cannot be used: {reason}; write it like `sensor == \"s1\" and celsius > 60`")
     };
-    let plan = compiled.plan.as_ref().ok_or_else(wrong)?;
+    let plan = compiled.plan.as_ref().ok_or_else(invalid)?;
     let functions: Arc<[_]> = plan.functions.clone().into();
     let mut conditions = Vec::new();
     for node in &plan.nodes {
         let condition = match &node.op {
             Op::Input(_) => continue,
             Op::Filter(condition) => condition,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         let own = &plan.layouts[plan.nodes[node.inputs[0] as usize].layout as usize];
         let place = |name: &str| layout.columns.iter().position(|column| &*column.name == name && !column.hidden);
@@ -212,11 +212,8 @@ fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, Strin
                     "a string needs quotes, as in \"{name}\", and fields that the program does not read are omitted"
                 )
             };
-            let way_out = did_you_mean(name, known.iter().copied()).unwrap_or_else(other);
-            format!(
-                "{name} is not a field at that point of the pipeline; the fields are {}; {way_out}",
-                known.join(", ")
-            )
+            let hint = did_you_mean(name, known.iter().copied()).unwrap_or_else(other);
+            format!("{name} is not a field at that point of the pipeline; the fields are {}; {hint}", known.join(", "))
         };
         let columns = own.columns.iter().map(|column| place(&column.name).ok_or_else(|| missing(&column.name)));
         let columns = columns.collect::<Result<_, String>>()?;
@@ -232,33 +229,33 @@ impl RecordCondition {
     }
 }
 
-impl LookReader {
+impl ProbeReader {
     fn new(
         batches: Receiver<(NodeId, Rows)>,
-        unseen: Arc<SkippedRecords>,
+        skipped: Arc<SkippedRecords>,
         shown: BTreeMap<NodeId, NodeDisplay>,
-        glance: &RecordFilter,
-    ) -> LookReader {
-        let sample = glance.sample.unwrap_or(1).max(1);
-        let allowance = ReaderQuota::new(glance.per_second);
-        LookReader { batches, unseen, told: None, shown, sample, passed: 0, at_hand: None, allowance }
+        filter: &RecordFilter,
+    ) -> ProbeReader {
+        let sample = filter.sample.unwrap_or(1).max(1);
+        let allowance = ReaderQuota::new(filter.per_second);
+        ProbeReader { batches, skipped, last_report: None, shown, sample, passed: 0, current: None, allowance }
     }
 
     /// Returns the number of missed records, if a report is due.
-    fn told(&mut self) -> Option<LogItem> {
-        if self.told.is_some_and(|told| told.elapsed() < TELL) {
+    fn missed_report(&mut self) -> Option<LogItem> {
+        if self.last_report.is_some_and(|told| told.elapsed() < MISSED_REPORT_INTERVAL) {
             return None;
         }
-        let missed = self.unseen.count.swap(0, Ordering::Relaxed);
+        let missed = self.skipped.count.swap(0, Ordering::Relaxed);
         (missed > 0).then(|| {
-            self.told = Some(Instant::now());
+            self.last_report = Some(Instant::now());
             LogItem::Missed(missed)
         })
     }
 
     /// Encodes the next record of the current batch.
-    fn shown(&mut self) -> Option<LogItem> {
-        let (node, rows, left) = self.at_hand.as_mut()?;
+    fn next_record(&mut self) -> Option<LogItem> {
+        let (node, rows, left) = self.current.as_mut()?;
         let row = left.pop_front()?;
         let mut line = Vec::new();
         self.shown.get(node)?.encoder.jsonl(&mut line, rows, row as usize);
@@ -267,22 +264,22 @@ impl LookReader {
 
     /// Skips records for a while, so that the next ones shown are fresh.
     async fn pause(&mut self) {
-        self.unseen.is_pausing.store(true, Ordering::Relaxed);
-        self.unseen.add(self.at_hand.take().map_or(0, |(_, _, left)| left.len()));
-        self.pass_over();
+        self.skipped.is_pausing.store(true, Ordering::Relaxed);
+        self.skipped.add(self.current.take().map_or(0, |(_, _, left)| left.len()));
+        self.discard_queued();
         sleep(PAUSE).await;
-        self.pass_over();
-        self.unseen.is_pausing.store(false, Ordering::Relaxed);
+        self.discard_queued();
+        self.skipped.is_pausing.store(false, Ordering::Relaxed);
         self.allowance.renew();
     }
 
-    fn pass_over(&mut self) {
+    fn discard_queued(&mut self) {
         while let Ok((_, rows)) = self.batches.try_recv() {
-            self.unseen.add(rows.len());
+            self.skipped.add(rows.len());
         }
     }
 
-    fn take(&mut self, node: NodeId, rows: Rows) {
+    fn load_batch(&mut self, node: NodeId, rows: Rows) {
         let Some(shown) = self.shown.get_mut(&node) else { return };
         let both =
             |all: Vec<u32>, more: Vec<u32>| all.into_iter().filter(|row| more.binary_search(row).is_ok()).collect();
@@ -292,26 +289,26 @@ impl LookReader {
         let passed = self.passed;
         self.passed += left.len() as u64;
         let left = (passed..).zip(left).filter(|(number, _)| number % sample == 0).map(|(_, row)| row);
-        self.at_hand = Some((node, rows, left.collect()));
+        self.current = Some((node, rows, left.collect()));
     }
 }
 
-impl OutputWatch for LookReader {
+impl OutputWatch for ProbeReader {
     fn next(&mut self) -> Pending<'_, Option<LogItem>> {
         Box::pin(async {
             loop {
-                if let Some(told) = self.told() {
+                if let Some(told) = self.missed_report() {
                     return Some(told);
                 }
-                if self.at_hand.as_ref().is_none_or(|(_, _, left)| left.is_empty()) {
+                if self.current.as_ref().is_none_or(|(_, _, left)| left.is_empty()) {
                     if self.batches.is_empty() {
-                        sleep(LULL).await;
+                        sleep(IDLE_SLEEP).await;
                     }
                     let (node, rows) = self.batches.recv().await?;
-                    self.take(node, rows);
+                    self.load_batch(node, rows);
                 } else if !self.allowance.take() {
                     self.pause().await;
-                } else if let Some(shown) = self.shown() {
+                } else if let Some(shown) = self.next_record() {
                     return Some(shown);
                 }
             }
@@ -345,7 +342,7 @@ mod tests {
         }
     }
 
-    fn glance(stream: Option<&str>, condition: Option<&str>, sample: Option<u64>) -> RecordFilter {
+    fn filter(stream: Option<&str>, condition: Option<&str>, sample: Option<u64>) -> RecordFilter {
         RecordFilter {
             stream: stream.map(String::from),
             condition: condition.map(String::from),
@@ -354,18 +351,18 @@ mod tests {
         }
     }
 
-    fn watcher(glance: &RecordFilter) -> (LookReader, Probe) {
+    fn watcher(filter: &RecordFilter) -> (ProbeReader, Probe) {
         let plan = plan();
-        let ids = nodes(&plan, glance.stream.as_deref()).expect("there is such a stream");
+        let ids = nodes(&plan, filter.stream.as_deref()).expect("there is such a stream");
         let layout = &plan.layouts[plan.nodes[ids[0] as usize].layout as usize];
         let conditions =
-            glance.condition.as_deref().map_or(Vec::new(), |text| conditions(text, layout).expect("right"));
+            filter.condition.as_deref().map_or(Vec::new(), |text| conditions(text, layout).expect("right"));
         let shown =
             BTreeMap::from([(ids[0], NodeDisplay { encoder: ResultEncoder::of_node(&plan, ids[0]), conditions })]);
         let (batches, receiver) = channel(BEHIND_LIMIT);
-        let unseen = Arc::<SkippedRecords>::default();
-        let probe = Probe { nodes: ids, batches, unseen: unseen.clone() };
-        (LookReader::new(receiver, unseen, shown, glance), probe)
+        let skipped = Arc::<SkippedRecords>::default();
+        let probe = Probe { nodes: ids, batches, skipped: skipped.clone() };
+        (ProbeReader::new(receiver, skipped, shown, filter), probe)
     }
 
     fn t_of(line: &str) -> i64 {
@@ -375,11 +372,11 @@ mod tests {
 
     #[tokio::test]
     async fn filters_samples_and_counts_overflow() {
-        let (mut watcher, probe) = watcher(&glance(None, Some("t >= 4 and t != 6"), Some(2)));
+        let (mut watcher, probe) = watcher(&filter(None, Some("t >= 4 and t != 6"), Some(2)));
         let node = probe.nodes[0];
         for _ in 0..BEHIND_LIMIT + 2 {
-            probe.see(node, &rows(0, 10));
-            probe.see(node + 1, &rows(0, 10));
+            probe.observe(node, &rows(0, 10));
+            probe.observe(node + 1, &rows(0, 10));
         }
         drop(probe);
         assert_eq!(watcher.next().await, Some(LogItem::Missed(20)));
@@ -393,9 +390,9 @@ mod tests {
 
     #[tokio::test]
     async fn records_over_rate_limit_are_counted() {
-        let (mut watcher, probe) = watcher(&glance(None, None, None));
+        let (mut watcher, probe) = watcher(&filter(None, None, None));
         let all = 3 * SHOWN_PER_SECOND as i64;
-        probe.see(probe.nodes[0], &rows(0, all));
+        probe.observe(probe.nodes[0], &rows(0, all));
         let mut shown = 0;
         let mut missed = 0;
         while shown + missed < all {
@@ -406,7 +403,7 @@ mod tests {
             }
         }
         assert!(shown >= SHOWN_PER_SECOND as i64 && missed > 0, "{shown} shown, {missed} missed");
-        probe.see(probe.nodes[0], &rows(7, 8));
+        probe.observe(probe.nodes[0], &rows(7, 8));
         let Some(LogItem::Line(next)) = watcher.next().await else { panic!("what comes later is shown") };
         assert_eq!(t_of(&next), 7);
     }
@@ -414,7 +411,7 @@ mod tests {
     #[tokio::test]
     async fn reader_can_lower_rate_limit() {
         let (mut watcher, probe) = watcher(&RecordFilter { per_second: Some(2), ..RecordFilter::default() });
-        probe.see(probe.nodes[0], &rows(0, 1000));
+        probe.observe(probe.nodes[0], &rows(0, 1000));
         let mut shown = 0;
         let missed = loop {
             match watcher.next().await {
@@ -430,16 +427,16 @@ mod tests {
     fn invalid_requests_list_alternatives() {
         let plan = plan();
         let gauges = Gauges::default();
-        for (glance, said) in [
-            (glance(Some("Hto"), None, None), "it has Hot, Reading"),
+        for (filter, expected) in [
+            (filter(Some("Hto"), None, None), "it has Hot, Reading"),
             (RecordFilter { operator: Some(99), ..RecordFilter::default() }, "no operator 99"),
-            (glance(None, Some("x > 1"), None), "x is not a field"),
-            (glance(None, Some("t >"), None), "cannot be used: it is not complete"),
-            (glance(None, Some("t == hot"), None), "a string needs quotes, as in \"hot\""),
-            (glance(None, Some("t > 1).limit(3"), None), "cannot be used"),
+            (filter(None, Some("x > 1"), None), "x is not a field"),
+            (filter(None, Some("t >"), None), "cannot be used: it is not complete"),
+            (filter(None, Some("t == hot"), None), "a string needs quotes, as in \"hot\""),
+            (filter(None, Some("t > 1).limit(3"), None), "cannot be used"),
         ] {
-            let message = look(&plan, &gauges, &glance).err().unwrap_or_default();
-            assert!(message.contains(said), "{glance:?}: {message}");
+            let message = attach(&plan, &gauges, &filter).err().unwrap_or_default();
+            assert!(message.contains(expected), "{filter:?}: {message}");
         }
     }
 }

@@ -43,7 +43,7 @@ pub type CausedHook = Box<dyn FnOnce(Caused) + Send>;
 impl Tap {
     /// Creates a tap for a plan's outputs.
     pub fn new(plan: &Plan, log: LogSender) -> Tap {
-        let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.gives_results());
+        let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.emits_results());
         let latest =
             giving.map(|(id, node)| (id, (plan.streams[node.stream as usize].name.clone(), RecentLines::default())));
         let latest = Mutex::new(latest.collect());
@@ -81,7 +81,7 @@ impl Tap {
     fn remember(&self, chunk: u64, output @ OutputRows { node, .. }: &OutputRows) {
         let mut latest = self.latest.lock();
         if let (Some(encoder), Some((_, lines))) = (&self.encoders[*node as usize], latest.get_mut(node)) {
-            lines.take(encoder, chunk, output);
+            lines.push(encoder, chunk, output);
         }
     }
 

@@ -30,13 +30,13 @@ use std::time::{Duration, Instant};
 use view::LiveView;
 
 /// Interval between display updates.
-const LOOK: Duration = Duration::from_millis(250);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reads messages until stopped, then prints the inferred declarations.
 pub fn main(args: &LookArgs) -> Result<(), Failure> {
     let (wake, wakes) = sync_channel(1);
     let stop = Arc::new(Stop::default());
-    signals::stop_by(&stop, &Reporter::new(|_| ()))?;
+    signals::stop_on_signal(&stop, &Reporter::new(|_| ()))?;
     let on_stop = wake.clone();
     stop.on_request(move || _ = on_stop.try_send(()));
     let (looked_at, source) = source::open(args, wake)?;
@@ -45,21 +45,22 @@ pub fn main(args: &LookArgs) -> Result<(), Failure> {
     let mut seen = SeenRecords::new(looked_at.syntax, &looked_at.name);
     let ends = args.duration.map(|duration| Instant::now() + duration);
     let failure = loop {
-        let left = ends.map_or(LOOK, |ends| ends.saturating_duration_since(Instant::now()).min(LOOK));
+        let left =
+            ends.map_or(REFRESH_INTERVAL, |ends| ends.saturating_duration_since(Instant::now()).min(REFRESH_INTERVAL));
         let room = args.count.unwrap_or(u64::MAX).saturating_sub(seen.count);
         if stop.is_requested() || left.is_zero() || room == 0 {
             break None;
         }
-        let came = records.take(room, |topic, filter, payload| {
-            if seen.see(topic, filter, payload) {
-                view.begins(topic, payload);
+        let received = records.take(room, |topic, filter, payload| {
+            if seen.observe(topic, filter, payload) {
+                view.on_new_topic(topic, payload);
             }
         });
-        let failure = came.as_ref().err().cloned().map(Failure::usage).or_else(|| looked_at.take_failure());
+        let failure = received.as_ref().err().cloned().map(Failure::usage).or_else(|| looked_at.take_failure());
         if failure.is_some() || records.has_ended() || !view.show(&seen) {
             break failure;
         }
-        if came == Ok(false) {
+        if received == Ok(false) {
             // The next iteration determines the cause of the wakeup.
             _ = wakes.recv_timeout(left);
         }

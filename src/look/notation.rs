@@ -54,7 +54,7 @@ fn epoch_seconds(time: SystemTime) -> i64 {
 
 impl FittingFormats {
     /// Eliminates the formats that do not match `text`.
-    pub fn see(&mut self, text: &str, arrival: SystemTime) {
+    pub fn observe(&mut self, text: &str, arrival: SystemTime) {
         for (bit, format) in FORMATS.iter().enumerate() {
             let fits = self.formats & 1 << bit != 0 && text.parse::<f64>().is_err();
             match fits.then(|| read(text, *format, "UTC")).flatten() {
@@ -77,7 +77,7 @@ impl FittingFormats {
     pub fn parameters(self, is_live: bool) -> Option<String> {
         let bit = self.formats.checked_ilog2().filter(|_| self.formats.count_ones() == 1)? as usize;
         let format = FORMATS[bit].map(|format| format!("time_format: \"{format}\", ")).unwrap_or_default();
-        let own = own_zone();
+        let own = local_zone();
         let contradicted = self.leads[bit].and_then(|lead| other_offset(lead, own_offset(&own)?, is_live));
         let zone = contradicted.map_or(own, |offset| {
             format!("{}{:02}:{:02}", if offset < 0 { '-' } else { '+' }, offset.abs() / 3600, offset.abs() / 60 % 60)
@@ -108,7 +108,7 @@ fn own_offset(zone: &str) -> Option<i64> {
 }
 
 /// Returns the name of the local time zone, or UTC if it has none.
-fn own_zone() -> String {
+fn local_zone() -> String {
     let linked = || {
         let zone = std::fs::read_link("/etc/localtime").ok()?;
         Some(zone.to_str()?.split_once("zoneinfo/")?.1.to_owned())
@@ -143,9 +143,9 @@ mod tests {
         let found = |texts: &[&str]| {
             let mut formats = FittingFormats::default();
             for text in texts {
-                formats.see(text, SystemTime::now());
+                formats.observe(text, SystemTime::now());
             }
-            formats.parameters(false).map(|parameters| parameters.replace(&own_zone(), "UTC"))
+            formats.parameters(false).map(|parameters| parameters.replace(&local_zone(), "UTC"))
         };
         for (texts, expected) in [
             (&["2026-05-01T10:00:00"][..], Some("time_zone: \"UTC\"")),

@@ -10,7 +10,7 @@ use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Connector;
 use rarog_lang::value::Value;
 use rarog_lang::variables::is_variable;
-use rarog_runtime::reporter::is_unseen;
+use rarog_runtime::reporter::is_invisible;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
             _ = write!(text, "\n# {count} records of the type {}: not a valid event name\n", quoted(named));
             continue;
         }
-        let name = free(event.name(), &mut names);
-        let stream = free(plural(&name), &mut names);
+        let name = unique_name(event.name(), &mut names);
+        let stream = unique_name(plural(&name), &mut names);
         let topic = event.topic();
         text.push('\n');
         text += &event.comment();
@@ -77,8 +77,8 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
         }
         _ = write!(text, "\nstream {stream} = {name}\n{from})\n");
         if whole {
-            text += &event.shown(&name, &topic);
-            text += &event.means(&name, &topic, &mut names);
+            text += &event.emit_clause(&name, &topic);
+            text += &event.summary_stream(&name, &topic, &mut names);
         }
     }
     text
@@ -126,7 +126,7 @@ impl FoundEvent {
                 let one = before.and_then(|many| many.strip_suffix('s')).map(str::to_lowercase);
                 let name = one.filter(|one| one.len() > 2 && is_name(one)).unwrap_or_else(|| "device".into());
                 let name = if self.records.shape.has(&name) { format!("topic_{name}") } else { name };
-                levels.push(Err(free(name, &mut names)));
+                levels.push(Err(unique_name(name, &mut names)));
                 continue;
             };
             levels.push(Ok(level.clone()));
@@ -252,7 +252,7 @@ impl FoundEvent {
         items
     }
 
-    fn shown(&self, event: &str, topic: &NamedTopic) -> String {
+    fn emit_clause(&self, event: &str, topic: &NamedTopic) -> String {
         let mut names: Vec<String> = topic.names().map(String::from).collect();
         let mut shown = names.clone();
         for ShownItem { name, value, .. } in self.items(event) {
@@ -266,12 +266,12 @@ impl FoundEvent {
     }
 
     /// Generates a per-minute summary of the first numeric field, if there is one.
-    fn means(&self, event: &str, topic: &NamedTopic, names: &mut Vec<String>) -> String {
+    fn summary_stream(&self, event: &str, topic: &NamedTopic, names: &mut Vec<String>) -> String {
         let Some(ShownItem { name, value, .. }) = self.items(event).into_iter().find(|item| item.is_measured) else {
             return String::new();
         };
         let keys: Vec<&str> = topic.names().collect();
-        let stream = free(format!("{event}Minutes"), names);
+        let stream = unique_name(format!("{event}Minutes"), names);
         let partition =
             if keys.is_empty() { String::new() } else { format!("    .partition_by({})\n", keys.join(", ")) };
         let keys: String = keys.iter().map(|key| format!("{key}, ")).collect();
@@ -290,12 +290,12 @@ fn connector(connector: &Connector) -> String {
         _ => false,
     };
     let shows_all = connector.params.iter().any(is_named);
-    let said = connector.params.iter().filter(|(name, _)| shows_all || !SECRETS.contains(&&**name));
+    let included = connector.params.iter().filter(|(name, _)| shows_all || !SECRETS.contains(&&**name));
     let parameter = |(name, value): &(Arc<str>, Value)| match value {
         Value::Str(text) => format!("{name}: {}", quoted(text)),
         other => format!("{name}: {}", to_text(other)),
     };
-    let parameters: Vec<String> = said.map(parameter).collect();
+    let parameters: Vec<String> = included.map(parameter).collect();
     format!("connector {} = {}({})\n", connector.name, connector.kind, parameters.join(", "))
 }
 
@@ -319,7 +319,7 @@ fn word(text: &str) -> String {
 fn quoted(text: &str) -> String {
     let letter = |c: char| match c {
         '"' | '\\' => format!("\\{c}"),
-        c if is_unseen(c) => format!("\\u{{{:X}}}", u32::from(c)),
+        c if is_invisible(c) => format!("\\u{{{:X}}}", u32::from(c)),
         c => c.into(),
     };
     format!("\"{}\"", text.chars().map(letter).collect::<String>())
@@ -339,7 +339,7 @@ fn capitalised(text: &str) -> String {
 }
 
 /// Reserves and returns `name`, with a numeric suffix if it is already taken.
-fn free(name: String, taken: &mut Vec<String>) -> String {
+fn unique_name(name: String, taken: &mut Vec<String>) -> String {
     let numbered = (2..).map(|number| format!("{name}{number}"));
     let free = std::iter::once(name.clone()).chain(numbered).find(|name| !taken.contains(name)).unwrap_or(name);
     taken.push(free.clone());
@@ -359,7 +359,7 @@ mod tests {
         for record in records {
             seen.count += 1;
             match serde_json::from_str(record) {
-                Ok(record) => seen.shape.see(&record),
+                Ok(record) => seen.shape.observe(&record),
                 Err(_) => seen.plain += 1,
             }
         }

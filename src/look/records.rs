@@ -1,6 +1,6 @@
 //! Reads individual records from any open source, converting text formats to JSON.
 
-use super::source::LookedAt;
+use super::source::InspectedSource;
 use crate::failure::Failure;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource};
 use rarog_connectors::message::Message;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for disconnecting from a broker.
-const GOODBYE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum messages per receive call.
 const MESSAGES: u64 = 1000;
 
@@ -40,7 +40,7 @@ pub struct TextRecords {
 
 impl RecordReader {
     /// Creates a reader for an open source.
-    pub fn new(looked_at: &LookedAt, source: OpenConnectorSource) -> Result<RecordReader, Failure> {
+    pub fn new(looked_at: &InspectedSource, source: OpenConnectorSource) -> Result<RecordReader, Failure> {
         Ok(match source {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
             OpenConnectorSource::Polled(_) => unreachable!("only tables have such sources"),
@@ -67,18 +67,18 @@ impl RecordReader {
 
     /// Passes up to `limit` available records to `visit` as topic, matching filter and payload. Returns `false` if none
     /// are available, or an error if the source cannot be read.
-    pub fn take(&mut self, limit: u64, mut see: impl FnMut(&str, &str, &[u8])) -> Result<bool, String> {
+    pub fn take(&mut self, limit: u64, mut visit: impl FnMut(&str, &str, &[u8])) -> Result<bool, String> {
         match self {
             RecordReader::Messages(source, filters) => {
                 let messages = source.receive(limit.min(MESSAGES) as usize);
                 for message in messages.iter().filter(|message| !message.is_tombstone) {
                     let filter = filters.iter().find(|filter| source.matches(filter, &message.topic));
-                    see(&message.topic, filter.map_or("", |filter| filter), &message.payload);
+                    visit(&message.topic, filter.map_or("", |filter| filter), &message.payload);
                 }
                 source.acknowledge(&mut messages.iter().map(|message: &Message| message.receipt));
                 Ok(!messages.is_empty())
             }
-            RecordReader::Text(records) => records.take(limit, |line| see("", "", line)),
+            RecordReader::Text(records) => records.take(limit, |line| visit("", "", line)),
         }
     }
 
@@ -93,18 +93,18 @@ impl RecordReader {
     /// Closes the source.
     pub fn close(&self) {
         if let RecordReader::Messages(source, _) = self {
-            source.close(GOODBYE);
+            source.close(CLOSE_TIMEOUT);
         }
     }
 }
 
 impl TextRecords {
-    fn take(&mut self, limit: u64, mut see: impl FnMut(&[u8])) -> Result<bool, String> {
+    fn take(&mut self, limit: u64, mut visit: impl FnMut(&[u8])) -> Result<bool, String> {
         if self.records.is_empty() && !self.fill()? {
             return Ok(false);
         }
         for record in self.records.drain(..self.records.len().min(limit as usize)) {
-            see(&record);
+            visit(&record);
         }
         Ok(true)
     }
@@ -113,7 +113,7 @@ impl TextRecords {
     fn fill(&mut self) -> Result<bool, String> {
         while !self.cutter.is_empty() {
             let cut = self.cutter.cut(true, || None).map_err(|cause| format!("cannot read {}: {cause}", self.name))?;
-            if let Some(taken) = self.cutter.taken() {
+            if let Some(taken) = self.cutter.take_detection_note() {
                 say_line!("{}: {taken}", self.name);
             }
             match cut {
@@ -135,7 +135,7 @@ impl TextRecords {
                 None => match self.text.take() {
                     Some(block) => {
                         if !std::mem::replace(&mut self.is_detected, true) {
-                            let codec = FormatDetector::default().of_stream(&block.bytes);
+                            let codec = FormatDetector::default().detect_stream(&block.bytes);
                             self.cutter = ChunkCutter::new(None, None, 0, None).with_codec(codec);
                         }
                         self.cutter.push(&block.bytes);

@@ -4,7 +4,7 @@
 
 use super::printable::printable;
 use super::program::{FoundEvent, SPARKPLUG, is_name};
-use super::topics::{TopicRecords, joined};
+use super::topics::{TopicRecords, merge_similar};
 use indexmap::IndexMap;
 use rarog_dataflow::codec::{FormatDetector, is_like_protobuf};
 use rarog_lang::topic::TopicSyntax;
@@ -64,7 +64,7 @@ impl SeenRecords {
 
     /// Adds a message, and returns whether it is the first on its topic. Each element of an array of objects counts as
     /// a record.
-    pub fn see(&mut self, topic: &str, filter: &str, payload: &[u8]) -> bool {
+    pub fn observe(&mut self, topic: &str, filter: &str, payload: &[u8]) -> bool {
         let is_json = matches!(payload.trim_ascii_start().first(), Some(b'{' | b'[')) && !topic.starts_with("spBv1.0/");
         if !is_json && let Some((codec, mut records)) = self.detector.decode(topic, payload) {
             let format = Some(codec.info.name);
@@ -74,7 +74,7 @@ impl SeenRecords {
             }
             return records
                 .iter()
-                .fold(false, |is_first, record| self.see_record(topic, filter, record, format) | is_first);
+                .fold(false, |is_first, record| self.observe_record(topic, filter, record, format) | is_first);
         }
         let records =
             payload.trim_ascii_start().starts_with(b"[").then(|| serde_json::from_slice::<Vec<&RawValue>>(payload));
@@ -82,16 +82,16 @@ impl SeenRecords {
             Some(Ok(records)) if records.iter().any(|record| record.get().starts_with('{')) => {
                 let mut is_first = false;
                 for record in records {
-                    is_first |= self.see_record(topic, filter, record.get().as_bytes(), None);
+                    is_first |= self.observe_record(topic, filter, record.get().as_bytes(), None);
                 }
                 is_first
             }
-            _ => self.see_record(topic, filter, payload, None),
+            _ => self.observe_record(topic, filter, payload, None),
         }
     }
 
     /// `format` names the codec that has decoded the record, if any.
-    fn see_record(&mut self, topic: &str, filter: &str, payload: &[u8], format: Option<&'static str>) -> bool {
+    fn observe_record(&mut self, topic: &str, filter: &str, payload: &[u8], format: Option<&'static str>) -> bool {
         self.count += 1;
         let topic = if self.has_topics { topic } else { &self.name };
         let record = serde_json::from_slice::<IndexMap<String, Value>>(payload).ok();
@@ -105,7 +105,7 @@ impl SeenRecords {
         seen.records.count += 1;
         seen.records.format = format.or(seen.records.format);
         match &record {
-            Some(record) => seen.records.shape.see(record),
+            Some(record) => seen.records.shape.observe(record),
             None => {
                 seen.records.plain += 1;
                 let is_control = |char: char| char.is_control() && !char.is_whitespace();
@@ -146,7 +146,11 @@ impl SeenRecords {
         }
         let has_topic = self.has_topics;
         let event = |(named, topics): (Option<String>, Vec<TopicRecords>)| {
-            joined(topics).into_iter().map(move |records| FoundEvent { named: named.clone(), records, has_topic })
+            merge_similar(topics).into_iter().map(move |records| FoundEvent {
+                named: named.clone(),
+                records,
+                has_topic,
+            })
         };
         by_type.into_iter().flat_map(event).collect()
     }

@@ -46,18 +46,18 @@ pub struct SeenValues {
 
 impl RecordShape {
     /// Adds a record.
-    pub fn see(&mut self, record: &IndexMap<String, Value>) {
+    pub fn observe(&mut self, record: &IndexMap<String, Value>) {
         for (name, value) in record {
-            self.see_field(name, value, true);
+            self.observe_field(name, value, true);
         }
     }
 
-    fn see_field(&mut self, name: &str, value: &Value, goes_inside: bool) {
+    fn observe_field(&mut self, name: &str, value: &Value, recurse: bool) {
         if !self.fields.contains_key(name) && self.fields.len() >= FIELDS_LIMIT {
             self.has_more = true;
             return;
         }
-        self.fields.entry(name.into()).or_default().see(value, goes_inside);
+        self.fields.entry(name.into()).or_default().observe(value, recurse);
     }
 
     /// Merges another shape into this one.
@@ -90,7 +90,7 @@ impl RecordShape {
 }
 
 impl SeenValues {
-    fn see(&mut self, value: &Value, goes_inside: bool) {
+    fn observe(&mut self, value: &Value, recurse: bool) {
         match value {
             Value::Null => {}
             Value::Bool(_) => self.is_bool = true,
@@ -111,15 +111,15 @@ impl SeenValues {
             Value::String(text) if parse_rfc3339(text.as_bytes()).is_some() => self.is_time = true,
             Value::String(text) => {
                 self.is_text = true;
-                self.formats.see(text, SystemTime::now());
+                self.formats.observe(text, SystemTime::now());
             }
             Value::Array(_) => self.is_nested = true,
             Value::Object(object) => {
                 self.is_nested = true;
-                if goes_inside {
+                if recurse {
                     let inside = self.inside.get_or_insert_default();
                     for (name, value) in object {
-                        inside.see_field(name, value, false);
+                        inside.observe_field(name, value, false);
                     }
                 }
             }
@@ -198,7 +198,7 @@ mod tests {
     fn shape(records: &[&str]) -> RecordShape {
         let mut shape = RecordShape::default();
         for record in records {
-            shape.see(&serde_json::from_str(record).expect("an object"));
+            shape.observe(&serde_json::from_str(record).expect("an object"));
         }
         shape
     }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 /// The source being inspected.
-pub struct LookedAt {
+pub struct InspectedSource {
     /// The connector, as a program would declare it.
     pub connector: Connector,
     /// The display name: an address or a path.
@@ -34,7 +34,7 @@ pub struct LookedAt {
     pub failure: Arc<Mutex<Option<Failure>>>,
 }
 
-impl LookedAt {
+impl InspectedSource {
     /// Takes the source's failure, if any.
     pub fn take_failure(&self) -> Option<Failure> {
         self.failure.lock().take()
@@ -42,7 +42,7 @@ impl LookedAt {
 }
 
 /// Opens the source. `wake` is notified of new data and failures.
-pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConnectorSource), Failure> {
+pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(InspectedSource, OpenConnectorSource), Failure> {
     let connector = connector(&args.source).map_err(Failure::usage)?;
     let declared = rarog_connectors::kind(&connector.kind).map(|kind| kind.declaration().topic_syntax);
     let syntax = declared.map_or(TopicSyntax::Path, connector_kinds::topic_syntax);
@@ -72,19 +72,19 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
     let (kinds, uses): (Vec<_>, Vec<_>) = of_use.map_err(PipelineError::from)?.into_iter().unzip();
     let planned = kinds[0].sources(&uses, &ClientIdentity::of_observer(), &mut Warnings::default());
     // A connector uses one connection for all topics.
-    let planned = planned.map_err(|error| Failure::usage(secrets.hidden(&error.to_string())))?.into_iter().next();
+    let planned = planned.map_err(|error| Failure::usage(secrets.redact_text(&error.to_string())))?.into_iter().next();
     let mut setup = planned.ok_or_else(|| Failure::usage("nothing can be read there"))?.setup;
     setup.set_schema_compiler(rarog_runtime::schemas::compile);
     setup.set_connect_timeout(Some(args.connect_timeout));
     let failure = Arc::new(Mutex::new(None));
-    let name = secrets.hidden(&setup.describe());
+    let name = secrets.redact_text(&setup.describe());
     let source = setup.open(0, hooks(name.clone(), &failure, wake, secrets)).map_err(PipelineError::from)?;
     if let OpenConnectorSource::Messages(messages) = &source
         && let Some(address) = messages.listens_on()
     {
         say_line!("listening on {address}");
     }
-    Ok((LookedAt { connector, name, filters, syntax, failure }, source))
+    Ok((InspectedSource { connector, name, filters, syntax, failure }, source))
 }
 
 /// Returns hooks that log connection changes and record the first failure.
@@ -92,8 +92,8 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
     let keep = |failure: &Arc<Mutex<Option<Failure>>>, wake: &SyncSender<()>| {
         let failure = failure.clone();
         let wake = wake.clone();
-        move |why: Failure| {
-            failure.lock().get_or_insert(why);
+        move |cause: Failure| {
+            failure.lock().get_or_insert(cause);
             _ = wake.try_send(());
         }
     };
@@ -103,7 +103,7 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
         state: Box::new(move |state| match state {
             ConnectionState::Connected => say_line!("{what}: connected"),
             ConnectionState::Disconnected(reason) => {
-                say_line!("{what}: not connected, trying again: {}", secrets.hidden(reason));
+                say_line!("{what}: not connected, trying again: {}", secrets.redact_text(reason));
             }
             ConnectionState::Failed(error) => {
                 of_state(secrets.redact(error.clone()).into());
@@ -129,14 +129,14 @@ fn connector(source: &str) -> Result<Connector, String> {
         .is_some_and(|(scheme, _)| scheme.len() > 1 && !path.exists() && !scheme.contains(['/', '.']));
     match source {
         "-" => Ok(Connector { name: "input".into(), kind: "stdin".into(), params: Vec::new() }),
-        url if is_url && url.starts_with("http") => served(url),
+        url if is_url && url.starts_with("http") => http_listener(url),
         url if is_url => {
             let name = if ["mqtt", "kafka", "nats", "jetstream"].iter().any(|scheme| url.starts_with(scheme)) {
                 "broker"
             } else {
                 "source"
             };
-            program::connector_of_url(name, url).map_err(|why| format!("{url}: {why}"))
+            program::connector_of_url(name, url).map_err(|cause| format!("{url}: {cause}"))
         }
         path => {
             let params = vec![("path".into(), Value::Str(path.into()))];
@@ -146,13 +146,12 @@ fn connector(source: &str) -> Result<Connector, String> {
 }
 
 /// Returns an HTTP connector that listens at `url` for requests from devices.
-fn served(url: &str) -> Result<Connector, String> {
-    let way_out = "rarog listens for requests from clients; specify a local address with a port, such as http://localhost:8080/events";
-    let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url}: {way_out}"))?;
+fn http_listener(url: &str) -> Result<Connector, String> {
+    let hint = "rarog listens for requests from clients; specify a local address with a port, such as http://localhost:8080/events";
+    let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url}: {hint}"))?;
     let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{url} has no port: {way_out}"))?;
-    let port: u16 =
-        port.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("{url} has no port: {way_out}"))?;
+    let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{url} has no port: {hint}"))?;
+    let port: u16 = port.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("{url} has no port: {hint}"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let text = |text: String| Value::Str(text.into());
     let mut params: Vec<(Arc<str>, Value)> = vec![("port".into(), Value::Int(port.into()))];

@@ -83,11 +83,11 @@ impl TopicRecords {
 
 /// Merges topics that differ in one level and have similar records. Later levels are tried last, since they usually
 /// name the message type.
-pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
+pub fn merge_similar(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
     let mut same: BTreeMap<(Vec<Option<String>>, Option<&str>), TopicRecords> = BTreeMap::new();
     for topic in topics {
         match same.get_mut(&(topic.levels.clone(), topic.format)) {
-            Some(there) => there.join(topic),
+            Some(existing) => existing.join(topic),
             None => _ = same.insert((topic.levels.clone(), topic.format), topic),
         }
     }
@@ -117,11 +117,11 @@ pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
         }
         all = groups.into_values().flatten().collect();
     }
-    absorbed(all)
+    absorb_matching(all)
 }
 
 /// Merges into each template all topics that it matches, whatever their shape.
-fn absorbed(mut all: Vec<TopicRecords>) -> Vec<TopicRecords> {
+fn absorb_matching(mut all: Vec<TopicRecords>) -> Vec<TopicRecords> {
     let open = |topic: &TopicRecords| topic.levels.iter().filter(|level| level.is_none()).count();
     all.sort_by_key(|topic| std::cmp::Reverse(open(topic)));
     let mut kept: Vec<TopicRecords> = Vec::new();
@@ -145,7 +145,7 @@ mod tests {
             let mut records = TopicRecords::new(topic, filter, TopicSyntax::Mqtt);
             records.count = 1;
             match serde_json::from_str(payload) {
-                Ok(record) => records.shape.see(&record),
+                Ok(record) => records.shape.observe(&record),
                 Err(_) => records.plain = 1,
             }
             records
@@ -154,7 +154,7 @@ mod tests {
             let levels: Vec<&str> = records.levels.iter().map(|level| level.as_deref().unwrap_or("+")).collect();
             levels.join("/")
         };
-        joined(records.collect()).into_iter().map(text).collect()
+        merge_similar(records.collect()).into_iter().map(text).collect()
     }
 
     #[test]

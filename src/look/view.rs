@@ -23,7 +23,7 @@ impl LiveView {
     }
 
     /// Prints a topic's first record in line mode.
-    pub fn begins(&self, topic: &str, payload: &[u8]) {
+    pub fn on_new_topic(&self, topic: &str, payload: &[u8]) {
         if self.screen.is_none() {
             let start = &payload[..payload.len().min(SHOWN_CHARS * 4)];
             let text = match str::from_utf8(payload) {

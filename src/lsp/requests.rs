@@ -138,12 +138,12 @@ impl EditorRequest<'_> {
 
     fn quick_fixes(&self) -> Value {
         let analysis = self.analysis();
-        let asked = self.params.range;
+        let requested = self.params.range;
         let fix = |problem: &Diagnostic| {
             let range = LspRange::of(&analysis.sources, problem.span);
             let name = analysis
                 .fix(problem)
-                .filter(|_| problem.span.file == 0 && range.start <= asked.end && asked.start <= range.end)?;
+                .filter(|_| problem.span.file == 0 && range.start <= requested.end && requested.start <= range.end)?;
             Some(json!({
                 "title": format!("Change to {name}"),
                 "kind": "quickfix",

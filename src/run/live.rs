@@ -68,7 +68,7 @@ pub fn run(
         .has_ui()
         .then(|| UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref()))
         .transpose()?;
-    signals::stop_by(&context.stop, &context.reporter)?;
+    signals::stop_on_signal(&context.stop, &context.reporter)?;
     let options = PipelineOptions {
         sorts: args.files.sort,
         keeps_time: args.files.keeps_time(),
@@ -150,11 +150,11 @@ pub fn run_in(
         }
     };
     signals::limit_stopping(&context.stop, started.iter().map(|of| of.run.end().clone()).collect(), stop_waiting);
-    let _metrics = views.metrics.map(|port| metrics::offer(port, open.clone(), &context.reporter)).transpose()?;
+    let _metrics = views.metrics.map(|port| metrics::serve(port, open.clone(), &context.reporter)).transpose()?;
     let watched = started.iter().filter_map(|started| started.watched.clone()).collect();
-    let _pages = views.ui.map(|port| port.offer(watched, &context.reporter)).transpose()?;
+    let _pages = views.ui.map(|port| port.start(watched, &context.reporter)).transpose()?;
     for pipeline in &open {
-        ticker::look_after(&pipeline.intake());
+        ticker::register(&pipeline.intake());
     }
     let steps: Vec<Arc<StepWatch>> = started.iter().map(|started| started.steps.clone()).collect();
     let failures = wait(started, context, several);

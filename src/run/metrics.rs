@@ -23,7 +23,7 @@ struct ShownPipelines {
 }
 
 /// Starts serving these pipelines' metrics.
-pub fn offer(
+pub fn serve(
     listener: RunListener,
     pipelines: Vec<Arc<LivePipeline>>,
     reporter: &Reporter,
@@ -60,14 +60,14 @@ fn pipelines(shown: &ShownPipelines) -> (Vec<Value>, bool) {
     let mut all_run = true;
     let pipeline = |pipeline: &Arc<LivePipeline>| {
         let connectors = pipeline_metrics::of_run(pipeline).connectors;
-        let away = connectors.iter().find(|connector| !connector.connected);
-        let status = match away {
+        let disconnected = connectors.iter().find(|connector| !connector.connected);
+        let status = match disconnected {
             _ if pipeline.stop.is_requested() => "ended",
             Some(_) => "degraded",
             None => "running",
         };
         all_run &= status == "running";
-        json!({"name": pipeline.name(), "status": status, "reason": away.map(pipeline_metrics::why_away)})
+        json!({"name": pipeline.name(), "status": status, "reason": disconnected.map(pipeline_metrics::disconnect_reason)})
     };
     let pipelines = shown.pipelines.iter().map(pipeline).collect();
     (pipelines, all_run)
@@ -87,8 +87,8 @@ async fn ready(State(shown): MetricsState) -> Response {
     if all_run {
         return Json(json!({"status": "ready", "role": "run"})).into_response();
     }
-    let is_well = |it: &&Value| it["status"] == "running";
-    let reasons = pipelines.iter().filter(|it| !is_well(it)).map(|it| {
+    let is_running = |it: &&Value| it["status"] == "running";
+    let reasons = pipelines.iter().filter(|it| !is_running(it)).map(|it| {
         let text = |name: &str| it[name].as_str().unwrap_or_default().to_owned();
         format!("{} is {}: {}", text("name"), text("status"), text("reason"))
     });

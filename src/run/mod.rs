@@ -42,7 +42,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
     if args.has_ui() && !args.files.input.is_empty() {
         return exit_code("run", ui::edit(args, &programs));
     }
-    let named = spare(args, &programs).and_then(|()| names(args, &programs));
+    let named = check_dead_letter_path(args, &programs).and_then(|()| names(args, &programs));
     let ended = match named {
         Ok(names) => match compile(args, &programs, names) {
             Ok(pipelines) => known_connectors(args, &pipelines).and_then(|()| run(args, pipelines)),
@@ -81,7 +81,7 @@ fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings>
 }
 
 /// Checks that the dead-letter file would not overwrite an input.
-fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
+fn check_dead_letter_path(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let Some(dead) = args.dead_letters.as_deref().and_then(|dead| dead.canonicalize().ok()) else { return Ok(()) };
     match programs
         .iter()
@@ -116,8 +116,8 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let names: Vec<String> = programs.iter().map(name).collect();
     for (index, name) in names.iter().enumerate() {
         if names[..index].contains(name) {
-            let way_out = if !args.files.input.is_empty() { "" } else { ", or run them separately with --name" };
-            let message = format!("two programs have the name {name}; rename one{way_out}");
+            let hint = if !args.files.input.is_empty() { "" } else { ", or run them separately with --name" };
+            let message = format!("two programs have the name {name}; rename one{hint}");
             return Err(Failure::usage(message));
         }
     }

@@ -65,7 +65,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     let context = RunContext { output, dead, reporter, stop: Arc::default(), secrets: Secrets::of_run() };
     let checkpoints: Vec<Arc<Checkpoints>> = begun.iter().filter_map(|(_, start)| start.checkpoints.clone()).collect();
     let (runs, jobs) = open(args, inputs, begun, several, &context)?;
-    signals::stop_by(&context.stop, &context.reporter)?;
+    signals::stop_on_signal(&context.stop, &context.reporter)?;
     let began = Instant::now();
     let following = follow(&bar, runs.clone());
     let ended = start_and_wait(args, &runs, jobs, &context);
@@ -116,7 +116,7 @@ fn open_dead(args: &RunArgs, begun: &[(NamedPlan, LiveStart)], reporter: &Report
     }
     let dead = DeadFile::append(path).map_err(Failure::usage)?;
     if let (Some(path), [(_, start)]) = (path, begun)
-        && let Some(Err(note)) = start.output_length(path).map(|to| dead.cut_back(to))
+        && let Some(Err(note)) = start.output_length(path).map(|to| dead.truncate_to(to))
     {
         reporter.report(&note.to_string());
     }

@@ -32,7 +32,7 @@ use std::{process, thread};
 
 const PREFIX: &str = "rarog-run/";
 /// Timeout for resolving a broker's host name. On failure, the name itself is used.
-const LOOK_UP: Duration = Duration::from_secs(2);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Advertises a run's broker sessions to other processes until dropped.
 #[derive(Default)]
@@ -148,15 +148,15 @@ pub fn hold(
     for (own, server, name) in &sessions {
         let is_rival = |other: &&HeldSession| other.session == own.session && !other.file.is(own.file);
         if let Some(other) = others.iter().filter(|_| is_default).find(is_rival) {
-            let way_out = match pipelines {
+            let hint = match pipelines {
                 [_] => "give this one a different name with --name",
                 _ => "rename this one, or run it separately with --name",
             };
             let message = format!(
-                "process {} runs another program named {name}, and at {server} they would take each other's messages; {way_out}",
+                "process {} runs another program named {name}, and at {server} they would take each other's messages; {hint}",
                 other.pid
             );
-            return Err(Failure { code: exit::TAKEN_OVER, message: secrets.hidden(&message) });
+            return Err(Failure { code: exit::TAKEN_OVER, message: secrets.redact_text(&message) });
         }
     }
     let own: BTreeSet<String> = sessions.iter().map(|(own, ..)| own.name()).collect();
@@ -178,14 +178,14 @@ fn sessions_of(pipeline: &NamedPlan, secrets: &Secrets) -> Vec<BrokerSession> {
 /// Resolves a server to the addresses that identify it. All loopback addresses are treated as one.
 fn addresses(host: &str, port: u16) -> BTreeSet<String> {
     let (found, answer) = channel();
-    let asked = host.to_owned();
+    let name = host.to_owned();
     // The thread exits when the resolver times out.
     let started = thread::Builder::new().name("look-up".into()).spawn(move || {
-        let addresses = (&*asked, port).to_socket_addrs().map(Iterator::collect::<Vec<_>>);
+        let addresses = (&*name, port).to_socket_addrs().map(Iterator::collect::<Vec<_>>);
         // The caller may have timed out.
         _ = found.send(addresses.unwrap_or_default());
     });
-    let found = started.ok().and_then(|_| answer.recv_timeout(LOOK_UP).ok()).unwrap_or_default();
+    let found = started.ok().and_then(|_| answer.recv_timeout(RESOLVE_TIMEOUT).ok()).unwrap_or_default();
     if found.is_empty() {
         return BTreeSet::from([format!("{}:{port}", host.to_ascii_lowercase())]);
     }
@@ -204,7 +204,7 @@ mod names {
     use std::time::{Duration, Instant};
 
     /// Timeout for acquiring the gate.
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const GATE_TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Binds a name for the lifetime of the socket.
     pub fn hold(name: &str) -> io::Result<UnixDatagram> {
@@ -214,7 +214,7 @@ mod names {
     /// Acquires the lock that serializes scans, giving up if its holder hangs.
     pub fn gate() -> Option<UnixListener> {
         let name = SocketAddr::from_abstract_name(format!("{PREFIX}gate")).ok()?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + GATE_TIMEOUT;
         loop {
             match UnixListener::bind_addr(&name) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}

@@ -29,7 +29,7 @@ pub fn limit_stopping(
             stop_waiting();
             thread::sleep(LAST);
             for run in &runs {
-                run.give_up();
+                run.cancel();
             }
         });
     });
@@ -48,12 +48,12 @@ pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Re
 }
 
 /// Requests a stop on the first signal and prints a notice.
-pub fn stop_by(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
+pub fn stop_on_signal(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
     let stop = stop.clone();
     let reporter = reporter.clone();
-    let ask = move || {
+    let request_stop = move || {
         reporter.report("stopping: finishing work in progress; a second signal exits immediately");
         stop.request();
     };
-    signals::on_first(ask).map_err(Failure::failed)
+    signals::on_first(request_stop).map_err(Failure::failed)
 }

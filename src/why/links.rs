@@ -116,7 +116,7 @@ impl TraceReader<'_> {
                 {
                     let Some(outputs) = outputs.get(&pos) else { continue };
                     let is_direct = pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
-                    if inputs.len() == 1 && passed.len() == 1 && (is_direct || !op.goes_by_watermark()) {
+                    if inputs.len() == 1 && passed.len() == 1 && (is_direct || !op.uses_watermark()) {
                         table.add(outputs, &inputs);
                     } else if matches!(op, Op::Process { .. }) {
                         self.link_calls(&mut table, node, outputs, &inputs);

@@ -55,8 +55,8 @@ impl Question {
             names().position(|known| known == name).ok_or_else(|| unknown("stream", name, names()).message)
         });
         let time = |text: &Option<String>, default| {
-            let wrong = |text| format!("{text} is not a time; write it like 2026-01-31T08:00:00Z");
-            text.as_deref().map_or(Ok(default), |text| parse_timestamp_literal(text).ok_or_else(|| wrong(text)))
+            let invalid = |text| format!("{text} is not a time; write it like 2026-01-31T08:00:00Z");
+            text.as_deref().map_or(Ok(default), |text| parse_timestamp_literal(text).ok_or_else(|| invalid(text)))
         };
         let times = time(&query.from, i64::MIN)?..=time(&query.to, i64::MAX)?;
         let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
@@ -83,5 +83,5 @@ pub fn result_nodes(plan: &Plan, stream: Option<StreamId>) -> Vec<NodeId> {
         let nodes = (0..).zip(&plan.nodes).filter(|(_, node)| stream.is_none_or(|stream| node.stream == stream));
         nodes.filter(|(_, node)| is_kind(&node.op)).map(|(id, _)| id).collect()
     };
-    Some(of_kind(Op::gives_results)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(|| of_kind(Op::is_sink))
+    Some(of_kind(Op::emits_results)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(|| of_kind(Op::is_sink))
 }

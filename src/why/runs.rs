@@ -183,7 +183,7 @@ impl<'t> RunExplainer<'_, 't> {
     }
 
     /// Returns whether a record has values similar to those that a step must equal.
-    fn is_meant_for(&self, run: &RunEvent, step: AwaitedStep, id: RowId) -> bool {
+    fn nearly_matches(&self, run: &RunEvent, step: AwaitedStep, id: RowId) -> bool {
         let value = |expr| loose(&[self.eval(expr, Some(run), id)]);
         step.event.equalities.iter().all(|(own, captured)| value(own) == value(captured))
     }
@@ -227,8 +227,8 @@ impl<'t> RunExplainer<'_, 't> {
             let key = self.reader.values(&self.key_exprs(step.event), id);
             let mut waiting = self.runs_before(&key, id);
             waiting.retain(|run| self.awaited(run.state).any(|other| is_step(&other)));
-            waiting.sort_by_key(|run| (!self.is_meant_for(run, step, id), !is_same_key(&run.key, &key)));
-            let nearest = waiting.first().filter(|run| is_unused || self.is_meant_for(run, step, id));
+            waiting.sort_by_key(|run| (!self.nearly_matches(run, step, id), !is_same_key(&run.key, &key)));
+            let nearest = waiting.first().filter(|run| is_unused || self.nearly_matches(run, step, id));
             if let Some((run, (outcome, cause))) = nearest.and_then(|run| Some((run, self.miss(run, step, id)?))) {
                 return Some((outcome, format!("is not {name} in {}: {cause}", self.run_name(run))));
             }

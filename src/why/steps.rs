@@ -57,9 +57,11 @@ impl fmt::Debug for StepWatch {
 }
 
 impl RecordObserver for StepWatch {
-    fn see(&self, node: NodeId, rows: &Rows) {
+    fn observe(&self, node: NodeId, rows: &Rows) {
         self.has_output.fetch_or(self.plan.nodes[node as usize].op.is_sink(), Relaxed);
-        self.comparisons.lock().retain_mut(|comparison| comparison.input != node || !comparison.see(&self.plan, rows));
+        self.comparisons
+            .lock()
+            .retain_mut(|comparison| comparison.input != node || !comparison.observe(&self.plan, rows));
     }
 
     /// Empty, so that other workers do not forward rows to this observer.
@@ -74,7 +76,7 @@ impl RecordObserver for StepWatch {
 
 impl TextComparison {
     /// Samples the rows, and returns whether any of them matches.
-    fn see(&mut self, plan: &Plan, rows: &Rows) -> bool {
+    fn observe(&mut self, plan: &Plan, rows: &Rows) -> bool {
         let layout = &plan.layouts[plan.nodes[self.input as usize].layout as usize];
         let compile = |expr| Kernel::compile(expr, layout, plan.functions.clone().into());
         let [condition, subject] = self.kernels.get_or_insert_with(|| [&self.condition, &self.subject].map(compile));
@@ -206,7 +208,7 @@ impl StepWatch {
                 return None;
             }
             let comparisons = self.comparisons.lock();
-            let in_vain = comparisons.iter().filter(|of| of.node == id && of.sampled > 0).map(|of| of.describe(plan));
+            let unmatched = comparisons.iter().filter(|of| of.node == id && of.sampled > 0).map(|of| of.describe(plan));
             let runs = match &node.op {
                 Op::Sequence(sequence) if sequence.trends().is_none() => {
                     runs(plan, node, sequence, run_ends.get(&id).unwrap_or(&Vec::new()))
@@ -215,7 +217,7 @@ impl StepWatch {
             };
             let given = counters.tables.count(id).map_or(given, |rows| rows as u64);
             let is_dead_end = given == 0 && (is_input || taken > 0) && !matches!(node.op, Op::View(_));
-            let details = runs.into_iter().chain(in_vain).collect();
+            let details = runs.into_iter().chain(unmatched).collect();
             Some(StepCount {
                 operator,
                 records_in: (!is_input).then_some(taken),

@@ -89,7 +89,7 @@ impl TraceReader<'_> {
 
     fn hints(&self, field: &str, wanted: &str, samples: &KeySamples, found_none: bool) -> Vec<String> {
         let listed = |name: &str, known: &BTreeSet<String>| match nearest(name, known.iter().map(String::as_str)) {
-            Some(meant) => format!("did you mean {meant}?"),
+            Some(suggestion) => format!("did you mean {suggestion}?"),
             None => {
                 let more = if known.len() > LISTED { ", …" } else { "" };
                 format!("there are {}{more}", known.iter().take(LISTED).cloned().collect::<Vec<_>>().join(", "))
@@ -242,7 +242,7 @@ impl TraceReader<'_> {
     fn dropped(&self, node: NodeId, id: RowId) -> Option<StoryStep> {
         let of = self.node(node);
         let (outcome, detail) = match &of.op {
-            Op::Filter(_) if self.plan.leaves_out_table_records(of) || self.plan.kept_subscriptions(of).is_some() => {
+            Op::Filter(_) if self.plan.filters_table_records(of) || self.plan.kept_subscriptions(of).is_some() => {
                 return None;
             }
             Op::Filter(condition) => (StepOutcome::Condition, self.failure(condition, id)?),

@@ -31,21 +31,21 @@ fn empty_key_is_rejected_from_any_source() {
     for command in ["coordinator", "server"] {
         let says = ["--api-key", "RAROG_API_KEY", "is empty"];
         for key in ["", " "] {
-            server(&scratch, &[command, "--api-key", key], &[]).exits(2).says(&says);
+            server(&scratch, &[command, "--api-key", key], &[]).exits(2).stderr_has(&says);
             let own = format!("RAROG_{}_API_KEY", command.to_uppercase());
             for variable in ["RAROG_API_KEY", &own, "VARPULIS_API_KEY"] {
-                server(&scratch, &[command], &[(variable, key)]).exits(2).says(&says);
+                server(&scratch, &[command], &[(variable, key)]).exits(2).stderr_has(&says);
             }
             let options = scratch.file("options.toml", format!("[{command}]\napi-key = \"{key}\"\n"));
-            server(&scratch, &[command, "--config", &options], &[]).exits(2).says(&says);
+            server(&scratch, &[command, "--config", &options], &[]).exits(2).stderr_has(&says);
         }
     }
     let none = scratch.file("keys.json", r#"{"keys": []}"#);
-    server(&scratch, &["coordinator", "--api-keys", &none], &[]).exits(2).says(&["keys.json", "has no keys"]);
+    server(&scratch, &["coordinator", "--api-keys", &none], &[]).exits(2).stderr_has(&["keys.json", "has no keys"]);
 }
 
 /// Returns a server's log up to the line that contains `is_up`.
-fn said(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)], is_up: &str) -> Vec<String> {
+fn startup_log(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)], is_up: &str) -> Vec<String> {
     let mut child = start(scratch, args, variables);
     let log = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let mut lines = Vec::new();
@@ -66,7 +66,7 @@ fn servers_warn_without_key() {
     for (command, is_up) in [("coordinator", "coordinator listens"), ("server", "the worker is up")] {
         for (key, says) in [(None, true), (Some("hush"), false)] {
             let variables: Vec<_> = key.map(|key| ("RAROG_API_KEY", key)).into_iter().collect();
-            let lines = said(&scratch, &[command], &variables, is_up);
+            let lines = startup_log(&scratch, &[command], &variables, is_up);
             let warnings = lines.iter().filter(|line| line.contains("no key is configured")).count();
             assert_eq!(warnings, usize::from(says), "{command}: {lines:#?}");
         }
@@ -79,16 +79,16 @@ fn workers_log_unrestricted_access() {
     let limits = [("RAROG_ALLOW_FILES", "."), ("RAROG_ALLOW_HOSTS", "a,b:1"), ("RAROG_ALLOW_LISTEN", "none")];
     let options = ["--allow-files", "--allow-hosts", "--allow-listen"];
     for given in 0..=limits.len() {
-        let lines = said(&scratch, &["server"], &limits[..given], "the worker is up");
-        let told: Vec<&String> = lines.iter().filter(|line| line.contains("--allow")).collect();
-        assert_eq!(told.len(), usize::from(given < limits.len()), "{lines:#?}");
+        let lines = startup_log(&scratch, &["server"], &limits[..given], "the worker is up");
+        let notices: Vec<&String> = lines.iter().filter(|line| line.contains("--allow")).collect();
+        assert_eq!(notices.len(), usize::from(given < limits.len()), "{lines:#?}");
         for (at, option) in options.iter().enumerate() {
-            assert_eq!(told.iter().any(|line| line.contains(option)), at >= given, "{option}: {lines:#?}");
+            assert_eq!(notices.iter().any(|line| line.contains(option)), at >= given, "{option}: {lines:#?}");
         }
     }
     for (variable, option) in limits.iter().map(|(variable, _)| variable).zip(options) {
         // An empty list must not be treated as unset.
-        server(&scratch, &["server"], &[(variable, "")]).exits(2).says(&[option]);
+        server(&scratch, &["server"], &[(variable, "")]).exits(2).stderr_has(&[option]);
     }
 }
 
@@ -105,10 +105,10 @@ fn events_cannot_forge_worker_log_lines() {
     let up = log.find(|line| line.contains("the worker is up")).expect("it comes up");
     let address = up.split(' ').find_map(|word| word.strip_prefix("address=")).expect("it says where");
     rarog(&["apply", &program, "--server", address]).exits(0);
-    let said: Vec<String> = log.filter(|line| line.contains("FORGED")).take(2).collect();
+    let logged: Vec<String> = log.filter(|line| line.contains("FORGED")).take(2).collect();
     child.kill().and_then(|()| child.wait()).expect("it runs");
-    assert_eq!(said.len(), 2);
-    for line in said {
+    assert_eq!(logged.len(), 2);
+    for line in logged {
         assert!(line.contains(r"n\n2026 ERROR FORGED\u{1b}]0;title\u{7}"), "{line:?}");
     }
 }

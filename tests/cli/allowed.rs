@@ -43,8 +43,8 @@ fn worker_rejects_disallowed_resources() {
     let hosts = format!("localhost:{open},*.example");
     let lists = ["--allow-files", "data", "--allow-hosts", &hosts, "--allow-listen", &open];
     let secrets = cluster.scratch.path("secrets");
-    let url =
-        cluster.add_lone_worker("alone", &[&lists[..], &["--workdir", &scratch, "--secrets-dir", &secrets]].concat());
+    let url = cluster
+        .add_standalone_worker("alone", &[&lists[..], &["--workdir", &scratch, "--secrets-dir", &secrets]].concat());
     until(|| pipeline(&url));
 
     let deploy = |text: String| {
@@ -69,7 +69,7 @@ fn worker_rejects_disallowed_resources() {
         (&format!("tcp(port: {shut})"), ".from(c)", &format!("connector c: listening on port {shut}"), ports),
         (&format!("http(port: {shut})"), ".from(c)", &format!("connector c: listening on port {shut}"), ports),
     ] {
-        deploy(program(connector, end)).exits(4).says(&[wants, "is not allowed on this worker", option]);
+        deploy(program(connector, end)).exits(4).stderr_has(&[wants, "is not allowed on this worker", option]);
         assert_eq!(pipeline(&url), Ok(Value::Null), "{connector}{end} does not run");
     }
     assert!(!fs::exists(cluster.scratch.path("new")).expect("the folder is ours"));
@@ -82,7 +82,7 @@ fn worker_rejects_disallowed_resources() {
     let running = pipeline(&url).expect("the worker answers");
     assert_eq!(running["name"], "p", "{running}");
     let changed = cluster.scratch.file("p.vpl", program("file(path: \"new\")", ".to(c)"));
-    rarog(&["apply", &changed, "--server", &url]).exits(4).says(&["connector c: the file new", files]);
+    rarog(&["apply", &changed, "--server", &url]).exits(4).stderr_has(&["connector c: the file new", files]);
     assert_eq!(
         pipeline(&url).map(|it| it["source"].clone()),
         Ok(running["source"].clone()),
@@ -91,7 +91,7 @@ fn worker_rejects_disallowed_resources() {
 
     // A deployed pipeline is checked against the policy on every start.
     cluster.kill(1);
-    let url = cluster.add_lone_worker("alone", &["--workdir", &scratch, "--allow-files", "none"]);
+    let url = cluster.add_standalone_worker("alone", &["--workdir", &scratch, "--allow-files", "none"]);
     let failed = until(|| pipeline(&url).and_then(|it| if it["name"] == "p" { Ok(it) } else { Err(it.to_string()) }));
     assert_eq!(failed["status"], "failed", "{failed}");
 }
@@ -116,7 +116,7 @@ fn cluster_reports_policy_violations() {
     register("outside");
     let refused = cluster.rarog(&["apply", &group, "--wait"]).exits(1);
     let wants = format!("connector disk: the file {} is not allowed on this worker", cluster.scratch.path("outside"));
-    refused.says(&[&wants, "--allow-files"]);
+    refused.stderr_has(&[&wants, "--allow-files"]);
     let status = cluster.rarog(&["status"]).exits(1).stdout;
     assert!(status.contains(&wants), "{status}");
     let placement = || json(&cluster.rarog(&["get", "pipeline", "g", "--json"]).exits(0))["placements"][0].clone();
@@ -141,7 +141,7 @@ fn host_name_must_resolve_within_allowed_range() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         listener.set_nonblocking(true).expect("it is a socket");
         let port = listener.local_addr().expect("it is bound").port();
-        let url = cluster.add_lone_worker(&format!("{kind}{is_called}"), &["--allow-hosts", range]);
+        let url = cluster.add_standalone_worker(&format!("{kind}{is_called}"), &["--allow-hosts", range]);
         until(|| pipeline(&url));
         let text = program(&format!("{kind}(host: \"localhost\", port: {port})"), ".to(c)");
         rarog(&["deploy", &cluster.scratch.file("p.vpl", text), "--server", &url]).exits(0);

@@ -26,7 +26,7 @@ impl Cluster {
 
     /// Starts a cluster with one worker per option list and waits until they are ready.
     pub fn with_workers(name: &str, options: &[&[&str]]) -> Cluster {
-        let mut cluster = Cluster::coordinated(Scratch::new(name), "coordinator");
+        let mut cluster = Cluster::with_coordinator(Scratch::new(name), "coordinator");
         for (options, number) in options.iter().zip(1..) {
             let name = format!("worker-{number}");
             cluster.add_worker(&name, &name, options);
@@ -41,14 +41,14 @@ impl Cluster {
     /// Starts a coordinator and `worker-1` from existing state directories in `scratch`, which is also the working
     /// directory.
     pub fn resumed(scratch: Scratch, coordinator: &str, worker: &str) -> Cluster {
-        let mut cluster = Cluster::coordinated(scratch, coordinator);
+        let mut cluster = Cluster::with_coordinator(scratch, coordinator);
         let workdir = cluster.scratch.path("");
         cluster.add_worker("worker-1", worker, &["--workdir", &workdir]);
         cluster
     }
 
     /// Starts only a coordinator, with its state in `folder`.
-    fn coordinated(scratch: Scratch, folder: &str) -> Cluster {
+    fn with_coordinator(scratch: Scratch, folder: &str) -> Cluster {
         let port = free_port();
         let mut cluster =
             Cluster { scratch, url: format!("http://127.0.0.1:{port}"), workers: Vec::new(), processes: Vec::new() };
@@ -59,27 +59,27 @@ impl Cluster {
 
     /// Adds a worker with its state in `folder`.
     pub fn add_worker(&mut self, name: &str, folder: &str, options: &[&str]) {
-        self.add_worker_by(Command::new(env!("CARGO_BIN_EXE_rarog")), name, folder, options);
+        self.add_worker_with(Command::new(env!("CARGO_BIN_EXE_rarog")), name, folder, options);
     }
 
     /// Adds a worker that a shell starts after these commands, such as `ulimit`, and waits until it has joined.
     pub fn add_limited_worker(&mut self, name: &str, limits: &str) {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit -c 0; {limits}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_rarog")]);
-        self.add_worker_by(shell, name, name, &[]);
+        self.add_worker_with(shell, name, name, &[]);
         let deadline = Instant::now() + LIMIT;
         while !self.rarog(&["workers"]).stdout.lines().any(|line| line.starts_with(name) && line.contains("ready")) {
             assert!(Instant::now() < deadline, "{name} does not join");
         }
     }
 
-    fn add_worker_by(&mut self, command: Command, name: &str, folder: &str, options: &[&str]) {
+    fn add_worker_with(&mut self, command: Command, name: &str, folder: &str, options: &[&str]) {
         let port = free_port().to_string();
         self.workers.push(format!("http://127.0.0.1:{port}"));
         let url = self.url.clone();
         let data = self.scratch.path(folder);
         let always = ["server", "--worker-id", name, "--port", &port, "--coordinator", &url, "--state-dir", &data];
-        self.spawn_by(command, &[&always, options].concat());
+        self.spawn_with(command, &[&always, options].concat());
     }
 
     /// The process id of the worker with this number.
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Starts a standalone worker from the state in `folder` and returns its URL.
-    pub fn add_lone_worker(&mut self, folder: &str, options: &[&str]) -> String {
+    pub fn add_standalone_worker(&mut self, folder: &str, options: &[&str]) -> String {
         let port = free_port().to_string();
         let data = self.scratch.path(folder);
         self.workers.push(format!("http://127.0.0.1:{port}"));
@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Starts a coordinator with `keys` and two standalone workers with the key `admin`. The second allows anonymous
     /// reads.
-    pub fn locked(name: &str, keys: &str) -> Cluster {
+    pub fn with_api_keys(name: &str, keys: &str) -> Cluster {
         let scratch = Scratch::new(name);
         let ports = [(); 3].map(|()| free_port().to_string());
         let [url, workers @ ..] = ports.clone().map(|port| format!("http://127.0.0.1:{port}"));
@@ -124,18 +124,18 @@ impl Cluster {
         let status = self.rarog(&["status", "--json"]);
         assert!(status.code != Some(2), "{status:?}");
         let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
-        let troubles = status["problems"].as_array().map(Vec::len);
+        let problems = status["problems"].as_array().map(Vec::len);
         // A cluster without workers reports exactly that as a problem.
         status["workers"] == workers
-            && troubles == Some(usize::from(workers == 0))
+            && problems == Some(usize::from(workers == 0))
             && status["under_way"] == serde_json::json!([])
     }
 
     fn spawn(&mut self, args: &[&str]) {
-        self.spawn_by(Command::new(env!("CARGO_BIN_EXE_rarog")), args);
+        self.spawn_with(Command::new(env!("CARGO_BIN_EXE_rarog")), args);
     }
 
-    fn spawn_by(&mut self, mut command: Command, args: &[&str]) {
+    fn spawn_with(&mut self, mut command: Command, args: &[&str]) {
         let command = command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.processes.push(command.spawn().expect("the binary starts"));
     }
@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     /// Sends SIGTERM to a worker and returns whether it exits within `limit`.
-    pub fn stops(&mut self, worker: usize, limit: Duration) -> bool {
+    pub fn terminate(&mut self, worker: usize, limit: Duration) -> bool {
         let mut process = self.processes.remove(worker);
         let id = process.id().to_string();
         let signal = |name: &str| Command::new("kill").args([name, &id]).status().expect("kill is there").success();

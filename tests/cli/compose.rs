@@ -11,7 +11,7 @@ fn block<'t>(lines: &'t [&'t str], at: usize) -> &'t [&'t str] {
 }
 
 /// Returns whether the line has a YAML alias of one of `anchors`.
-fn names(line: &str, anchors: &[&str]) -> bool {
+fn has_alias(line: &str, anchors: &[&str]) -> bool {
     let mut aliases = line.split('*').skip(1);
     aliases.any(|rest| anchors.iter().any(|anchor| rest.split([',', ' ']).next() == Some(anchor)))
 }
@@ -26,7 +26,7 @@ fn servers_and_clients_get_api_key() {
         let mut with_key = Vec::new();
         for part in &blocks {
             let Some((_, anchor)) = part[0].split_once(": &") else { continue };
-            if part.iter().any(|line| line.trim() == "RAROG_API_KEY:" || names(line, &with_key)) {
+            if part.iter().any(|line| line.trim() == "RAROG_API_KEY:" || has_alias(line, &with_key)) {
                 with_key.push(anchor);
             }
         }
@@ -39,7 +39,7 @@ fn servers_and_clients_get_api_key() {
         assert_eq!(services.len(), processes, "{file}");
         for service in services {
             let environment = service.iter().find(|line| line.trim().starts_with("environment:"));
-            assert!(environment.is_some_and(|line| names(line, &with_key)), "{file}: {}", service.join("\n"));
+            assert!(environment.is_some_and(|line| has_alias(line, &with_key)), "{file}: {}", service.join("\n"));
         }
     }
 }
@@ -65,7 +65,7 @@ fn workers_have_allowlists() {
         assert_eq!(services.len(), workers, "{file}");
         for service in services {
             let environment = service.iter().find(|line| line.trim().starts_with("environment:"));
-            assert!(environment.is_some_and(|line| names(line, &anchors)), "{file}: {}", service.join("\n"));
+            assert!(environment.is_some_and(|line| has_alias(line, &anchors)), "{file}: {}", service.join("\n"));
         }
     }
     let packaged = fs::read_to_string(checkout().join("packaging/debian/rarog.toml")).expect("it is there");

@@ -21,7 +21,7 @@ pub fn rarog(scratch: &Scratch, args: &[&str], variables: &[(&str, &str)]) -> Fi
 fn context_set_use_and_remove() {
     let scratch = Scratch::new("contexts");
     let context = |args: &[&str]| rarog(&scratch, &[&["context"], args].concat(), &[]);
-    context(&["set", "plant"]).exits(2).says(&["--coordinator"]);
+    context(&["set", "plant"]).exits(2).stderr_has(&["--coordinator"]);
     context(&["set", "plant", "--coordinator", "http://127.0.0.1:1,http://127.0.0.1:2", "--api-key", "hush"]).exits(0);
     context(&["set", "test", "--coordinator", "http://127.0.0.1:3"]).exits(0);
     let list = context(&[]).exits(0).stdout;
@@ -29,7 +29,7 @@ fn context_set_use_and_remove() {
     assert_eq!(context(&["ls"]).stdout, list);
     let file = fs::metadata(scratch.path("settings/contexts.json")).expect("it was written");
     assert_eq!(file.permissions().mode() & 0o777, 0o600, "it holds a key");
-    context(&["use", "tset"]).exits(1).says(&["did you mean test?"]);
+    context(&["use", "tset"]).exits(1).stderr_has(&["did you mean test?"]);
     context(&["use", "test"]).exits(0);
     let json = context(&["ls", "--json"]).exits(0).stdout;
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
@@ -38,7 +38,7 @@ fn context_set_use_and_remove() {
     context(&["rm", "test"]).exits(0);
     assert!(!context(&[]).stdout.contains('*'));
     fs::write(scratch.path("settings/contexts.json"), "{").expect("it can be written");
-    context(&[]).exits(2).says(&["contexts.json", "repair it"]);
+    context(&[]).exits(2).stderr_has(&["contexts.json", "repair it"]);
 }
 
 #[test]
@@ -57,8 +57,8 @@ fn precedence_is_flags_then_env_then_context() {
         (&["ls", "--server", "http://127.0.0.1:5"], &variables, 5),
     ] {
         // Nothing listens on the port, so the error message shows the URL.
-        rarog(&scratch, args, variables).exits(3).says(&[&format!("http://127.0.0.1:{port}/")]);
+        rarog(&scratch, args, variables).exits(3).stderr_has(&[&format!("http://127.0.0.1:{port}/")]);
     }
-    rarog(&scratch, &["ls", "--context", "c"], &[]).exits(1).says(&["there is no context c"]);
+    rarog(&scratch, &["ls", "--context", "c"], &[]).exits(1).stderr_has(&["there is no context c"]);
     rarog(&scratch, &["ls", "--server", "http://x", "--context", "a"], &[]).exits(2);
 }

@@ -55,22 +55,22 @@ impl Caller {
         headers.extend(key.map(|key| ("x-api-key", key)));
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
         let body = Bytes::from(body.to_owned());
-        let asked = self.http.request(url, method, path, &headers, body, Duration::from_secs(20));
-        let answer = self.runtime.block_on(asked).expect("it answers");
-        (answer.status.as_u16(), answer.body)
+        let request = self.http.request(url, method, path, &headers, body, Duration::from_secs(20));
+        let response = self.runtime.block_on(request).expect("it answers");
+        (response.status.as_u16(), response.body)
     }
 
     /// Calls every operation with every key. Each key is paired with its role on this server.
-    fn judge(&self, url: &str, document: &Value, keys: &[(Option<&str>, Option<usize>)]) {
+    fn check_access(&self, url: &str, document: &Value, keys: &[(Option<&str>, Option<usize>)]) {
         let (status, served) = self.call(url, "GET", "/openapi.json", None, "");
         let served: Value = serde_json::from_slice(&served).expect("it is JSON");
         assert!(status == 200 && served == *document, "{url} shows what `rarog openapi` prints");
         for (method, path, needed, has_body) in operations(document) {
             // No resource has this name, so the calls change nothing.
             let parts = path.split('/').map(|part| if part.starts_with('{') { "nobody" } else { part });
-            let asked = parts.collect::<Vec<_>>().join("/");
+            let request_path = parts.collect::<Vec<_>>().join("/");
             for (key, role) in keys {
-                let (status, _) = self.call(url, &method, &asked, *key, if has_body { "{}" } else { "" });
+                let (status, _) = self.call(url, &method, &request_path, *key, if has_body { "{}" } else { "" });
                 let expected = match (needed, role) {
                     (None, _) => None,
                     (Some(_), None) => Some(401),
@@ -86,14 +86,22 @@ impl Caller {
 #[test]
 fn routes_enforce_documented_roles() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
-    let cluster = Cluster::locked("contract", keys);
+    let cluster = Cluster::with_api_keys("contract", keys);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
     let caller = Caller { http: HttpClient::new(Arc::new(TcpNet)), runtime };
     let roles = [(None, None), (Some("wrong"), None), (Some("v"), Some(0)), (Some("o"), Some(1)), (Some("a"), Some(2))];
-    caller.judge(&cluster.url, &document(&[]), &roles);
-    let of_worker = document(&["--worker"]);
-    caller.judge(&cluster.workers[0], &of_worker, &[(None, None), (Some("wrong"), None), (Some("admin"), Some(2))]);
-    caller.judge(&cluster.workers[1], &of_worker, &[(None, Some(0)), (Some("wrong"), None), (Some("admin"), Some(2))]);
+    caller.check_access(&cluster.url, &document(&[]), &roles);
+    let worker_document = document(&["--worker"]);
+    caller.check_access(
+        &cluster.workers[0],
+        &worker_document,
+        &[(None, None), (Some("wrong"), None), (Some("admin"), Some(2))],
+    );
+    caller.check_access(
+        &cluster.workers[1],
+        &worker_document,
+        &[(None, Some(0)), (Some("wrong"), None), (Some("admin"), Some(2))],
+    );
 }
 
 #[test]

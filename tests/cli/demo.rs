@@ -8,7 +8,7 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[test]
 fn demo_prints_alerts_and_exits() {
@@ -32,7 +32,7 @@ fn cluster_demo_loses_no_events_on_failover() {
     assert_eq!((&account["lost"], &account["invented"]), (&Value::from(0), &Value::from(0)), "{account:#}");
     let roles: Vec<_> = account["faults"].as_array().into_iter().flatten().map(|fault| &fault["role"]).collect();
     assert_eq!(roles, ["a worker", "the leader"], "{account:#}");
-    finished.says(&["a worker, is killed at ", "the leader, is killed at "]);
+    finished.stderr_has(&["a worker, is killed at ", "the leader, is killed at "]);
 }
 
 /// Counts the processes whose command line mentions the demo's directory.
@@ -53,7 +53,7 @@ fn killed_demo_cleans_up() {
     let wait_for = |count: usize| {
         while children(pid) != count {
             assert!(Instant::now() < deadline, "{} of {count} processes", children(pid));
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
     };
     wait_for(8);
@@ -63,6 +63,6 @@ fn killed_demo_cleans_up() {
     let folder = std::env::temp_dir().join(format!("rarog-demo-{pid}"));
     while folder.exists() {
         assert!(Instant::now() < deadline, "{} is still there", folder.display());
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }

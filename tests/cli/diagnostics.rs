@@ -63,7 +63,7 @@ fn every_code_is_documented() {
 fn check_suggests_explain_and_files_shadow_codes() {
     let checked = rarog_with(&["check", "-"], "event E:\n    a: int\nstream S = E .emit(b)\n").exits(1);
     assert!(checked.stderr.ends_with("`rarog explain E0206` shows an example\n"), "{}", checked.stderr);
-    rarog(&["explain", "E9999"]).exits(2).says(&["no diagnostic E9999"]);
+    rarog(&["explain", "E9999"]).exits(2).stderr_has(&["no diagnostic E9999"]);
     let scratch = Scratch::new("explain-code");
     scratch.file("E0206", "stream FromFile = E .emit(b)\n");
     let explained = process::rarog(Path::new(&scratch.path("")), &["explain".into(), "E0206".into()], Vec::new());

@@ -59,11 +59,11 @@ fn with_shim(name: &str) -> Scratch {
 }
 
 /// Runs `rarog` in `scratch` and appends its results to `out`. Preloads the shim if any shim variables are given.
-fn run(scratch: &Scratch, args: &[&str], told: &[(&str, &str)]) -> Finished {
+fn run(scratch: &Scratch, args: &[&str], shim_vars: &[(&str, &str)]) -> Finished {
     let output = File::options().create(true).append(true).open(scratch.path("out")).expect("the folder is writable");
     let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
     command.args(args).current_dir(scratch.path("")).stdin(Stdio::null()).stdout(output).stderr(Stdio::piped());
-    for (name, file) in told {
+    for (name, file) in shim_vars {
         command.env("LD_PRELOAD", scratch.path("shim.so")).env(name, scratch.path(file));
     }
     let mut child = command.spawn().expect("rarog starts");
@@ -100,7 +100,7 @@ fn unsynced_output_is_not_checkpointed_and_is_rewritten() {
         scratch.file("out", "");
         scratch.file("dead", "");
         let message = if failing == "out" { "cannot sync standard output to disk" } else { "cannot write dead" };
-        run(&scratch, &args, &[("FAILING_FILE", failing)]).exits(2).says(&[message, "Input/output error"]);
+        run(&scratch, &args, &[("FAILING_FILE", failing)]).exits(2).stderr_has(&[message, "Input/output error"]);
         run(&scratch, &args, &[]).exits(0);
         let mut results: Vec<String> = scratch.read("out").lines().map(String::from).collect();
         if args[1] == "live.vpl" {
@@ -124,12 +124,12 @@ fn new_directory_entries_are_synced() {
     scratch.file("p.vpl", format!("{connectors}stream N = E .from(f) .to(g)\n"));
     let args = ["run", "p.vpl", "--dead-letters=letters/new", "--checkpoint-dir=state/below"];
     run(&scratch, &args, &[("SYNCED", "synced")]).exits(0);
-    have_their_names_on_the_disk(&scratch, &["", "state", "state/below", "results", "letters"]);
+    assert_directories_synced(&scratch, &["", "state", "state/below", "results", "letters"]);
 }
 
 /// Asserts that the directories were synced, so their entries survive a crash.
 #[track_caller]
-fn have_their_names_on_the_disk(scratch: &Scratch, folders: &[&str]) {
+fn assert_directories_synced(scratch: &Scratch, folders: &[&str]) {
     let synced = scratch.read("synced");
     let folder = canonicalize(scratch.path("")).expect("it is there");
     for above in folders {
@@ -143,9 +143,9 @@ fn have_their_names_on_the_disk(scratch: &Scratch, folders: &[&str]) {
 fn coordinator_exits_on_disk_failure() {
     let scratch = with_shim("coordinator-disk");
     let args = ["coordinator", "--port", "0", "--raft-data-dir", "servers/first"];
-    let told = [("FAILING_FILE", "servers/first/raft.log"), ("SYNCED", "synced")];
-    run(&scratch, &args, &told).exits(1).says(&["no longer participates", "Input/output error"]);
-    have_their_names_on_the_disk(&scratch, &["", "servers", "servers/first"]);
+    let shim_vars = [("FAILING_FILE", "servers/first/raft.log"), ("SYNCED", "synced")];
+    run(&scratch, &args, &shim_vars).exits(1).stderr_has(&["no longer participates", "Input/output error"]);
+    assert_directories_synced(&scratch, &["", "servers", "servers/first"]);
 }
 
 /// A program that dead-letters every event, because no generated event has an integer `sensor_id`.
@@ -161,17 +161,17 @@ fn unwritable_dead_letters_fail_pipeline_with_reason() {
         cluster.scratch.file(&format!("{folder}/dead-letters"), "");
     }
     cluster.add_worker("worker-1", "worker-1", &[]);
-    let lone = cluster.add_lone_worker("alone", &[]);
+    let standalone = cluster.add_standalone_worker("alone", &[]);
     let program = cluster.scratch.file("p.vpl", UNUSABLE);
-    for server in [["--coordinator", &cluster.url], ["--server", &lone]] {
-        let until_said = |args: &[&str], says: &str| {
+    for server in [["--coordinator", &cluster.url], ["--server", &standalone]] {
+        let wait_for_output = |args: &[&str], needle: &str| {
             until(|| {
                 let Finished { stdout, stderr, .. } = rarog(&[args, &server].concat());
-                if stdout.contains(says) { Ok(stdout) } else { Err(stdout + &stderr) }
+                if stdout.contains(needle) { Ok(stdout) } else { Err(stdout + &stderr) }
             })
         };
-        until_said(&["apply", &program], "p  ");
-        let status = until_said(&["status"], "cannot write dead letters");
+        wait_for_output(&["apply", &program], "p  ");
+        let status = wait_for_output(&["status"], "cannot write dead letters");
         assert!(status.contains("failed"), "{status}");
     }
 }
@@ -179,23 +179,23 @@ fn unwritable_dead_letters_fail_pipeline_with_reason() {
 #[test]
 fn deleted_pipelines_close_their_dead_letter_files() {
     let mut cluster = Cluster::start("deleted-letters", 1);
-    let lone = cluster.add_lone_worker("alone", &[]);
+    let standalone = cluster.add_standalone_worker("alone", &[]);
     // A sink refers to the dead letters too.
     let program =
         format!("connector out = file(path: \"{}\")\n{UNUSABLE}    .to(out)\n", cluster.scratch.path("out.jsonl"));
     let programs = ["deleted", "kept"].map(|name| (name, cluster.scratch.file(&format!("{name}.vpl"), &program)));
-    let servers = [(1, "worker-1", ["--coordinator", &cluster.url]), (2, "alone", ["--server", &lone])];
-    let wait_for_letters = |name: &str, server: &[&str]| {
+    let servers = [(1, "worker-1", ["--coordinator", &cluster.url]), (2, "alone", ["--server", &standalone])];
+    let wait_for_dead_letters = |name: &str, server: &[&str]| {
         until(|| {
             let listed = rarog(&[&["dlq", "ls", name], server].concat()).stdout;
             if listed.contains("bad_field") { Ok(()) } else { Err(listed) }
         })
     };
-    until(|| if rarog(&["health", &lone]).code == Some(0) { Ok(()) } else { Err("it is not up".into()) });
+    until(|| if rarog(&["health", &standalone]).code == Some(0) { Ok(()) } else { Err("it is not up".into()) });
     for (.., server) in &servers {
         for (name, program) in &programs {
             rarog(&[&["apply", program][..], server].concat()).exits(0);
-            wait_for_letters(name, server);
+            wait_for_dead_letters(name, server);
         }
         rarog(&[&["delete", "deleted"][..], server].concat()).exits(0);
     }
@@ -207,7 +207,7 @@ fn deleted_pipelines_close_their_dead_letter_files() {
             let folders = entries(cluster.scratch.path(&format!("{folder}/dead-letters"))).count();
             if (open, folders) == (1, 2) { Ok(()) } else { Err(format!("{open} open files, {folders} folders")) }
         });
-        wait_for_letters("kept", server);
+        wait_for_dead_letters("kept", server);
     }
 }
 

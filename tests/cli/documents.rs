@@ -54,10 +54,10 @@ fn readme_programs_match_examples() {
 }
 
 /// Concatenates all Rust files under a directory.
-fn rust_below(folder: &Path) -> String {
+fn rust_sources(folder: &Path) -> String {
     let entries = fs::read_dir(folder).expect("a folder of the checkout").filter_map(Result::ok);
     let text = |path: std::path::PathBuf| match path.extension() {
-        _ if path.is_dir() => rust_below(&path),
+        _ if path.is_dir() => rust_sources(&path),
         Some(end) if end == "rs" => fs::read_to_string(&path).expect("a file of the checkout"),
         _ => String::new(),
     };
@@ -66,14 +66,14 @@ fn rust_below(folder: &Path) -> String {
 
 #[test]
 fn guarantees_cite_existing_tests() {
-    let promises = fs::read_to_string(checkout().join("docs/guarantees.md")).expect("the promises");
+    let guarantees = fs::read_to_string(checkout().join("docs/guarantees.md")).expect("the promises");
     let tests = ["tests", "connectors/tests", "control/tests", "runtime/tests"]
-        .map(|folder| rust_below(&checkout().join(folder)))
+        .map(|folder| rust_sources(&checkout().join(folder)))
         .concat();
     let is_test = |name: &&str| {
         name.matches('_').count() > 2 && name.chars().all(|c| c.is_ascii_lowercase() || "_0123456789".contains(c))
     };
-    let named: Vec<&str> = promises.split('`').skip(1).step_by(2).filter(is_test).collect();
+    let named: Vec<&str> = guarantees.split('`').skip(1).step_by(2).filter(is_test).collect();
     assert!(named.len() > 20, "{named:?}");
     let missing: Vec<&&str> = named.iter().filter(|name| !tests.contains(&format!("fn {name}()"))).collect();
     assert!(missing.is_empty(), "{missing:?}");

@@ -41,7 +41,7 @@ fn edited_conditions_and_added_items_keep_the_state() {
         let before = program("Total", 100, window, "total: sum(kwh)", "total");
         let after = program("Total", 200, window, "least: min(kwh), total: sum(kwh)", "least, total");
         let finished = edited(&index.to_string(), &before, &after, &["--keep-state", "--workers=2"]).exits(0);
-        let finished = finished.says(&["collected under the old condition", "min(kwh) is new"]);
+        let finished = finished.stderr_has(&["collected under the old condition", "min(kwh) is new"]);
         assert!(finished.stdout.trim_end().ends_with(r#"{"least":7,"total":132}}"#), "{window}: {}", finished.stdout);
     }
 }
@@ -50,10 +50,12 @@ fn edited_conditions_and_added_items_keep_the_state() {
 fn keep_state_refuses_an_edit_that_loses_state() {
     let before = program("Total", 100, "", "total: sum(kwh), n: count()", "total");
     let removed = program("Total", 100, "", "total: sum(kwh)", "total");
-    edited("removed", &before, &removed, &["--keep-state"]).exits(2).says(&["state would be lost", "count()"]);
+    edited("removed", &before, &removed, &["--keep-state"]).exits(2).stderr_has(&["state would be lost", "count()"]);
     let renamed = program("Other", 200, "", "total: sum(kwh), n: count()", "total");
-    edited("renamed", &before, &renamed, &["--keep-state"]).exits(2).says(&["state would be lost", "stream Total"]);
-    let accepted = edited("accepted", &before, &renamed, &[]).exits(0).says(&["dropped with its state"]);
+    edited("renamed", &before, &renamed, &["--keep-state"])
+        .exits(2)
+        .stderr_has(&["state would be lost", "stream Total"]);
+    let accepted = edited("accepted", &before, &renamed, &[]).exits(0).stderr_has(&["dropped with its state"]);
     assert!(accepted.stdout.trim_end().ends_with(r#"{"total":127}}"#), "{}", accepted.stdout);
 }
 

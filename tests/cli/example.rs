@@ -16,9 +16,9 @@ fn rarog_in(folder: &str, command: &str) -> Finished {
 fn example_runs_with_suggested_command() {
     let scratch = Scratch::new("example");
     let folder = scratch.path("");
-    let said = rarog_in(&folder, "rarog example hot").exits(0).stdout;
-    assert!(said.contains("wrote hot.vpl and hot.jsonl"), "{said}");
-    let command = said.lines().last().expect("it says how to run it").trim();
+    let stdout = rarog_in(&folder, "rarog example hot").exits(0).stdout;
+    assert!(stdout.contains("wrote hot.vpl and hot.jsonl"), "{stdout}");
+    let command = stdout.lines().last().expect("it says how to run it").trim();
     let wanted = rarog(&["run", "examples/hot.vpl", "--input", "examples/hot.jsonl"]).exits(0).stdout;
     assert_eq!(rarog_in(&folder, command).exits(0).stdout, wanted);
 }
@@ -52,8 +52,8 @@ fn recipes_run_without_warnings_and_are_formatted() {
     let scratch = Scratch::new("recipes");
     let folder = scratch.path("");
     for name in names {
-        let said = rarog_in(&folder, &format!("rarog example {name}")).exits(0).stdout;
-        let ran = rarog_in(&folder, said.lines().last().expect("it says how to run it")).exits(0);
+        let stdout = rarog_in(&folder, &format!("rarog example {name}")).exits(0).stdout;
+        let ran = rarog_in(&folder, stdout.lines().last().expect("it says how to run it")).exits(0);
         assert!(page.contains(&format!("```jsonl\n{}```", ran.stdout)), "{name}: {}", ran.stdout);
         assert!(!ran.stderr.contains("warning"), "{name}: {}", ran.stderr);
         rarog_in(&folder, &format!("rarog fmt --check {name}.vpl")).exits(0);
@@ -65,9 +65,9 @@ fn example_never_overwrites_files() {
     let scratch = Scratch::new("example-there");
     let folder = scratch.path("");
     scratch.file("hot.jsonl", "mine");
-    rarog_in(&folder, "rarog example hot").exits(2).says(&["hot.jsonl", "already"]);
+    rarog_in(&folder, "rarog example hot").exits(2).stderr_has(&["hot.jsonl", "already"]);
     assert_eq!(scratch.read("hot.jsonl"), "mine");
     assert!(!Path::new(&scratch.path("hot.vpl")).exists(), "all files or none");
-    rarog_in(&folder, "rarog example hto").exits(2).says(&["no example hto", "did you mean hot?"]);
-    rarog_in(&folder, "rarog example volcano").exits(2).says(&["no example volcano", "hot, visits"]);
+    rarog_in(&folder, "rarog example hto").exits(2).stderr_has(&["no example hto", "did you mean hot?"]);
+    rarog_in(&folder, "rarog example volcano").exits(2).stderr_has(&["no example volcano", "hot, visits"]);
 }

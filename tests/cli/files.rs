@@ -32,27 +32,27 @@ fn utf16(text: &str) -> Vec<u8> {
 
 /// Encodes as Windows-1252. For the characters used here, the byte equals the code point.
 fn cp1252(text: &str) -> Vec<u8> {
-    text.chars().map(|letter| u8::try_from(u32::from(letter)).expect("a Windows-1252 character")).collect()
+    text.chars().map(|ch| u8::try_from(u32::from(ch)).expect("a Windows-1252 character")).collect()
 }
 
 #[test]
 fn csv_dialects_produce_same_results() {
     let scratch = Scratch::new("tables");
     let program = program(&scratch);
-    let wanted = rarog(&["run", &program, "--input", &scratch.file("table.csv", TABLE)]).exits(0).stdout;
-    let values: Vec<Value> = wanted.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let expected = rarog(&["run", &program, "--input", &scratch.file("table.csv", TABLE)]).exits(0).stdout;
+    let values: Vec<Value> = expected.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert_eq!(values[0]["data"]["sensor"], "007");
     assert_eq!(values[0]["data"]["note"], "Büro");
     assert_eq!(values[1]["data"]["note"], "dry, \"warm\"");
     assert_eq!([&values[1]["data"]["celsius"], &values[2]["data"]["celsius"]], [1234.25, -3.0]);
-    assert_eq!((values.len(), values[2]["data"].get("note")), (3, None), "{wanted}");
+    assert_eq!((values.len(), values[2]["data"].get("note")), (3, None), "{expected}");
     let german = "Event Type;At;Sensor;Celsius;Note
 Reading;2026-01-01T08:00:00Z;007;21,5;Büro
 Reading;2026-01-01T08:01:00Z;s2;1.234,25;\"dry, \"\"warm\"\"\"
 Reading;2026-01-01T08:02:00Z;s3;-3;
 ";
     let titled = format!("Readings of the week;;;;\r\n;;;;\r\n{}\r\n;;;;\r\n", german.replace('\n', "\r\n"));
-    for (name, bytes, taken) in [
+    for (name, bytes, detected) in [
         ("a.csv", TABLE.replace('\n', "\r\n").into_bytes(), ", between fields"),
         ("b.csv", TABLE.replace('\n', "\r").into_bytes(), ", between fields"),
         ("c.csv", format!("\u{feff}{TABLE}").into_bytes(), ", between fields"),
@@ -64,11 +64,12 @@ Reading;2026-01-01T08:02:00Z;s3;-3;
         ("i.TSV", german.replace(';', "|").into_bytes(), "| between fields, decimal comma"),
     ] {
         let input = scratch.file(name, bytes);
-        let finished = rarog(&["run", &program, "--input", &input]).exits(0).says(&[&format!("{name}: {taken}\n")]);
-        assert_eq!(finished.stdout, wanted, "{name}: {}", finished.stderr);
+        let finished =
+            rarog(&["run", &program, "--input", &input]).exits(0).stderr_has(&[&format!("{name}: {detected}\n")]);
+        assert_eq!(finished.stdout, expected, "{name}: {}", finished.stderr);
     }
     let piped = rarog_with(&["run", &program, "--input", "-"], TABLE).exits(0);
-    assert_eq!(piped.stdout, wanted, "without a name the content decides");
+    assert_eq!(piped.stdout, expected, "without a name the content decides");
 }
 
 #[test]
@@ -91,8 +92,8 @@ fn json_arrays_and_multiline_records() {
         r#"{"type":"Reading","at":"2026-01-01T08:01:00Z","sensor":"s2","celsius":5}"#,
     ];
     let lines = records.join("\n");
-    let wanted = rarog(&["run", &program, "--input", &scratch.file("lines.jsonl", &lines)]).exits(0).stdout;
-    assert_eq!(wanted.lines().count(), 2, "{wanted}");
+    let expected = rarog(&["run", &program, "--input", &scratch.file("lines.jsonl", &lines)]).exits(0).stdout;
+    assert_eq!(expected.lines().count(), 2, "{expected}");
     let indented =
         records.map(|record| record.replace(",\"", ",\n    \"").replace("{\"type", "{\n    \"type")).join("\n");
     for (name, bytes) in [
@@ -105,26 +106,27 @@ fn json_arrays_and_multiline_records() {
         ("none", format!("[{}]", records.join(",")).into_bytes()),
     ] {
         let finished = rarog(&["run", &program, "--input", &scratch.file(name, bytes)]).exits(0);
-        assert_eq!(finished.stdout, wanted, "{name}: {}", finished.stderr);
+        assert_eq!(finished.stdout, expected, "{name}: {}", finished.stderr);
     }
     let comma = scratch.file("comma.jsonl", "{\"type\":\"Reading\",\"sensor\":\"s1\",}\n");
-    rarog(&["run", &program, "--input", &comma]).exits(1).says(&["a trailing comma"]);
+    rarog(&["run", &program, "--input", &comma]).exits(1).stderr_has(&["a trailing comma"]);
 }
 
 #[test]
 fn unsupported_files_are_rejected_early() {
     let scratch = Scratch::new("refused");
     let program = program(&scratch);
-    for (name, bytes, why) in [
+    for (name, bytes, reason) in [
         ("a.csv.gz", &b"\x1f\x8b\x08\0\0"[..], "unpack it with gunzip"),
         ("a.xlsx", b"PK\x03\x04\x14\0", "save the sheet as CSV"),
         ("bare.csv", b"Reading,2026-01-01T08:00:00Z,s1,20\n", "add a header line above it"),
     ] {
-        let finished = rarog(&["run", &program, "--input", &scratch.file(name, bytes)]).exits(2).says(&[name, why]);
+        let finished =
+            rarog(&["run", &program, "--input", &scratch.file(name, bytes)]).exits(2).stderr_has(&[name, reason]);
         assert_eq!(finished.stdout, "");
     }
     let other = scratch.file("other.csv", "event_type,at,sensor,temp\nReading,2026-01-01T08:00:00Z,s1,20\n");
-    rarog(&["run", &program, "--input", &other]).exits(0).says(&["no column for celsius, note", "sensor, temp"]);
+    rarog(&["run", &program, "--input", &other]).exits(0).stderr_has(&["no column for celsius, note", "sensor, temp"]);
 }
 
 #[test]
@@ -142,11 +144,11 @@ fn dead_letters_include_row_and_offset() {
         let letters: Vec<Value> =
             scratch.read("dead.jsonl").lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
         assert_eq!(letters.len(), 3, "{letters:?}");
-        for (letter, (row, why)) in
+        for (letter, (row, reason)) in
             letters.iter().zip(rows.iter().zip(["but received \"warm\"", "7 fields", "is not at its end"]))
         {
             assert_eq!(letter["raw"], *row);
-            assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(why)), "{letter}");
+            assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(reason)), "{letter}");
             let position = letter["position"].as_u64().expect("a position") as usize;
             assert!(bytes[position..].starts_with(b"R") && position.is_multiple_of(width), "{letter}");
             let follows = &bytes[position + 11 * width];
@@ -156,7 +158,7 @@ fn dead_letters_include_row_and_offset() {
 }
 
 /// Runs the program to completion, crashing and resuming after every second record.
-fn in_pieces(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> String {
+fn run_with_restarts(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> String {
     let output = scratch.path("out");
     let state = scratch.path("state");
     for _ in 0..50 {
@@ -202,7 +204,7 @@ fn run_resumes_at_correct_row() {
         let input = scratch.file(name, bytes);
         let whole = rarog(&["run", &program, "--input", &input]).exits(0).stdout;
         assert!(whole.lines().count() == 20 && whole.contains("\"total\":200.0"), "{name}: {whole}");
-        assert_eq!(in_pieces(&scratch, &program, &input, &[]), whole, "{name}");
+        assert_eq!(run_with_restarts(&scratch, &program, &input, &[]), whole, "{name}");
     }
 }
 
@@ -226,7 +228,11 @@ Hot,1970-01-01T00:00:00Z,'+49 30,4,\"[1,2]\",
 Sums,1970-01-01T00:00:00Z,x,,,7
 ";
     assert_eq!(rarog(&["run", &program, "--input", &input, "--output", "csv"]).exits(0).stdout, table);
-    assert_eq!(in_pieces(&scratch, &program, &input, &["--output", "csv"]), table, "one header, whatever happens");
+    assert_eq!(
+        run_with_restarts(&scratch, &program, &input, &["--output", "csv"]),
+        table,
+        "one header, whatever happens"
+    );
     let again = scratch.file("again.csv", table);
     let read = scratch.file("q.vpl", "event Hot:\n    v: int\nstream S = Hot .aggregate(sum: sum(v)) .emit(sum)\n");
     let summed = rarog(&["run", &read, "--input", &again]).exits(0).stdout;
@@ -239,12 +245,12 @@ fn file_connector_reads_csv() {
     let table = scratch.file("table.csv", TABLE);
     let declared = PROGRAM.replace("Reading .emit", "Reading .from(table) .emit");
     let program = scratch.file("p.vpl", format!("connector table = file(path: \"{table}\")\n{declared}"));
-    let finished = rarog(&["run", &program]).exits(0).says(&["table.csv: , between fields"]);
+    let finished = rarog(&["run", &program]).exits(0).stderr_has(&["table.csv: , between fields"]);
     assert_eq!(finished.stdout, rarog(&["run", &program, "--input", &table]).exits(0).stdout);
     assert_eq!(finished.stdout.lines().count(), 3);
     let bare = scratch.file("bare.csv", "1,2\n3,4\n");
     let program = scratch.file("q.vpl", format!("connector table = file(path: \"{bare}\")\n{declared}"));
-    rarog(&["run", &program]).exits(2).says(&["cannot read", "bare.csv", "column names"]);
+    rarog(&["run", &program]).exits(2).stderr_has(&["cannot read", "bare.csv", "column names"]);
 }
 
 const WEATHER: &str = "\
@@ -264,13 +270,15 @@ fn fields_name_headerless_columns() {
     let rows = "2026-03-02T08:00:00Z,4.5\n2026-03-02T08:30:00Z,5.5\n";
     let german = rows.replace(',', ";").replace('.', ",");
     let reordered = "Temperature,At\n4.5,2026-03-02T08:00:00Z\n5.5,2026-03-02T08:30:00Z\n";
-    let of_broker = scratch.file("broker.vpl", format!("connector logger = mqtt(host: \"localhost\")\n{WEATHER}"));
+    let broker_program = scratch.file("broker.vpl", format!("connector logger = mqtt(host: \"localhost\")\n{WEATHER}"));
     for (name, bytes) in [("a.csv", rows.into()), ("b.log", utf16(&german)), ("c.csv", reordered.into())] {
         let input = scratch.file(name, bytes);
         let program = scratch.file("p.vpl", format!("connector logger = file(path: \"{input}\")\n{WEATHER}"));
-        for args in
-            [&["run", &program][..], &["run", &program, "--input", &input], &["run", &of_broker, "--input", &input]]
-        {
+        for args in [
+            &["run", &program][..],
+            &["run", &program, "--input", &input],
+            &["run", &broker_program, "--input", &input],
+        ] {
             let finished = rarog(args).exits(0);
             let mean = r#"{"event_type":"Mean","timestamp":"2026-03-02T09:00:00Z","data":{"n":2,"mean":5.0}}"#;
             assert_eq!(finished.stdout.trim_end(), mean, "{args:?}: {}", finished.stderr);
@@ -295,7 +303,7 @@ stream Rooms = Login .from(f, fields: [\"role\", \"user\"]) .lookup(People as p,
 "
     );
     let program = scratch.file("p.vpl", program);
-    for output in [rarog(&["run", &program]).exits(0).stdout, in_pieces(&scratch, &program, &logins, &[])] {
+    for output in [rarog(&["run", &program]).exits(0).stdout, run_with_restarts(&scratch, &program, &logins, &[])] {
         let room = |line: &str| serde_json::from_str::<Value>(line).expect("JSON")["data"]["room"].clone();
         assert_eq!(output.lines().map(room).collect::<Vec<_>>(), ["007", "008", "009", "007", "008"]);
     }

@@ -49,9 +49,9 @@ fn human_diagnostics_show_location() {
 #[test]
 fn kafka_connector_errors_only_block_live_runs() {
     const PROGRAM: &str = "tests/cases/connector-declared-only/program.vpl";
-    let checked = rarog(&["check", PROGRAM]).exits(0).says(&["W0600", "connector Orders"]);
+    let checked = rarog(&["check", PROGRAM]).exits(0).stderr_has(&["W0600", "connector Orders"]);
     assert!(!checked.stderr.contains("error["), "{}", checked.stderr);
-    rarog(&["run", PROGRAM]).exits(1).says(&["error[E0600]", "connector Orders"]);
+    rarog(&["run", PROGRAM]).exits(1).stderr_has(&["error[E0600]", "connector Orders"]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn check_directory_uses_group_connectors() {
     }
     scratch.file("line/group.toml", "[connectors.plant]\ntype = \"mqtt\"\nhost = \"localhost\"\n");
     let folder = scratch.path("");
-    let finished = rarog(&["check", &folder]).exits(1).says(&["E0204", "oven/p.vpl"]);
+    let finished = rarog(&["check", &folder]).exits(1).stderr_has(&["E0204", "oven/p.vpl"]);
     assert!(!finished.stderr.contains("line/p.vpl"), "{}", finished.stderr);
     rarog(&["check", &folder, "--connector", "plant=mqtt://localhost"]).exits(0);
 }
@@ -80,12 +80,12 @@ fn connector_flag_declares_connector() {
     let scratch = Scratch::new("connector");
     const PROGRAM: &str = "event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .emit(v)\n";
     let program = scratch.file("p.vpl", PROGRAM);
-    rarog(&["check", &program]).exits(1).says(&["E0204", "broker"]);
+    rarog(&["check", &program]).exits(1).stderr_has(&["E0204", "broker"]);
     for url in ["broker=mqtt://localhost:1883", "broker=mqtt://user:secret@localhost", "broker=file:a.jsonl"] {
         rarog(&["check", &program, "--connector", url]).exits(0);
     }
     for wrong in ["broker", "broker=", "=mqtt://localhost", "broker=mqtt://h:x", "broker=mqtt://", "broker=ftp://h"] {
-        rarog(&["check", &program, "--connector", wrong]).exits(2).says(&["--connector", wrong]);
+        rarog(&["check", &program, "--connector", wrong]).exits(2).stderr_has(&["--connector", wrong]);
     }
     // The error quotes the rejected URL with its password redacted.
     let url = "mqtt://user:hush@h:x";
@@ -97,8 +97,8 @@ fn connector_flag_declares_connector() {
         (["check", &declared, "--format", "human"], 1),
         (["check", &declared, "--format", "json"], 1),
     ] {
-        let said = rarog(&args).exits(code);
-        let text = format!("{}{}", said.stdout, said.stderr);
+        let finished = rarog(&args).exits(code);
+        let text = format!("{}{}", finished.stdout, finished.stderr);
         assert!(text.contains("mqtt://***@h:x") && !text.contains("hush"), "{args:?}: {text}");
     }
 }
@@ -111,13 +111,13 @@ fn unknown_connector_flag_is_error() {
     let program = scratch.file("p.vpl", text);
     let input = scratch.file("in.evt", "A { v: 1 }\n");
     let run = |connector: &str| rarog(&["run", &program, "--input", &input, "--connector", connector]);
-    run("borker=mqtt://localhost").exits(2).says(&["--connector borker", "did you mean broker?"]);
-    run("x=console:").exits(2).says(&["--connector x", "broker, spare"]);
+    run("borker=mqtt://localhost").exits(2).stderr_has(&["--connector borker", "did you mean broker?"]);
+    run("x=console:").exits(2).stderr_has(&["--connector x", "broker, spare"]);
     // Declared but unused.
     run("spare=console:").exits(0);
     for command in ["check", "explain", "graph"] {
-        rarog(&[command, &program, "--connector", "x=console:"]).exits(2).says(&["--connector x"]);
-        rarog(&[command, HOT, "--connector", "x=console:"]).exits(2).says(&["the program uses no connectors"]);
+        rarog(&[command, &program, "--connector", "x=console:"]).exits(2).stderr_has(&["--connector x"]);
+        rarog(&[command, HOT, "--connector", "x=console:"]).exits(2).stderr_has(&["the program uses no connectors"]);
     }
 }
 
@@ -127,7 +127,7 @@ fn invalid_sources_and_sinks_report_location() {
                 stream S = A\n    .from(b, topic: \"a/#/b\")\n    .to(b, topic: \"x/+\")\n\
                 stream T = A\n    .from(out)\n    .emit(v)\n";
     let finished = rarog_with(&["check", "-"], text).exits(1);
-    finished.says(&[
+    finished.stderr_has(&[
         "`a/#/b` is not a valid topic filter",
         "topic `x/+`",
         "<stdin>:7:6",
@@ -142,14 +142,14 @@ fn endless_program_file_is_rejected() {
     let scratch = Scratch::new("endless");
     let program = scratch.file("p.vpl", "import \"/dev/zero\"\n");
     for path in ["/dev/zero", &program] {
-        rarog(&["check", path]).exits(1).says(&["E0109", "larger than 1 MiB"]);
+        rarog(&["check", path]).exits(1).stderr_has(&["E0109", "larger than 1 MiB"]);
     }
 }
 
 #[test]
 fn program_from_stdin() {
     let text = "event A { v:int }\nstream S=A.emit( w )\n";
-    rarog_with(&["check", "-"], text).exits(1).says(&["error[E0206]", "<stdin>:2:18"]);
+    rarog_with(&["check", "-"], text).exits(1).stderr_has(&["error[E0206]", "<stdin>:2:18"]);
     let formatted = rarog_with(&["fmt", "-"], text).exits(0).stdout;
     assert!(formatted.contains("v: int") && formatted.contains(".emit(w)"), "{formatted}");
     assert_eq!(rarog_with(&["fmt", "-"], &formatted).exits(0).stdout, formatted);
@@ -158,8 +158,8 @@ fn program_from_stdin() {
     assert!(!rarog_with(&["explain", "-"], &right).exits(0).stdout.is_empty());
     let scratch = Scratch::new("stdin");
     let input = scratch.file("in.evt", "A { v: 1 }\n");
-    rarog_with(&["run", "-", "--input", &input], &right).exits(0).says(&["in 1, out 1"]);
-    rarog_with(&["run", "-", "--input", "-"], &right).exits(2).says(&["standard input"]);
+    rarog_with(&["run", "-", "--input", &input], &right).exits(0).stderr_has(&["in 1, out 1"]);
+    rarog_with(&["run", "-", "--input", "-"], &right).exits(2).stderr_has(&["standard input"]);
 }
 
 /// Returns the name and source of every golden case that parses.
@@ -195,7 +195,7 @@ fn fmt_skips_writes_on_check_or_syntax_error() {
     let scratch = Scratch::new("fmt-check");
     let messy = scratch.file("messy.vpl", "event A { v:int }\nstream S=A.where( v>1 )   # why\n  .emit( v )\n");
     let before = scratch.read("messy.vpl");
-    rarog(&["fmt", "--check", &messy]).exits(1).says(&["messy.vpl", "rarog fmt"]);
+    rarog(&["fmt", "--check", &messy]).exits(1).stderr_has(&["messy.vpl", "rarog fmt"]);
     assert_eq!(scratch.read("messy.vpl"), before);
     rarog(&["fmt", &messy]).exits(0);
     assert_ne!(scratch.read("messy.vpl"), before);
@@ -204,7 +204,7 @@ fn fmt_skips_writes_on_check_or_syntax_error() {
     rarog(&["check", &messy]).exits(0);
 
     let broken = scratch.file("broken.vpl", "stream S = A .where((\n");
-    rarog(&["fmt", &broken]).exits(1).says(&["error[E01", "broken.vpl:"]);
+    rarog(&["fmt", &broken]).exits(1).stderr_has(&["error[E01", "broken.vpl:"]);
     assert_eq!(scratch.read("broken.vpl"), "stream S = A .where((\n");
 }
 
@@ -256,8 +256,8 @@ fn explain_and_graph_accept_all_programs() {
         let json = rarog(&["graph", "--format", "json", &program]).exits(code).stdout;
         serde_json::from_str::<Value>(&json).unwrap_or_else(|error| panic!("{name}: {error}\n{json}"));
     }
-    rarog(&["explain", MISTAKES]).exits(1).says(&["error[E0206]"]);
-    rarog(&["graph", MISTAKES]).exits(1).says(&["error[E0206]"]);
+    rarog(&["explain", MISTAKES]).exits(1).stderr_has(&["error[E0206]"]);
+    rarog(&["graph", MISTAKES]).exits(1).stderr_has(&["error[E0206]"]);
 }
 
 #[test]
@@ -274,10 +274,10 @@ fn explain_names_input_that_stays_on_one_worker() {
     };
     let topics = ["m, topic: \"a\"", "m, topic: \"b\""];
     let sequence = "A as a -> B as b .within(3s)";
-    let said = note(topics, sequence);
-    assert!(said.contains(r#"topic "a" of m and topic "b" of m"#) && said.contains("out_of_order"), "{said}");
-    let said = note(["f", topics[1]], "A.distinct(k, within: 5s)");
-    assert!(said.contains("*.jsonl") && said.contains(".distinct") && !said.contains("out_of_order"), "{said}");
+    let text = note(topics, sequence);
+    assert!(text.contains(r#"topic "a" of m and topic "b" of m"#) && text.contains("out_of_order"), "{text}");
+    let text = note(["f", topics[1]], "A.distinct(k, within: 5s)");
+    assert!(text.contains("*.jsonl") && text.contains(".distinct") && !text.contains("out_of_order"), "{text}");
     assert_eq!(note(topics, &format!("{sequence}.watermark(out_of_order: 1s)")), "");
     assert_eq!(note(topics, "merge(InA, InB).window(1s).aggregate(total: sum(v))"), "");
     assert_eq!(note([topics[0], "m, topic: \"#\""], sequence), "");

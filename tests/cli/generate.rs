@@ -31,7 +31,7 @@ fn file_output_matches_stdout() {
 #[test]
 fn generated_events_run_through_example() {
     let readings = rarog(&["generate", "readings", "--count", "3000"]).exits(0).stdout;
-    let run = rarog_with(&["run", "examples/sensors.vpl", "--input", "-"], &readings).exits(0).says(&["in 3000"]);
+    let run = rarog_with(&["run", "examples/sensors.vpl", "--input", "-"], &readings).exits(0).stderr_has(&["in 3000"]);
     assert!(
         run.stdout.contains(r#""event_type":"Hot""#) && run.stdout.contains(r#""readings":1000"#),
         "{}",
@@ -41,7 +41,7 @@ fn generated_events_run_through_example() {
 
 #[test]
 fn invalid_arguments_are_rejected() {
-    rarog(&["generate", "sensors", "--rate", "5"]).exits(2).says(&["readings"]);
-    rarog(&["generate", "--rate", "-5"]).exits(2).says(&["positive"]);
-    rarog(&["generate", "--output", "no/such/folder/x"]).exits(2).says(&["no/such/folder/x"]);
+    rarog(&["generate", "sensors", "--rate", "5"]).exits(2).stderr_has(&["readings"]);
+    rarog(&["generate", "--rate", "-5"]).exits(2).stderr_has(&["positive"]);
+    rarog(&["generate", "--output", "no/such/folder/x"]).exits(2).stderr_has(&["no/such/folder/x"]);
 }

@@ -42,5 +42,5 @@ fn completions_and_man_pages_cover_commands() {
     let page = scratch.read("rarog-rescale.1");
     assert!(page.contains(".TH rarog-rescale 1") && page.contains("replicas"), "{page}");
     assert!(scratch.read("rarog.1").contains("rarog\\-rescale(1)"));
-    rarog(&["man", "--dir", &scratch.path("none")]).exits(2).says(&["mkdir -p"]);
+    rarog(&["man", "--dir", &scratch.path("none")]).exits(2).stderr_has(&["mkdir -p"]);
 }

@@ -28,7 +28,7 @@ fn inputs_of_different_formats_are_merged_by_event_time() {
     ];
     let program = format!("{READING}stream S = R.emit(n)");
     let finished = run(&Scratch::new("merged"), &program, &files, &["--time-zone", "Europe/Berlin"]);
-    assert_eq!(column(&finished.exits(0).says(&["bad_field", "a.csv"]), "n"), json!([1, 2, 3, 4]));
+    assert_eq!(column(&finished.exits(0).stderr_has(&["bad_field", "a.csv"]), "n"), json!([1, 2, 3, 4]));
 }
 
 #[test]
@@ -37,8 +37,8 @@ fn newest_first_file_suggests_sort() {
     let files = [("a.csv", &*format!("at,n\n{rows}"))];
     let program = format!("{READING}stream S = R.window(10m).aggregate(n: sum(n)).emit(n)");
     let scratch = Scratch::new("newest-first");
-    run(&scratch, &program, &files, &[]).says(&["--sort"]);
-    let sorted = run(&scratch, &program, &files, &["--sort"]).exits(0).says(&["late 0"]);
+    run(&scratch, &program, &files, &[]).stderr_has(&["--sort"]);
+    let sorted = run(&scratch, &program, &files, &["--sort"]).exits(0).stderr_has(&["late 0"]);
     assert_eq!(column(&sorted, "n"), json!([45, 145]));
 }
 
@@ -71,8 +71,9 @@ fn timestamp_takes_an_expression_or_days() {
 fn placeholders_and_units_apply_to_declared_columns_only() {
     let program = "event R:\n    temperature: float\n    open: bool\n    note: str\n    other: any\nstream S = R.emit(temperature, open, note, other)";
     let csv = "Temperature [°C],Open,Note,other\n4.5,yes,n/a,no\nn/a,No,-,-\nNaN,true,yes,NaN\n-,no,a,b\n#N/A,no,a,b\n";
-    let finished =
-        run(&Scratch::new("placeholders"), program, &[("a.csv", csv)], &[]).exits(0).says(&["dead 0", "#N/A): 4"]);
+    let finished = run(&Scratch::new("placeholders"), program, &[("a.csv", csv)], &[])
+        .exits(0)
+        .stderr_has(&["dead 0", "#N/A): 4"]);
     assert_eq!(column(&finished, "temperature"), json!([4.5, null, null, null, null]));
     assert_eq!(column(&finished, "open"), json!([true, false, true, false, false]));
     assert_eq!(column(&finished, "note"), json!(["n/a", "-", "yes", "a", "a"]));
@@ -84,5 +85,5 @@ fn file_source_warns_about_a_missing_column() {
     let scratch = Scratch::new("missing-column");
     let path = scratch.file("a.csv", "at,amount_eur\n2026-01-01T00:00:00Z,5\n");
     let program = format!("connector f = file(path: \"{path}\")\n{READING}stream S = R.from(f).where(n > 1).emit(n)");
-    run(&scratch, &program, &[], &[]).exits(0).says(&["column", "amount_eur"]);
+    run(&scratch, &program, &[], &[]).exits(0).stderr_has(&["column", "amount_eur"]);
 }

@@ -14,9 +14,9 @@ fn listening(args: &[&str]) -> (Child, BufReader<ChildStderr>) {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
     let mut child = process::start(checkout(), &args).expect("rarog starts");
     let mut stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
-    let mut said = String::new();
-    while !said.contains("listening on") {
-        assert!(stderr.read_line(&mut said).expect("it is text") > 0, "{said}");
+    let mut log = String::new();
+    while !log.contains("listening on") {
+        assert!(stderr.read_line(&mut log).expect("it is text") > 0, "{log}");
     }
     (child, stderr)
 }
@@ -27,9 +27,9 @@ fn post(port: u16, path: &str, body: &[u8]) -> String {
     let head =
         format!("POST {path} HTTP/1.1\r\nhost: h\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
     stream.write_all(&[head.as_bytes(), body].concat()).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
-    answer.lines().next().unwrap_or_default().into()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("it answers");
+    response.lines().next().unwrap_or_default().into()
 }
 
 #[test]
@@ -42,15 +42,15 @@ fn format_applies_on_connector_or_source() {
         ("json", b"{\"value\":\"a\"}\n{\"value\":\"b\"}", vec![json!({"value": "a"}), json!({"value": "b"})]),
     ] {
         let given = format!(", format: \"{format}\"");
-        for (of_connector, of_use) in [(&*given, ""), ("", &*given)] {
+        for (connector_params, source_params) in [(&*given, ""), ("", &*given)] {
             let port = free_port();
             let program = format!(
-                "connector door = http(port: {port}{of_connector})\nevent Message:\n    value: str\n\
-                 stream S = Message .from(door, path: \"/in\"{of_use}) .emit(value)\n"
+                "connector door = http(port: {port}{connector_params})\nevent Message:\n    value: str\n\
+                 stream S = Message .from(door, path: \"/in\"{source_params}) .emit(value)\n"
             );
             let (mut child, stderr) = listening(&["run", &scratch.file("p.vpl", program)]);
-            let answer = post(port, "/in", body);
-            assert!(answer.contains("200"), "{format}: {answer}");
+            let response = post(port, "/in", body);
+            assert!(response.contains("200"), "{format}: {response}");
             let stdout = drain(child.stdout.take().expect("stdout is piped"));
             assert!(Command::new("kill").arg(child.id().to_string()).status().expect("kill is there").success());
             let finished = finish(child, "run", &stdout, &drain(stderr)).expect("it ends").exits(0);

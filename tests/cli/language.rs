@@ -40,31 +40,31 @@ fn examples(text: &str) -> Vec<Example<'_>> {
 
 #[test]
 fn language_reference_examples() {
-    programs_put_out_what_is_shown("docs/language.md", 30);
+    check_page_examples("docs/language.md", 30);
 }
 
 #[test]
 fn recipe_examples() {
-    programs_put_out_what_is_shown("docs/recipes.md", 24);
+    check_page_examples("docs/recipes.md", 24);
 }
 
 #[test]
 fn device_examples() {
-    programs_put_out_what_is_shown("docs/devices.md", 10);
+    check_page_examples("docs/devices.md", 10);
 }
 
 #[test]
 fn format_examples() {
-    programs_put_out_what_is_shown("docs/formats.md", 0);
+    check_page_examples("docs/formats.md", 0);
 }
 
 #[test]
 fn varpulis_difference_examples() {
-    programs_put_out_what_is_shown("docs/varpulis.md", 1);
+    check_page_examples("docs/varpulis.md", 1);
 }
 
 /// Runs the examples of a page and asserts that there are more than `least`.
-fn programs_put_out_what_is_shown(page: &str, least: usize) {
+fn check_page_examples(page: &str, least: usize) {
     let text = fs::read_to_string(checkout().join(page)).expect("the page");
     let scratch = Scratch::new(&page.replace(['/', '.'], "-"));
     scratch.file("fraud.onnx", include_bytes!("../../examples/fraud.onnx"));

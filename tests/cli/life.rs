@@ -4,7 +4,7 @@ use crate::cli::cluster::Cluster;
 use crate::cli::looks::until;
 use crate::cli::process::{Finished, LIMIT, drain};
 use crate::cli::rarog;
-use crate::cli::shown::{check, members, settled};
+use crate::cli::shown::{check, members, normalize};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -36,7 +36,7 @@ fn cluster(name: &str, workers: usize) -> (Cluster, String) {
 #[test]
 fn apply_update_and_delete_group() {
     let (cluster, folder) = cluster("life", 1);
-    let show = |name: &str, finished: Finished| check(&format!("{name}.txt"), &settled(&finished.stdout));
+    let show = |name: &str, finished: Finished| check(&format!("{name}.txt"), &normalize(&finished.stdout));
     show("diff-new", cluster.rarog(&["diff", "-f", &folder]).exits(1));
     show("apply-new", cluster.rarog(&["apply", "-f", &folder, "--wait"]).exits(0));
     show("apply-again", cluster.rarog(&["apply", "-f", &folder]).exits(0));
@@ -45,7 +45,7 @@ fn apply_update_and_delete_group() {
     // The state line only appears after the first checkpoint, a second after the start.
     let status = cluster.rarog(&["status"]).exits(0).stdout;
     let lines = status.lines().filter(|line| !line.starts_with("state of "));
-    check("status.txt", &settled(&lines.map(|line| format!("{line}\n")).collect::<String>()));
+    check("status.txt", &normalize(&lines.map(|line| format!("{line}\n")).collect::<String>()));
     show("members", cluster.rarog(&["members"]).exits(0));
     show("connectors", cluster.rarog(&["connectors"]).exits(0));
     show("get-group", cluster.rarog(&["get", "group", "sensors"]).exits(0));
@@ -93,14 +93,14 @@ fn apply_update_and_delete_group() {
     assert_eq!(diff["groups"][0]["pipelines"][0]["pipeline"], "sums", "{diff}");
     check("json/diff.txt", &members(&diff.to_string()));
     let kept = cluster.rarog(&["apply", &folder, "--keep-state"]).exits(1);
-    kept.says(&["nothing was changed", "sensors/sums: Sums: .partition_by"]);
+    kept.stderr_has(&["nothing was changed", "sensors/sums: Sums: .partition_by"]);
     cluster.rarog(&["diff", "-f", &folder]).exits(1);
     show("apply-changed", cluster.rarog(&["apply", &folder, "--wait"]).exits(0));
 
     cluster.scratch.file("group/hot.vpl", HOT.replace("temperature >", "temprature >"));
-    cluster.rarog(&["apply", "-f", &folder]).exits(1).says(&["hot.vpl:4:12", "did you mean"]);
+    cluster.rarog(&["apply", "-f", &folder]).exits(1).stderr_has(&["hot.vpl:4:12", "did you mean"]);
     show("ls", cluster.rarog(&["ls"]).exits(0));
-    cluster.rarog(&["delete", "sensor"]).exits(1).says(&["did you mean sensors?"]);
+    cluster.rarog(&["delete", "sensor"]).exits(1).stderr_has(&["did you mean sensors?"]);
     cluster.rarog(&["delete", "sensors", "--wait"]).exits(0);
     assert_eq!(json(&cluster.rarog(&["ls", "--json"]).exits(0))["total"], 0);
 }
@@ -128,19 +128,19 @@ fn migrate_rescale_and_drain() {
     let rest = drain(outputs).recv_timeout(LIMIT).expect("the outputs of the other worker");
     assert_eq!(rest.iter().filter(|byte| **byte == b'\n').count(), 99);
     assert!(logs.wait().expect("it was started").success());
-    cluster.rarog(&["migrate", "hto", "--to", "worker-1"]).exits(1).says(&["did you mean hot?"]);
-    cluster.rarog(&["migrate", "hot", "--to", "worker-9"]).exits(1).says(&["there is no worker worker-9"]);
+    cluster.rarog(&["migrate", "hto", "--to", "worker-1"]).exits(1).stderr_has(&["did you mean hot?"]);
+    cluster.rarog(&["migrate", "hot", "--to", "worker-9"]).exits(1).stderr_has(&["there is no worker worker-9"]);
     // A generator cannot be partitioned. The old replica keeps running until the new ones start.
     let refused = cluster.rarog(&["rescale", "sums", "--replicas", "2", "--wait"]).exits(1);
     assert!(refused.stderr.contains("sums#1") && refused.stderr.contains("use one replica"), "{refused:?}");
-    cluster.rarog(&["migrate", "sums", "--to", "worker-1"]).exits(2).says(&["sums#0, sums#1"]);
+    cluster.rarog(&["migrate", "sums", "--to", "worker-1"]).exits(2).stderr_has(&["sums#0, sums#1"]);
     cluster.rarog(&["rescale", "sums", "--replicas", "1", "--wait"]).exits(0);
 
     cluster.rarog(&["drain", "worker-1", "--wait"]).exits(0);
     assert_eq!(json(&cluster.rarog(&["workers", "--json"]).exits(0))["total"], 1);
     // A flag before the subcommand would be ignored, so it is rejected.
     cluster.rarog(&["connectors", "--context", "x", "rm", "load"]).exits(2);
-    cluster.rarog(&["connectors", "rm", "load"]).exits(4).says(&["is used by sensors"]);
+    cluster.rarog(&["connectors", "rm", "load"]).exits(4).stderr_has(&["is used by sensors"]);
     cluster.kill(2);
     until(|| {
         let seen = cluster.rarog(&["status"]);
@@ -162,10 +162,10 @@ fn connector_add_replace_and_remove() {
     }
     let shown = json(&cluster.rarog(&["get", "connector", "plant", "--json"]).exits(0));
     assert_eq!((&shown["params"]["qos"], &shown["params"]["password"]), (&"1".into(), &"***".into()));
-    connectors(&["add", "plant", "mqtt://127.0.0.2"]).exits(4).says(&["different content"]);
+    connectors(&["add", "plant", "mqtt://127.0.0.2"]).exits(4).stderr_has(&["different content"]);
     connectors(&["add", "plant", "mqtt://127.0.0.2", "--replace"]).exits(0);
-    connectors(&["add", "plant", "ftp://x"]).exits(2).says(&["the kinds are"]);
-    connectors(&["rm", "plnat"]).exits(1).says(&["did you mean plant?"]);
+    connectors(&["add", "plant", "ftp://x"]).exits(2).stderr_has(&["the kinds are"]);
+    connectors(&["rm", "plnat"]).exits(1).stderr_has(&["did you mean plant?"]);
     connectors(&["rm", "plant"]).exits(0);
     connectors(&["add", "disk", "file:a", "--param", "path=a\nb"]).exits(0);
     assert_eq!(connectors(&["ls"]).exits(0).stdout.lines().count(), 2);
@@ -175,11 +175,14 @@ fn connector_add_replace_and_remove() {
     crate::cli::process::rarog(crate::cli::checkout(), &on_a_worker, Vec::new())
         .expect("it ends")
         .exits(2)
-        .says(&["--coordinator"]);
-    cluster.rarog(&["deploy", "examples/hot.vpl"]).exits(4).says(&["no worker is ready"]);
+        .stderr_has(&["--coordinator"]);
+    cluster.rarog(&["deploy", "examples/hot.vpl"]).exits(4).stderr_has(&["no worker is ready"]);
     let kept = cluster.rarog(&["apply", "examples/hot.vpl"]).exits(0).stdout;
     assert_eq!(kept, "hot  new  degraded\n", "it runs when there is a worker");
-    cluster.rarog(&["apply", "examples/hot.vpl", "--wait", "--timeout", "1s"]).exits(5).says(&["no worker can run it"]);
+    cluster
+        .rarog(&["apply", "examples/hot.vpl", "--wait", "--timeout", "1s"])
+        .exits(5)
+        .stderr_has(&["no worker can run it"]);
 }
 
 #[test]
@@ -198,8 +201,8 @@ fn commands_target_worker_directly() {
     assert!(open.starts_with("no key protects this worker: "), "{open}");
     assert_eq!(json(&alone(&["ls", "--json"]).exits(0))["pipelines"][0]["name"], "hot");
     assert_eq!(alone(&["logs", "hot", "--count", "2"]).exits(0).stdout.lines().count(), 2);
-    alone(&["rebalance"]).exits(2).says(&["--coordinator"]);
-    alone(&["delete", "hto"]).exits(1).says(&["did you mean hot?"]);
+    alone(&["rebalance"]).exits(2).stderr_has(&["--coordinator"]);
+    alone(&["delete", "hto"]).exits(1).stderr_has(&["did you mean hot?"]);
     alone(&["delete", "hot"]).exits(0);
     assert_eq!(json(&alone(&["ls", "--json"]).exits(0))["pipelines"], serde_json::json!([]));
 }

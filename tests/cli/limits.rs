@@ -37,7 +37,7 @@ fn out_of_memory_fails_only_offending_pipeline() {
 #[test]
 fn status_reports_slow_pipeline() {
     let mut cluster = Cluster::start("long-turn", 1);
-    let lone = cluster.add_lone_worker("lone", &[]);
+    let standalone = cluster.add_standalone_worker("lone", &[]);
     let slow = "fn slow(x: int) -> int:\n    var n = 0\n    for i in 0..10000:\n        for j in 0..1900:\n            n := n + 1\n    \
                 return n + x\n\nconnector load = generator(rate: 1)\nstream Slow = SensorReading\n    .from(load)\n    \
                 .where(slow(seq) > 0)\n    .emit(seq)\n";
@@ -51,7 +51,7 @@ fn status_reports_slow_pipeline() {
     until(|| is_named(cluster.rarog(&["status"]).stdout));
     cluster.rarog(&["logs", "modest", "--count", "3"]).exits(0);
     cluster.rarog(&["delete", "slow"]).exits(0);
-    let alone = |args: &[&str]| rarog(&[args, &["--server", &lone]].concat());
+    let alone = |args: &[&str]| rarog(&[args, &["--server", &standalone]].concat());
     alone(&["apply", &cluster.scratch.path("slow.vpl")]).exits(0);
     until(|| is_named(alone(&["status"]).stdout));
 }
@@ -75,5 +75,5 @@ fn busy_pipelines_do_not_block_shutdown() {
         if status.matches("stream Busy has been processing").count() == 2 { Ok(()) } else { Err(status) }
     });
     cluster.rarog(&["delete", "deleted"]).exits(0);
-    assert!(cluster.stops(1, Duration::from_secs(30)), "it is still there after 30 s");
+    assert!(cluster.terminate(1, Duration::from_secs(30)), "it is still there after 30 s");
 }

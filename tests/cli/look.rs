@@ -8,7 +8,7 @@ fn generated_program_runs_on_file() {
     let scratch = Scratch::new("look");
     let table = "At;Room;Temp. (°C);doors\n2026-01-01T08:00:00Z;hall;21,5;2\n2026-01-01T08:00:30Z;hall;22;3\n";
     let file = scratch.file("readings.csv", table);
-    let looked = rarog(&["look", &file, "--program"]).exits(0).says(&["; between fields, decimal comma"]);
+    let looked = rarog(&["look", &file, "--program"]).exits(0).stderr_has(&["; between fields, decimal comma"]);
     for declared in
         ["# 2 records", "event Readings:", "At: timestamp", "Room: str", "\"Temp. (°C)\": float", "doors: int"]
     {
@@ -28,18 +28,18 @@ fn count_limit_and_empty_input() {
     let looked = rarog_with(&["look", "-"], records).exits(0);
     assert!(looked.stdout.contains("event A:\n    x: int\n    y: float\n"), "{}", looked.stdout);
     assert!(!looked.stderr.contains('\u{1b}'), "{}", looked.stderr);
-    rarog_with(&["look", "-"], "").exits(1).says(&["nothing was received"]);
+    rarog_with(&["look", "-"], "").exits(1).stderr_has(&["nothing was received"]);
 }
 
 #[test]
 fn invalid_targets_are_reported() {
-    for (args, code, why) in [
+    for (args, code, reason) in [
         (&["look", "no-such-file.csv"][..], 2, "there is no such file"),
         (&["look", "ftp://localhost/x"], 2, "the kinds are"),
         (&["look", "mqtt://localhost", "$share/workers/a/b"], 2, "look at a/b"),
         (&["look", "http://localhost/x"], 2, "has no port"),
         (&["look", "examples/hot.jsonl", "a/b"], 2, "has no topics"),
     ] {
-        rarog(args).exits(code).says(&[why]);
+        rarog(args).exits(code).stderr_has(&[reason]);
     }
 }

@@ -3,7 +3,7 @@
 use crate::cli::cluster::Cluster;
 use crate::cli::process::LIMIT;
 use crate::cli::rarog;
-use crate::cli::shown::{check, members, settled};
+use crate::cli::shown::{check, members, normalize};
 use serde_json::Value;
 use std::time::Instant;
 
@@ -24,10 +24,10 @@ fn json(text: &str) -> Value {
 
 /// Polls until the closure succeeds. Panics on timeout.
 #[track_caller]
-pub fn until<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
+pub fn until<T>(mut poll: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + LIMIT;
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
             Err(seen) => assert!(Instant::now() < deadline, "timed out: {seen}"),
         }
@@ -47,9 +47,9 @@ fn inspect_running_pipelines() {
     // On-demand metrics are only available from the second request.
     let graph = until(|| {
         let graph = json(&cluster.rarog(&["graph", "--live", "held/held", "--json"]).exits(0).stdout);
-        let weighed =
+        let has_state_size =
             graph["operators"].as_array().into_iter().flatten().any(|it| it["state_bytes"].as_u64() > Some(0));
-        if weighed { Ok(graph) } else { Err(graph.to_string()) }
+        if has_state_size { Ok(graph) } else { Err(graph.to_string()) }
     });
     check("json/graph-live.txt", &members(&graph.to_string()));
     let of = |part: &str| {
@@ -74,7 +74,7 @@ fn inspect_running_pipelines() {
     check("graph-live.txt", &tree(&cluster.rarog(&["graph", "--live", "held", "--once"]).exits(0).stdout));
     let drawn = alone(&["graph", "--live", "held", "--format", "dot"]).exits(0).stdout;
     assert!(drawn.starts_with("digraph") && drawn.contains("n0 -> n1 [label=") && drawn.contains("/s"), "{drawn}");
-    rarog(&["graph", "examples/hot.vpl", "--coordinator", &cluster.url]).exits(2).says(&["--live"]);
+    rarog(&["graph", "examples/hot.vpl", "--coordinator", &cluster.url]).exits(2).stderr_has(&["--live"]);
 
     let top = cluster.rarog(&["top", "--json"]).exits(0).stdout;
     check("json/top.txt", &members(&top));
@@ -88,7 +88,7 @@ fn inspect_running_pipelines() {
     let held = cluster.rarog(&["top", "held", "--once"]).exits(0).stdout;
     assert!(held.starts_with("PIPELINE") && held.lines().count() == 2, "{held}");
     // Only the header is stable between calls.
-    let head = |table: &str| settled(table.lines().next().unwrap_or_default());
+    let head = |table: &str| normalize(table.lines().next().unwrap_or_default());
     check("top.txt", &head(&held));
     check("workers.txt", &head(&cluster.rarog(&["workers"]).exits(0).stdout));
     check("json/dlq.txt", &members(&cluster.rarog(&["dlq", "ls", "held", "--json"]).exits(0).stdout));
@@ -124,8 +124,8 @@ fn tap_streams_records() {
         record["event_type"] == "Hot" && temperature > 70.0 && temperature < 80.0
     };
     assert!(some.len() == 3 && some.iter().all(fits), "{some:?}");
-    cluster.rarog(&["tap", "held", "Hto"]).exits(4).says(&["no stream Hto", "Hot, Sums, SensorReading"]);
-    cluster.rarog(&["tap", "held", "Hot", "--where", "x > 1"]).exits(4).says(&["x is not a field", "sensor_id"]);
+    cluster.rarog(&["tap", "held", "Hto"]).exits(4).stderr_has(&["no stream Hto", "Hot, Sums, SensorReading"]);
+    cluster.rarog(&["tap", "held", "Hot", "--where", "x > 1"]).exits(4).stderr_has(&["x is not a field", "sensor_id"]);
 }
 
 /// Counts by a field that `HELD` does not read.
@@ -140,10 +140,10 @@ fn record_saves_input_as_test_case() {
     cluster.rarog(&["apply", &program, "--wait"]).exits(0);
     let first = cluster.scratch.path("cases/first");
     let second = cluster.scratch.path("cases/second");
-    let said = cluster.rarog(&["record", "held", "--limit", "50", "-o", &first]).exits(0).stdout;
-    assert!(said.starts_with("50 records of held/held in ") && said.contains("which produce "), "{said}");
+    let stdout = cluster.rarog(&["record", "held", "--limit", "50", "-o", &first]).exits(0).stdout;
+    assert!(stdout.starts_with("50 records of held/held in ") && stdout.contains("which produce "), "{stdout}");
     rarog(&["record", "held", "--for", "1s", "-o", &second, "--server", &cluster.workers[0]]).exits(0);
-    cluster.rarog(&["record", "held", "-o", &second]).exits(2).says(&["is not empty", "new directory"]);
+    cluster.rarog(&["record", "held", "-o", &second]).exits(2).stderr_has(&["is not empty", "new directory"]);
     let input = std::fs::read_to_string(format!("{first}/input.evt")).expect("it is there");
     let records: Vec<Value> = input.lines().filter(|line| !line.starts_with('#')).map(json).collect();
     assert!(
@@ -156,6 +156,6 @@ fn record_saves_input_as_test_case() {
     let differs = rarog(&["replay", &first, "--against", &other]).exits(1).stdout;
     assert!(differs.contains("outputs before"), "{differs}");
     let nothing = cluster.scratch.path("cases/nothing");
-    cluster.rarog(&["record", "hedl", "-o", &nothing]).exits(1).says(&["did you mean held?"]);
+    cluster.rarog(&["record", "hedl", "-o", &nothing]).exits(1).stderr_has(&["did you mean held?"]);
     assert!(!std::path::Path::new(&nothing).exists());
 }

@@ -63,7 +63,7 @@ fn server_survives_invalid_requests() {
         json!({"method": "exit"}),
     ];
     let framed = messages.map(|message| format!("Content-Length: {}\r\n\r\n{message}", message.to_string().len()));
-    let served = rarog_with(&["lsp"], &framed.concat()).exits(0).says(&["invalid notification"]);
+    let served = rarog_with(&["lsp"], &framed.concat()).exits(0).stderr_has(&["invalid notification"]);
     for part in ["untitled:1 is not open", "publishDiagnostics", "\"id\":3,\"result\":null", "-32601"] {
         assert!(served.stdout.contains(part), "{part}: {}", served.stdout);
     }

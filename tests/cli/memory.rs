@@ -58,8 +58,8 @@ fn views_count_towards_max_state_within_one_step() {
     let collected = ".group_by(site: d.site).aggregate(ids: collect(d.id))";
     for (name, steps) in [("joined", ".select(a: d.id, b: o.id)"), ("collected", collected)] {
         apply_view(&cluster, name, 0, steps, Some("5MiB"));
-        let why = failure(&cluster, name);
-        assert!(why.contains("the view X needs") && why.contains("limited to 5.0 MiB (max_state)"), "{why}");
+        let reason = failure(&cluster, name);
+        assert!(reason.contains("the view X needs") && reason.contains("limited to 5.0 MiB (max_state)"), "{reason}");
     }
     // The join has 25 million rows here too, but they are one tuple with a count.
     apply_view(&cluster, "counted", 0, ".group_by(site: d.site).aggregate(n: count())", Some("5MiB"));
@@ -77,8 +77,8 @@ fn exploding_view_does_not_fail_other_pipelines() {
     let cluster = Cluster::with_workers("view-worker", &[&["--max-memory", "250"]]);
     apply(&cluster, "counts", COUNTS);
     apply_view(&cluster, "joined", 300, ".select(a: d.note, b: o.note)", None);
-    let why = failure(&cluster, "joined");
-    assert!(why.contains("it ran out of memory"), "{why}");
+    let reason = failure(&cluster, "joined");
+    assert!(reason.contains("it ran out of memory"), "{reason}");
     cluster.rarog(&["logs", "counts", "--count", "3"]).exits(0);
     assert_eq!(wait_for(&cluster, "counts", "running")["epoch"], 1);
     assert!(peak_mebibytes(&cluster, 1) < 275, "{} MiB", peak_mebibytes(&cluster, 1));
@@ -108,8 +108,11 @@ fn worker_killing_pipeline_is_not_rescheduled() {
     wait_for(&cluster, "free", "degraded");
     cluster.add_limited_worker("worker-2", "ulimit -v 500000");
     assert_eq!(wait_for(&cluster, "free", "running")["worker_id"], "worker-2");
-    let why = failure(&cluster, "killer");
-    assert!(why.starts_with("it has killed worker worker-1") && why.contains("rarog migrate killer --to"), "{why}");
+    let reason = failure(&cluster, "killer");
+    assert!(
+        reason.starts_with("it has killed worker worker-1") && reason.contains("rarog migrate killer --to"),
+        "{reason}"
+    );
     cluster.rarog(&["logs", "free", "--count", "3"]).exits(0);
     // A corrected program runs.
     apply(&cluster, "killer", FREE);

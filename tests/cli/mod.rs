@@ -82,7 +82,7 @@ impl Finished {
 
     /// Asserts that stderr contains all of `parts`.
     #[track_caller]
-    fn says(self, parts: &[&str]) -> Finished {
+    fn stderr_has(self, parts: &[&str]) -> Finished {
         for part in parts {
             assert!(self.stderr.contains(part), "stderr should contain {part}:\n{}", self.stderr);
         }

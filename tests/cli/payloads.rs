@@ -42,7 +42,7 @@ fn inapplicable_formats_warn_and_use_json() {
         r#".from(b, topic: "t", format: "protobuf").select(room, n).to(b)"#,
     ] {
         let program = scratch.file("p.vpl", format!("{HEAD}{operators}"));
-        let finished = rarog_with(&["run", &program, "--input", "-"], EVENT).exits(0).says(&["W0205"]);
+        let finished = rarog_with(&["run", &program, "--input", "-"], EVENT).exits(0).stderr_has(&["W0205"]);
         assert!(
             finished.stdout.ends_with("\"data\":{\"room\":\"a b\",\"n\":7}}\n"),
             "{operators}: {}",
@@ -56,7 +56,7 @@ fn format_errors_are_diagnosed() {
     let scratch = Scratch::new("format-mistakes");
     scratch.file("bad.proto", "syntax = \"proto3\";\nmessage A { int32 a = ; }");
     scratch.file("two.proto", "syntax = \"proto3\";\nmessage A {}\nmessage B {}");
-    for (operators, code, said) in [
+    for (operators, code, message) in [
         (r#".emit(t: f"{room")"#, 1, "E0113"),
         (r#".emit(t: f"{}")"#, 1, "E0113"),
         (r#".emit(t: f"{rooom}")"#, 1, "E0206"),
@@ -66,7 +66,7 @@ fn format_errors_are_diagnosed() {
         (r#".from(b, topic: "t", format: "protobuf", schema: "two.proto").emit(n)"#, 1, "defines A, B"),
         ("\nstream T = U.select(v).to(b, format: \"influx\")", 0, "W0209"),
     ] {
-        rarog(&["check", &scratch.file("p.vpl", format!("{HEAD}{operators}"))]).exits(code).says(&[said]);
+        rarog(&["check", &scratch.file("p.vpl", format!("{HEAD}{operators}"))]).exits(code).stderr_has(&[message]);
     }
 }
 

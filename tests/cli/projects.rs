@@ -44,7 +44,7 @@ fn cases_are_blessed_and_checked() {
 #[test]
 fn error_cases_and_empty_directories() {
     let scratch = Scratch::new("refused");
-    rarog(&["test", &scratch.path("")]).exits(2).says(&["there are no cases"]);
+    rarog(&["test", &scratch.path("")]).exits(2).stderr_has(&["there are no cases"]);
     scratch.file("program.vpl", "event A:\n    v: int\nstream S = A\n    .emit(w)\n");
     scratch.file("expected_errors.jsonl", "{\"code\": \"E0206\", \"line\": 4}\n");
     rarog(&["test", &scratch.path("")]).exits(0);
@@ -72,5 +72,5 @@ fn replay_compares_program_versions() {
         "{differs}"
     );
     scratch.file("new.vpl", "stream");
-    replay(&[]).exits(1).says(&["error["]);
+    replay(&[]).exits(1).stderr_has(&["error["]);
 }

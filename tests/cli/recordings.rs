@@ -29,7 +29,7 @@ fn recording_resumes_after_every_chunk() {
         }
     }
     assert_eq!(results, stored("expected.jsonl").lines().collect::<Vec<_>>());
-    assert_eq!(replay(&scratch, &input, &options[..2]).exits(0).says(&["resuming"]).stdout, "");
+    assert_eq!(replay(&scratch, &input, &options[..2]).exits(0).stderr_has(&["resuming"]).stdout, "");
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn replay_names_operators_without_recorded_state() {
     let scratch = Scratch::new("recording-against");
     let edited = scratch.file("edited.vpl", stored("program.vpl").replace("10s", "5s"));
     let case = PROGRAM.trim_end_matches("program.vpl");
-    rarog(&["replay", case, "--against", &edited]).exits(1).says(&["starts without state: stream Sums"]);
+    rarog(&["replay", case, "--against", &edited]).exits(1).stderr_has(&["starts without state: stream Sums"]);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn damaged_recording_names_the_line() {
         ("", "{}\n", "move it below a #chunk line"),
         ("", &input, "a second recording"),
     ] {
-        replay(&scratch, &input.replacen(from, to, 1), &[]).exits(2).says(&[message]);
+        replay(&scratch, &input.replacen(from, to, 1), &[]).exits(2).stderr_has(&[message]);
     }
 }
 
@@ -69,8 +69,8 @@ fn damaged_recording_names_the_line() {
 fn recording_read_as_plain_events_warns() {
     let warning = ["is a recording, but is read as plain events"];
     let input = stored("input.evt");
-    replay(&Scratch::new("recording-sorted"), &input, &["--sort"]).exits(0).says(&warning);
-    rarog_with(&["run", PROGRAM, "--input", "-", "--input-format", "evt"], &input).exits(0).says(&warning);
+    replay(&Scratch::new("recording-sorted"), &input, &["--sort"]).exits(0).stderr_has(&warning);
+    rarog_with(&["run", PROGRAM, "--input", "-", "--input-format", "evt"], &input).exits(0).stderr_has(&warning);
 }
 
 #[test]

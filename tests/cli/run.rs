@@ -17,7 +17,8 @@ fn lines(text: &str) -> Vec<Value> {
 
 #[test]
 fn results_on_stdout_summary_on_stderr() {
-    let finished = rarog(&["run", HOT, "--input", READINGS]).exits(0).says(&["in 7", "out 6", "late 0", "dead 1"]);
+    let finished =
+        rarog(&["run", HOT, "--input", READINGS]).exits(0).stderr_has(&["in 7", "out 6", "late 0", "dead 1"]);
     let outputs = lines(&finished.stdout);
     assert_eq!(outputs.len(), 6, "{}", finished.stdout);
     assert_eq!(outputs[0]["event_type"], "Hot");
@@ -67,7 +68,7 @@ fn late_dead_letter_keeps_all_fields() {
     for workers in ["1", "2"] {
         let args =
             ["run", &path("p.vpl"), "--input", &path("in.jsonl"), "--dead-letters", &path("dead"), "-w", workers];
-        rarog(&args).exits(0).says(&["late 2"]);
+        rarog(&args).exits(0).stderr_has(&["late 2"]);
         let dead = lines(&fs::read_to_string(path("dead")).expect("dead letters"));
         let mut raw: Vec<&str> = dead.iter().map(|letter| letter["raw"].as_str().expect("the record")).collect();
         raw.sort_unstable();
@@ -84,10 +85,10 @@ fn output_none_prints_counts() {
     for args in
         [vec!["run", VISITS, "--input", CLICKS, "--output", "none"], vec!["simulate", "-p", VISITS, "-e", CLICKS, "-q"]]
     {
-        let finished = rarog(&args).exits(0).says(&["Visit: 4", "Seen: 5"]);
+        let finished = rarog(&args).exits(0).stderr_has(&["Visit: 4", "Seen: 5"]);
         assert_eq!(finished.stdout, "");
     }
-    rarog(&["run", VISITS, "--input", READINGS, "-o", "none"]).exits(0).says(&["Visit: 0", "Seen: 0"]);
+    rarog(&["run", VISITS, "--input", READINGS, "-o", "none"]).exits(0).stderr_has(&["Visit: 0", "Seen: 0"]);
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn dead_letters_are_written_to_file() {
         "in.jsonl",
         "{\"type\":\"Reading\"\n[1]\n{\"v\":1}\n{\"type\":\"Reading\",\"celsius\":\"x\"}\n{\"type\":\"Other\"}\n",
     );
-    let finished = rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(0).says(&["dead 3"]);
+    let finished = rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(0).stderr_has(&["dead 3"]);
     assert!(finished.stderr.contains("1 of types that no stream reads"), "{}", finished.stderr);
     let letters = lines(&scratch.read("dead.jsonl"));
     let reasons: Vec<&str> = letters.iter().filter_map(|letter| letter["reason"].as_str()).collect();
@@ -142,10 +143,12 @@ fn unusable_input_reports_received_and_expected() {
     let scratch = Scratch::new("unusable");
     let input = |text: &str| scratch.file("in.jsonl", text);
     let wrong = "{\"type\":\"Reading\",\"celsius\":\"hot\"}\n";
-    let said = ["any of the 3 events", "celsius", wrong.trim_end(), "Reading with at: timestamp, sensor: str"];
-    rarog(&["run", HOT, "--input", &input(&format!("[1]\n{wrong}{wrong}"))]).exits(1).says(&said);
+    let message = ["any of the 3 events", "celsius", wrong.trim_end(), "Reading with at: timestamp, sensor: str"];
+    rarog(&["run", HOT, "--input", &input(&format!("[1]\n{wrong}{wrong}"))]).exits(1).stderr_has(&message);
     let export = "Time;Room;Temperature\n1;oven;20,5\n";
-    rarog(&["run", HOT, "--input", &input(export), "-o", "none"]).exits(1).says(&["received: Time;Room", "expected: "]);
+    rarog(&["run", HOT, "--input", &input(export), "-o", "none"])
+        .exits(1)
+        .stderr_has(&["received: Time;Room", "expected: "]);
     // Partly valid or empty input is not an error.
     for fine in [
         format!("{wrong}{{\"type\":\"Reading\",\"celsius\":1}}\n"),
@@ -158,7 +161,7 @@ fn unusable_input_reports_received_and_expected() {
     // With several programs, the error identifies the one that could use no event.
     let clicks = [HOT, VISITS].map(|program| program.to_owned());
     let both = ["run", &clicks[0], &clicks[1], "--input", &input(wrong)];
-    rarog(&both).exits(1).says(&["rarog run: hot: cannot use the event"]);
+    rarog(&both).exits(1).stderr_has(&["rarog run: hot: cannot use the event"]);
 }
 
 #[test]
@@ -169,16 +172,16 @@ fn dead_letters_explain_invalid_json() {
     let mut events = b"{\"type\":\"Reading\",\"x\":\"\xff\"}\n{\"type\":\"Reading\",\"x\":\"\\ud800\"}\n".to_vec();
     events.extend_from_slice(deep.as_bytes());
     let input = scratch.file("in.jsonl", events);
-    rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(1).says(&["dead 3"]);
+    rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(1).stderr_has(&["dead 3"]);
     let letters = lines(&scratch.read("dead.jsonl"));
-    for (letter, why) in
+    for (letter, reason) in
         letters.iter().zip(["not UTF-8: invalid byte at position 24", "surrogate", "nested deeper than 64"])
     {
         assert_eq!(letter["reason"], "bad_json");
-        assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(why)), "{letter}");
+        assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(reason)), "{letter}");
     }
     let input = scratch.file("in.evt", format!("Reading {{ x: {}1{} }}\n", "[".repeat(63), "]".repeat(63)));
-    rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(1).says(&["dead 1"]);
+    rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(1).stderr_has(&["dead 1"]);
     assert!(scratch.read("dead.jsonl").contains("nested deeper than 64"));
 }
 
@@ -211,11 +214,11 @@ fn unused_invalid_timestamp_warns_once() {
     let input = ["2023-08-20T11:09:07Z", "2023-08-20T11:09:07", "11:09"].map(line).concat();
     fs::write(scratch.path("in.jsonl"), input).expect("a scratch file");
     let finished = rarog(&["run", &scratch.path("p.vpl"), "--input", &scratch.path("in.jsonl")]).exits(0);
-    let said = format!(
+    let message = format!(
         "warn: a record from {}, byte 58: field timestamp of Meter has the invalid timestamp",
         scratch.path("in.jsonl")
     );
-    assert_eq!(finished.stderr.matches(&said).count(), 1, "{}", finished.stderr);
+    assert_eq!(finished.stderr.matches(&message).count(), 1, "{}", finished.stderr);
     assert_eq!(finished.stderr.matches("a record from").count(), 1, "{}", finished.stderr);
     assert_eq!(lines(&finished.stdout).len(), 3, "{}", finished.stdout);
 }
@@ -226,8 +229,8 @@ fn duplicate_program_names_suggest_fix() {
     fs::create_dir_all(scratch.path("a")).expect("the folder is writable");
     let first = scratch.file("p.vpl", "");
     let second = scratch.file("a/p.vpl", "");
-    rarog(&["run", &first, &second]).exits(2).says(&["rename one, or run them separately with --name"]);
-    let finished = rarog(&["run", &first, &second, "--input", CLICKS]).exits(2).says(&["rename one"]);
+    rarog(&["run", &first, &second]).exits(2).stderr_has(&["rename one, or run them separately with --name"]);
+    let finished = rarog(&["run", &first, &second, "--input", CLICKS]).exits(2).stderr_has(&["rename one"]);
     assert!(!finished.stderr.contains("--name"), "{}", finished.stderr);
 }
 
@@ -235,41 +238,41 @@ fn duplicate_program_names_suggest_fix() {
 fn unreadable_paths_suggest_fix() {
     let scratch = Scratch::new("unreadable");
     let binary = scratch.file("binary.vpl", b"event A:\n\xff\xfe");
-    rarog(&["run", "examples/hto.vpl", "--input", READINGS]).exits(2).says(&["examples/hto.vpl", "hot.vpl"]);
-    rarog(&["check", "no/such/program.vpl"]).exits(2).says(&["no/such/program.vpl"]);
-    rarog(&["check", "docs"]).exits(2).says(&["no programs (*.vpl) in docs"]);
-    rarog(&["check", &binary]).exits(2).says(&["binary.vpl", "UTF-8"]);
-    rarog(&["fmt", "no.vpl"]).exits(2).says(&["no.vpl"]);
-    rarog(&["run", HOT, "--input", "examples/hot.json"]).exits(2).says(&["examples/hot.json", "hot.jsonl"]);
-    rarog(&["run", HOT, "--input", "examples"]).exits(2).says(&["examples"]);
+    rarog(&["run", "examples/hto.vpl", "--input", READINGS]).exits(2).stderr_has(&["examples/hto.vpl", "hot.vpl"]);
+    rarog(&["check", "no/such/program.vpl"]).exits(2).stderr_has(&["no/such/program.vpl"]);
+    rarog(&["check", "docs"]).exits(2).stderr_has(&["no programs (*.vpl) in docs"]);
+    rarog(&["check", &binary]).exits(2).stderr_has(&["binary.vpl", "UTF-8"]);
+    rarog(&["fmt", "no.vpl"]).exits(2).stderr_has(&["no.vpl"]);
+    rarog(&["run", HOT, "--input", "examples/hot.json"]).exits(2).stderr_has(&["examples/hot.json", "hot.jsonl"]);
+    rarog(&["run", HOT, "--input", "examples"]).exits(2).stderr_has(&["examples"]);
     let nowhere = ["run", HOT, "--input", READINGS, "--dead-letters", "no/such/folder/dead"];
-    rarog(&nowhere).exits(2).says(&["no/such/folder/dead"]);
+    rarog(&nowhere).exits(2).stderr_has(&["no/such/folder/dead"]);
 }
 
 #[test]
 fn usage_errors_suggest_fix() {
-    rarog(&["rnu", HOT]).exits(2).says(&["rnu", "'run'"]);
-    rarog(&["run"]).exits(2).says(&["PROGRAM"]);
-    rarog(&["run", HOT, "--inptu", "x"]).exits(2).says(&["--input"]);
-    rarog(&["run", HOT, "--input", READINGS, "--workers", "0"]).exits(2).says(&["--threads"]);
-    rarog(&["run", HOT, "--input", READINGS, "--output", "xml"]).exits(2).says(&["jsonl", "pretty", "none"]);
-    rarog(&["run", HOT, "--connect-timeout", "5"]).exits(2).says(&["5s"]);
-    rarog(&["run", HOT, VISITS, "--input", "-"]).exits(2).says(&["standard input"]);
+    rarog(&["rnu", HOT]).exits(2).stderr_has(&["rnu", "'run'"]);
+    rarog(&["run"]).exits(2).stderr_has(&["PROGRAM"]);
+    rarog(&["run", HOT, "--inptu", "x"]).exits(2).stderr_has(&["--input"]);
+    rarog(&["run", HOT, "--input", READINGS, "--workers", "0"]).exits(2).stderr_has(&["--threads"]);
+    rarog(&["run", HOT, "--input", READINGS, "--output", "xml"]).exits(2).stderr_has(&["jsonl", "pretty", "none"]);
+    rarog(&["run", HOT, "--connect-timeout", "5"]).exits(2).stderr_has(&["5s"]);
+    rarog(&["run", HOT, VISITS, "--input", "-"]).exits(2).stderr_has(&["standard input"]);
     let help = rarog(&["run", "--help"]).exits(0);
     assert!(help.stdout.contains("Examples:") && help.stdout.contains("--dead-letters"));
     assert!(rarog(&["--version"]).exits(0).stdout.starts_with("rarog "));
-    rarog(&[]).exits(2).says(&["Usage: rarog"]);
+    rarog(&[]).exits(2).stderr_has(&["Usage: rarog"]);
 }
 
 #[test]
 fn invalid_program_does_not_run() {
-    let finished = rarog(&["run", "examples/mistakes.vpl", "--input", READINGS]).exits(1).says(&["error[E0206]"]);
+    let finished = rarog(&["run", "examples/mistakes.vpl", "--input", READINGS]).exits(1).stderr_has(&["error[E0206]"]);
     assert_eq!(finished.stdout, "");
 }
 
 #[test]
 fn programs_read_shared_input_independently() {
-    let finished = rarog(&["run", HOT, VISITS, "--input", READINGS]).exits(0).says(&["hot: ", "visits: "]);
+    let finished = rarog(&["run", HOT, VISITS, "--input", READINGS]).exits(0).stderr_has(&["hot: ", "visits: "]);
     let alone = rarog(&["run", HOT, "--input", READINGS]).stdout;
     assert_eq!(finished.stdout, alone, "clicks are not in this file");
 }
@@ -283,7 +286,7 @@ fn imports_resolve_relative_to_program() {
     let finished = rarog(&["run", &program, "--input", &input]).exits(0);
     assert_eq!(lines(&finished.stdout).len(), 1);
     let lost = scratch.file("lost.vpl", "import \"event.vpl\"\nstream S = A\n    .emit(v)\n");
-    rarog(&["run", &lost, "--input", &input]).exits(1).says(&["E0218", "event.vpl"]);
+    rarog(&["run", &lost, "--input", &input]).exits(1).stderr_has(&["E0218", "event.vpl"]);
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn file_run_counts_alerts_without_posting() {
     let input = scratch.file("in.evt", "A { v: 1 }\nA { v: 2 }\nA { v: 3 }\n");
     let connector = ["--connector", "broker=mqtt://localhost:1"];
     let run = |more: &[&str]| rarog(&[&["run", &program][..], &connector[..], more].concat());
-    run(&["--input", &input]).exits(0).says(&["S: 2 alerts, none posted"]);
+    run(&["--input", &input]).exits(0).stderr_has(&["S: 2 alerts, none posted"]);
 }
 
 #[test]
@@ -314,7 +317,7 @@ fn connect_timeout_exits_with_code_3() {
         scratch.file("p.vpl", "event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .emit(v)\n");
     let connector = format!("broker=mqtt://127.0.0.1:{port}");
     let finished = rarog(&["run", &program, "--connector", &connector, "--connect-timeout", "300ms"]);
-    finished.exits(3).says(&[&format!("127.0.0.1:{port}")]);
+    finished.exits(3).stderr_has(&[&format!("127.0.0.1:{port}")]);
 }
 
 #[test]
@@ -324,8 +327,8 @@ fn dead_letters_do_not_overwrite_inputs() {
     let input = scratch.file("in.jsonl", &readings);
     let program = scratch.file("p.vpl", "stream S = Reading .emit(sensor)\n");
     for dead in [&input, &program] {
-        let said = ["would overwrite", dead.as_str()];
-        rarog(&["run", &program, "--input", &input, "--dead-letters", dead]).exits(2).says(&said);
+        let message = ["would overwrite", dead.as_str()];
+        rarog(&["run", &program, "--input", &input, "--dead-letters", dead]).exits(2).stderr_has(&message);
     }
     assert_eq!(scratch.read("in.jsonl"), readings);
 }
@@ -362,10 +365,10 @@ fn stderr_escapes_control_characters() {
     let events =
         format!("{{\"event_type\":\"E\",\"v\":1,\"name\":\"{name}\"}}\n{{\"event_type\":\"E\",\"v\":\"\u{9b}2J\"}}\n");
     let input = scratch.file("in.jsonl", events);
-    let said = rarog(&["run", &program, "--input", &input]).exits(0).stderr;
-    assert_eq!(said.matches("n\\n2026 ERROR FORGED\\u{1b}]0;title\\u{7}").count(), 2, "{said}");
-    assert!(said.contains("\\u{9b}2J"), "{said}");
-    assert!(!said.contains(|letter: char| letter != '\n' && letter.is_control()), "{said:?}");
+    let stderr = rarog(&["run", &program, "--input", &input]).exits(0).stderr;
+    assert_eq!(stderr.matches("n\\n2026 ERROR FORGED\\u{1b}]0;title\\u{7}").count(), 2, "{stderr}");
+    assert!(stderr.contains("\\u{9b}2J"), "{stderr}");
+    assert!(!stderr.contains(|ch: char| ch != '\n' && ch.is_control()), "{stderr:?}");
 }
 
 #[test]

@@ -24,8 +24,8 @@ fn scores_match_onnx_runtime_for_any_batch_size() {
     let lines: String =
         rows.iter().map(|[a, b, c, d]| format!("{}\n", json!({"a": a, "b": b, "c": c, "d": d}))).collect();
     let input = scratch.file("e.jsonl", lines.repeat(30));
-    for (name, of_runtime) in expected["models"].as_object().expect("models") {
-        let outputs: Vec<Vec<f64>> = serde_json::from_value(of_runtime["outputs"].clone()).expect("outputs");
+    for (name, reference) in expected["models"].as_object().expect("models") {
+        let outputs: Vec<Vec<f64>> = serde_json::from_value(reference["outputs"].clone()).expect("outputs");
         let names = ["p", "q", "r"][..outputs[0].len()].join(", ");
         scratch.file("m.onnx", model(name));
         let program = format!(
@@ -57,8 +57,9 @@ fn single_output_is_positive_class_and_bad_input_is_null() {
         "e.evt",
         "R { a: 1, b: 2.0, c: 0, d: 1 }\nR { a: 2, b: \"x\", c: 0, d: 1 }\nR { a: 3, b: 1e300, c: 0, d: 1 }\n",
     );
-    let run =
-        rarog(&["run", &scratch.file("p.vpl", program), "--input", &input]).exits(0).says(&["4 got null from .score"]);
+    let run = rarog(&["run", &scratch.file("p.vpl", program), "--input", &input])
+        .exits(0)
+        .stderr_has(&["4 got null from .score"]);
     let outputs = scored(&run);
     assert!(outputs[0]["same"] == true && outputs[0]["p"].as_f64() > Some(0.5), "{outputs:?}");
     assert_eq!(
@@ -85,6 +86,6 @@ fn check_rejects_invalid_models() {
         let program = format!(
             "{READING}stream S = R .score(model: \"m.onnx\", inputs: [{inputs}], outputs: [{outputs}]) .emit(p)"
         );
-        rarog(&["check", &scratch.file("p.vpl", program)]).exits(1).says(&[message, "1 error"]);
+        rarog(&["check", &scratch.file("p.vpl", program)]).exits(1).stderr_has(&[message, "1 error"]);
     }
 }

@@ -23,22 +23,22 @@ impl Terminal {
         String::from_utf8(ran.stdout).expect("screens are texts")
     }
 
-    fn types(&self, line: &str) {
+    fn type_line(&self, line: &str) {
         self.tmux(&["send-keys", "-l", line]);
         self.tmux(&["send-keys", "Enter"]);
     }
 
     /// Waits until the screen contains all of `parts` and returns it.
     #[track_caller]
-    fn shows(&self, parts: &[&str]) -> String {
-        self.comes_to(|screen| parts.iter().all(|part| screen.contains(part)))
+    fn wait_for_text(&self, parts: &[&str]) -> String {
+        self.wait_until(|screen| parts.iter().all(|part| screen.contains(part)))
     }
 
     #[track_caller]
-    fn comes_to(&self, is: impl Fn(&str) -> bool) -> String {
+    fn wait_until(&self, predicate: impl Fn(&str) -> bool) -> String {
         until(|| {
             let screen = self.tmux(&["capture-pane", "-p"]);
-            if is(&screen) { Ok(screen) } else { Err(screen) }
+            if predicate(&screen) { Ok(screen) } else { Err(screen) }
         })
     }
 }
@@ -58,27 +58,27 @@ fn redraws_in_place_and_restores_terminal() {
     }
     let terminal = Terminal::start("looks", 8);
     let types = |command: &str| {
-        terminal.types(&format!(
+        terminal.type_line(&format!(
             "{} {command} --every 100ms --coordinator {}",
             env!("CARGO_BIN_EXE_rarog"),
             cluster.url
         ));
     };
     types("top");
-    let first = terminal.shows(&["PIPELINE", "held/held", "free/free"]);
-    let later = terminal.comes_to(|screen| screen != first && screen.contains("free/free"));
+    let first = terminal.wait_for_text(&["PIPELINE", "held/held", "free/free"]);
+    let later = terminal.wait_until(|screen| screen != first && screen.contains("free/free"));
     assert!(later.starts_with("sort: [e events]") && later.matches("PIPELINE").count() == 1, "{later}");
     terminal.tmux(&["send-keys", "-l", "/held"]);
     terminal.tmux(&["send-keys", "Enter"]);
-    terminal.comes_to(|screen| screen.contains("/ only held ") && !screen.contains("free/free"));
+    terminal.wait_until(|screen| screen.contains("/ only held ") && !screen.contains("free/free"));
     terminal.tmux(&["send-keys", "C-c"]);
     // Input is not echoed until the shell regains the terminal.
-    terminal.comes_to(|screen| screen.trim_end().ends_with("\n>"));
-    terminal.types("echo \"left with $?\"");
+    terminal.wait_until(|screen| screen.trim_end().ends_with("\n>"));
+    terminal.type_line("echo \"left with $?\"");
     // Echo is enabled again.
-    terminal.shows(&["echo \"left with", "left with 0"]);
+    terminal.wait_for_text(&["echo \"left with", "left with 0"]);
 
     types("graph --live held");
-    let graph = terminal.shows(&["held/held on worker-1", "OPERATOR", "more lines"]);
+    let graph = terminal.wait_for_text(&["held/held on worker-1", "OPERATOR", "more lines"]);
     assert!(graph.starts_with("held/held") && graph.trim_end().ends_with("more lines"), "{graph}");
 }

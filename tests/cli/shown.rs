@@ -10,7 +10,7 @@ use std::path::PathBuf;
 /// Compares `text` with the snapshot `name`.
 #[track_caller]
 pub fn check(name: &str, text: &str) {
-    let path = place(name);
+    let path = snapshot_path(name);
     let expected = fs::read_to_string(&path).unwrap_or_default();
     if expected == text {
         return;
@@ -26,18 +26,18 @@ pub fn check(name: &str, text: &str) {
     );
 }
 
-fn place(name: &str) -> PathBuf {
+fn snapshot_path(name: &str) -> PathBuf {
     checkout().join("tests/cli/shown").join(name)
 }
 
 /// Replaces values that differ between runs and collapses column padding.
-pub fn settled(text: &str) -> String {
+pub fn normalize(text: &str) -> String {
     let line = |line: &str| {
         let indented = line.len() - line.trim_start().len();
         let cells: Vec<&str> = line.trim().split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
         let words = cells.join("  ");
-        let settled: Vec<String> = words.split(' ').map(word).collect();
-        format!("{}{}\n", &line[..indented], settled.join(" "))
+        let normalized: Vec<String> = words.split(' ').map(word).collect();
+        format!("{}{}\n", &line[..indented], normalized.join(" "))
     };
     text.lines().map(line).collect()
 }
@@ -84,5 +84,5 @@ fn word(word: &str) -> String {
 fn volatile_values_are_replaced() {
     let id = "0123abcd-0000-4000-8000-0123456789ab";
     let text = format!("  \"id\": \"{id}\",\na    2026-01-01T00:00:00.123Z   http://127.0.0.1:34567  b c\n");
-    assert_eq!(settled(&text), "  \"id\": \"<id>\",\na  <time>  http://127.0.0.1:<port>  b c\n");
+    assert_eq!(normalize(&text), "  \"id\": \"<id>\",\na  <time>  http://127.0.0.1:<port>  b c\n");
 }

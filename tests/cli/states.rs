@@ -27,7 +27,7 @@ fn restore_rejects_foreign_checkpoint() {
     assert!(lines.len() == 2 && lines[0].ends_with(&format!("resumes from {file}")), "{back}");
     assert!(lines[1].starts_with("  kept: stream Out: ") && lines[1].contains("count()"), "{back}");
     let other = ["restore", "highs", &file];
-    cluster.rarog(&other).exits(4).says(&["nothing has changed", "another one", "max(temperature)", "--force"]);
+    cluster.rarog(&other).exits(4).stderr_has(&["nothing has changed", "another one", "max(temperature)", "--force"]);
     let forced = cluster.rarog(&[&other[..], &["--force"]].concat()).exits(0).stdout;
     assert!(forced.contains("\n  new, starts without state: stream Out: "), "{forced}");
     assert!(forced.contains("\n  dropped with its state: stream Out: "), "{forced}");
@@ -62,6 +62,6 @@ fn cluster_state_is_owner_only() {
             seen.extend(fs::read_dir(&path).expect("it is ours").map(|entry| entry.expect("it is there").path()));
         }
     }
-    let has_letters = |path: &PathBuf| path.is_file() && path.to_string_lossy().contains("dead-letters");
-    assert!(seen.len() > 6 && seen.iter().any(has_letters), "{seen:?}");
+    let is_dead_letter_file = |path: &PathBuf| path.is_file() && path.to_string_lossy().contains("dead-letters");
+    assert!(seen.len() > 6 && seen.iter().any(is_dead_letter_file), "{seen:?}");
 }

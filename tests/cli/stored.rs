@@ -11,7 +11,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Readings per window in `load.vpl`.
 const PER_WINDOW: u64 = 100;
 
@@ -42,14 +42,14 @@ fn rarog_in(scratch: &Scratch, args: &[&str]) -> Finished {
 }
 
 /// Polls until the closure returns `Some`.
-fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LIMIT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -64,7 +64,7 @@ fn file_run_resumes_from_old_checkpoint() {
     ];
     for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
-        let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
+        let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         // 0.1.0 counted the minute that ends at 08:03 for the window after it.
         let high = |value: &str| format!(r#""Highs","timestamp":"2026-01-01T08:06:00Z","data":{{"high":{value}}}"#);
@@ -77,7 +77,7 @@ fn file_run_resumes_from_old_checkpoint() {
 fn live_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-live");
     let command = ["run", "live.vpl", "--checkpoint-dir", "from-file"];
-    let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
+    let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
     assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
     assert_eq!(finished.stdout, scratch.read("from-file/rest.jsonl"));
 }
@@ -175,7 +175,7 @@ fn standalone_worker_restores_pipelines() {
     copy(&checkout().join("tests/stored/alone"), Path::new(&cluster.scratch.path("alone")));
     // Start twice, because the first start migrates the state directory.
     for _ in 0..2 {
-        let url = cluster.add_lone_worker("alone", &[]);
+        let url = cluster.add_standalone_worker("alone", &[]);
         let names = wait_for("the worker", || {
             let list = rarog(&["ls", "--server", &url, "--json"]);
             let list: Value = serde_json::from_str(&list.stdout).ok()?;

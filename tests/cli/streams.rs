@@ -79,7 +79,7 @@ fn signal_stops_run_with_summary() {
         let killed = Command::new("kill").args([signal, &child.id().to_string()]).status().expect("kill is there");
         assert!(killed.success());
         let finished = finish(child, "run", &stdout, &stderr).expect("it ends").exits(0);
-        let finished = finished.says(&["out ", "1 open window discarded"]);
+        let finished = finished.stderr_has(&["out ", "1 open window discarded"]);
         assert!(!finished.stdout.contains("\"Rooms\""), "an open window is counted, not emitted: {}", finished.stderr);
     }
 }
@@ -91,16 +91,19 @@ fn signal_interrupts_long_evaluation() {
                    stream S = E .print(v) .emit(v: long(v))\n";
     let events: String = (0..1000).map(|v| format!("E {{ v: {v} }}\n")).collect();
     let mut child = start(&["run", &scratch.file("long.vpl", program), "--input", &scratch.file("e.evt", events)]);
-    let mut said = BufReader::new(child.stderr.take().expect("stderr is piped"));
+    let mut stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
     let mut line = String::new();
     // All events are printed before the first one is evaluated.
     while line.trim() != "999" {
         line.clear();
-        assert!(said.read_line(&mut line).expect("it is text") > 0, "it has ended");
+        assert!(stderr.read_line(&mut line).expect("it is text") > 0, "it has ended");
     }
     signal(&child, &["TERM"]);
     let stdout = drain(child.stdout.take().expect("stdout is piped"));
-    finish(child, "run", &stdout, &drain(said)).expect("it ends").exits(0).says(&["long: still busy after 7 s"]);
+    finish(child, "run", &stdout, &drain(stderr))
+        .expect("it ends")
+        .exits(0)
+        .stderr_has(&["long: still busy after 7 s"]);
 }
 
 /// Sends signals to a process in quick succession.
@@ -110,12 +113,17 @@ fn signal(child: &Child, signals: &[&str]) {
 }
 
 /// Sends two signals back to back and asserts that the process exits with 0 and prints `message`.
-fn ends_in_order(child: Child, stdout: impl Read + Send + 'static, stderr: impl Read + Send + 'static, said: &str) {
+fn assert_graceful_exit(
+    child: Child,
+    stdout: impl Read + Send + 'static,
+    stderr: impl Read + Send + 'static,
+    message: &str,
+) {
     let stdout = drain(stdout);
     let stderr = drain(stderr);
     signal(&child, &["TERM", "INT"]);
-    let finished = finish(child, said, &stdout, &stderr).expect("it ends").exits(0);
-    assert!(finished.stderr.contains(said) || finished.stdout.contains(said), "{finished:?}");
+    let finished = finish(child, message, &stdout, &stderr).expect("it ends").exits(0);
+    assert!(finished.stderr.contains(message) || finished.stdout.contains(message), "{finished:?}");
 }
 
 #[test]
@@ -125,22 +133,22 @@ fn simultaneous_signals_count_as_one() {
     let mut results = BufReader::new(run.stdout.take().expect("stdout is piped"));
     results.read_line(&mut String::new()).expect("a result");
     let stderr = run.stderr.take().expect("stderr is piped");
-    ends_in_order(run, results, stderr, "1 open window discarded");
+    assert_graceful_exit(run, results, stderr, "1 open window discarded");
 
     let state = Scratch::new("signals");
     let mut server = start(&["server", "--port", "0", "--state-dir", &state.path("")]);
     let mut log = BufReader::new(server.stdout.take().expect("stdout is piped"));
     log.read_line(&mut String::new()).expect("it says that it is up");
     let stderr = server.stderr.take().expect("stderr is piped");
-    ends_in_order(server, log, stderr, "a second signal exits immediately");
+    assert_graceful_exit(server, log, stderr, "a second signal exits immediately");
 }
 
 #[test]
 fn second_signal_exits_immediately() {
     let scratch = Scratch::new("later-signal");
-    let nobody = free_port();
+    let unused_port = free_port();
     let program = format!(
-        "connector f = file(path: \"{}\")\nconnector h = http(url: \"http://127.0.0.1:{nobody}\")\n\
+        "connector f = file(path: \"{}\")\nconnector h = http(url: \"http://127.0.0.1:{unused_port}\")\n\
          stream S = Reading .from(f) .to(h)\n",
         scratch.file("in.jsonl", READING)
     );

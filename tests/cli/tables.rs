@@ -8,7 +8,7 @@ const EXAMPLE: [&str; 4] = ["run", "examples/maintenance/program.vpl", "--input"
 #[test]
 fn maintenance_example_matches_expected() {
     let expected = include_str!("../../examples/maintenance/expected.jsonl");
-    assert_eq!(rarog(&EXAMPLE).exits(0).says(&["table Devices: 3 rows", "dead 0"]).stdout, expected);
+    assert_eq!(rarog(&EXAMPLE).exits(0).stderr_has(&["table Devices: 3 rows", "dead 0"]).stdout, expected);
     rarog(&["test", "examples/maintenance"]).exits(0);
     rarog(&["fmt", "--check", EXAMPLE[1]]).exits(0);
 }
@@ -30,9 +30,9 @@ fn table_flag_overrides_source_file() {
             .collect();
         assert_eq!(pages, [r#"{"device_id":"fan-7","temperature":30.0,"limit":25.0,"team":"early"}}"#]);
     }
-    with("Device", "fans.csv").exits(2).says(&["did you mean Devices?"]);
-    with("Devices", "none.csv").exits(2).says(&["table Devices", "none.csv"]);
-    with("HotByTeam", "fans.csv").exits(2).says(&["computes its rows"]);
+    with("Device", "fans.csv").exits(2).stderr_has(&["did you mean Devices?"]);
+    with("Devices", "none.csv").exits(2).stderr_has(&["table Devices", "none.csv"]);
+    with("HotByTeam", "fans.csv").exits(2).stderr_has(&["computes its rows"]);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn undeclared_rows_keep_used_columns_and_timestamps() {
     let table = format!("T={}", scratch.path("t.csv"));
     let finished = rarog(&["run", &scratch.path("p.vpl"), "--input", &scratch.path("e.csv"), "--table", &table])
         .exits(0)
-        .says(&["no column for w"]);
+        .stderr_has(&["no column for w"]);
     assert_eq!(finished.stdout, "{\"event_type\":\"S\",\"timestamp\":\"2026-01-01T00:00:00Z\",\"data\":{\"v\":20}}\n");
 }
 

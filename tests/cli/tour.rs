@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 const DOCUMENT: &str = "docs/tour.md";
 /// Commands whose output is eventually consistent, so they are retried.
-const LOOKS: [&str; 2] = ["rarog topology", "rarog status"];
-const MOMENT: Duration = Duration::from_secs(10);
+const RETRIED_COMMANDS: [&str; 2] = ["rarog topology", "rarog status"];
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Terminates a command's output. The exit code follows.
 const END: char = '\u{1}';
 
@@ -121,7 +121,10 @@ impl Transcript {
         let is_expected = |(shown, code): &(String, i32)| expected == Ok(*code) && stable(shown) == stable(before);
         let began = Instant::now();
         let mut ended = shell.run(&command);
-        while !is_expected(&ended) && LOOKS.iter().any(|look| command.contains(look)) && began.elapsed() < MOMENT {
+        while !is_expected(&ended)
+            && RETRIED_COMMANDS.iter().any(|look| command.contains(look))
+            && began.elapsed() < RETRY_TIMEOUT
+        {
             ended = shell.run(&command);
         }
         // Shown if the test fails, or with --nocapture.

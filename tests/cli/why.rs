@@ -48,7 +48,11 @@ fn step_counts_are_independent_of_threads() {
 #[test]
 fn empty_run_reports_blocking_filter_and_seen_values() {
     let run = on(&EVENTS.replace("failed", "FAILED"), "run", &[]).exits(0);
-    run.says(&["no output", "Failed, line 9: .where(status == \"failed\")", "status was \"FAILED\" (2), \"ok\" (1)"]);
+    run.stderr_has(&[
+        "no output",
+        "Failed, line 9: .where(status == \"failed\")",
+        "status was \"FAILED\" (2), \"ok\" (1)",
+    ]);
 }
 
 #[test]
@@ -63,13 +67,13 @@ fn keys_and_results_are_explained() {
 
 #[test]
 fn invalid_queries_suggest_alternatives() {
-    on(EVENTS, "why", &["--key", "bob"]).exits(2).says(&["FIELD=VALUE"]);
-    on(EVENTS, "why", &["--result", "2"]).exits(1).says(&["the last one is 1"]);
-    on(EVENTS, "why", &["--result", "1", "--stream", "Takover"]).exits(2).says(&["did you mean Takeover?"]);
+    on(EVENTS, "why", &["--key", "bob"]).exits(2).stderr_has(&["FIELD=VALUE"]);
+    on(EVENTS, "why", &["--result", "2"]).exits(1).stderr_has(&["the last one is 1"]);
+    on(EVENTS, "why", &["--result", "1", "--stream", "Takover"]).exits(2).stderr_has(&["did you mean Takeover?"]);
     for (key, hint) in [("user=Bob", "other events have user \"bob\""), ("usr=bob", "did you mean user?")] {
         assert!(on(EVENTS, "why", &["--key", key]).exits(0).stdout.contains(hint), "{key}");
     }
-    on(EVENTS, "run", &["--ui", "--threads", "2"]).exits(2).says(&["--threads has no effect in the editor"]);
+    on(EVENTS, "run", &["--ui", "--threads", "2"]).exits(2).stderr_has(&["--threads has no effect in the editor"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use crate::definitions::compare::ExpectedOutputs;
 use crate::definitions::define;
-use crate::definitions::engine::{self, Answer, Refused, Setting};
+use crate::definitions::engine::{self, EngineOutput, Refused, Setting};
 use crate::definitions::events::{Event, Format};
 use crate::definitions::program::Program;
 use crate::definitions::record::Output;
@@ -24,7 +24,7 @@ pub enum Verdict {
     /// The engine agrees.
     Agrees,
     /// This build does not run the program.
-    NotYet,
+    Unsupported,
     /// The case is too expensive for the reference model.
     TooLong,
     /// The engine disagrees with the reference model.
@@ -37,8 +37,10 @@ impl Case {
         let text = vpl(&self.program);
         let compiled = match engine::prepare(&text) {
             Ok(compiled) => compiled,
-            Err(Refused::NotYet) => return Verdict::NotYet,
-            Err(Refused::Wrong(said)) => return Verdict::Differs(format!("the program is refused:\n{said}")),
+            Err(Refused::Unsupported) => return Verdict::Unsupported,
+            Err(Refused::Invalid(diagnostics)) => {
+                return Verdict::Differs(format!("the program is refused:\n{diagnostics}"));
+            }
         };
         let Some(expected) = self.expected() else { return Verdict::TooLong };
         let lines = self.format.lines(&self.events);
@@ -58,7 +60,7 @@ impl Case {
     }
 }
 
-pub fn compare(answer: &Answer, (outputs, late): &(String, usize)) -> Result<(), String> {
+pub fn compare(answer: &EngineOutput, (outputs, late): &(String, usize)) -> Result<(), String> {
     ExpectedOutputs::parse(&answer.outputs)?.compare(&ExpectedOutputs::parse(outputs)?)?;
     let wanted = if *late > 0 { [("late", *late)].into() } else { Default::default() };
     if answer.dead == wanted {

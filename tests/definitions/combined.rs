@@ -1,7 +1,7 @@
 //! Windows that pre-aggregate rows before a cross-process exchange must match a single-threaded run.
 
 use crate::definitions::engine::Setting;
-use crate::definitions::per_key::{BEGIN, agree, lines, run, seeds};
+use crate::definitions::per_key::{BEGIN, assert_same, lines, run, seeds};
 use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
 
@@ -36,7 +36,7 @@ pub fn all(programs: u64) {
         let rows = random.pick(&[10, 40, 150]);
         let cut = random.pick(&[None, Some(2), Some(7)]);
         let setting = Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut };
-        agree(
+        assert_same(
             &run(&program, &readings, setting),
             &expected,
             &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)),

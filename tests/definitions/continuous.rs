@@ -3,7 +3,7 @@
 //! Times are in ms. Records arrive out of order, but never later than `out_of_order` allows.
 
 use crate::definitions::generate;
-use crate::definitions::per_key::{BEGIN, Reading, agree, lines, run, seeds};
+use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run, seeds};
 use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
 
@@ -113,7 +113,7 @@ pub fn all(programs: u64) {
             let mut outputs: Vec<String> = outputs.iter().filter_map(data).collect();
             outputs.sort_unstable();
             let about = format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings));
-            agree(&(outputs, late), &(expected.clone(), 0), &about);
+            assert_same(&(outputs, late), &(expected.clone(), 0), &about);
         }
     }
 }

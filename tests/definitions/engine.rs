@@ -2,7 +2,7 @@
 
 use crate::definitions::events::Format;
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_behind};
+use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::encode::Encoder;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{
@@ -29,7 +29,7 @@ pub struct Setting {
 
 /// The engine's output for an input.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct EngineOutput {
     /// Lines of `--output jsonl`.
     pub outputs: String,
     /// Dead letters by reason.
@@ -42,9 +42,9 @@ pub struct Compiled(Arc<Plan>);
 /// Why there is no plan.
 pub enum Refused {
     /// E0900: this build does not run it yet.
-    NotYet,
+    Unsupported,
     /// The program has errors.
-    Wrong(String),
+    Invalid(String),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -58,10 +58,10 @@ pub fn prepare(text: &str) -> Result<Compiled, Refused> {
         return Ok(Compiled(Arc::new(plan)));
     }
     if compiled.draft.is_some() {
-        return Err(Refused::NotYet);
+        return Err(Refused::Unsupported);
     }
-    let said = compiled.diagnostics.iter().map(|problem| format!("{}: {}\n", problem.code, problem.message));
-    Err(Refused::Wrong(said.collect()))
+    let messages = compiled.diagnostics.iter().map(|problem| format!("{}: {}\n", problem.code, problem.message));
+    Err(Refused::Invalid(messages.collect()))
 }
 
 pub fn has_error(text: &str, codes: &[&str]) -> bool {
@@ -72,10 +72,10 @@ pub fn has_error(text: &str, codes: &[&str]) -> bool {
 struct Lines {
     format: Format,
     decoder: Arc<Decoder>,
-    state: Mutex<Pulling>,
+    state: Mutex<PullState>,
 }
 
-struct Pulling {
+struct PullState {
     /// The remaining chunks and their bytes.
     chunks: VecDeque<(Chunk, Vec<u8>)>,
     carry_chain: TimeCarryChain,
@@ -90,7 +90,7 @@ impl Intake for Lines {
         let batch = state.batch;
         let format = self.format;
         if format == Format::Evt {
-            state.batch = batch_offset_behind(&lines, batch);
+            state.batch = batch_offset_after(&lines, batch);
         }
         let decoder = self.decoder.clone();
         PullResult::Chunk(Box::new(move || match format {
@@ -115,7 +115,7 @@ fn chunks(lines: &str, rows: usize) -> Vec<(Chunk, Vec<u8>)> {
 }
 
 /// A host that collects outputs, dead letters and snapshots.
-struct Gathered {
+struct CollectingHost {
     plan: Arc<Plan>,
     encoders: Vec<Option<Encoder>>,
     answer: Mutex<(Vec<u8>, BTreeMap<&'static str, usize>)>,
@@ -123,7 +123,7 @@ struct Gathered {
     states: Mutex<BTreeMap<u64, OperatorStates>>,
 }
 
-impl Host for Gathered {
+impl Host for CollectingHost {
     fn completed(&self, completed: CompletedChunk) {
         let mut answer = lock(&self.answer);
         let outputs: Vec<&OutputRows> = completed.outputs.iter().collect();
@@ -148,7 +148,7 @@ impl Host for Gathered {
 
 impl Compiled {
     /// Runs the program on `lines`.
-    pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<Answer, String> {
+    pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<EngineOutput, String> {
         let plan = &self.0;
         let encoders = plan.nodes.iter().map(|node| {
             let is_output = matches!(node.op, Op::Emit | Op::Send { output: true, .. });
@@ -156,34 +156,34 @@ impl Compiled {
         });
         let answer = Mutex::default();
         let states = Mutex::default();
-        let host = Arc::new(Gathered { plan: plan.clone(), encoders: encoders.collect(), answer, states });
+        let host = Arc::new(CollectingHost { plan: plan.clone(), encoders: encoders.collect(), answer, states });
         let mut chunks: VecDeque<(Chunk, Vec<u8>)> = chunks(lines, setting.rows).into();
         let mut peers = [setting.processes, setting.workers];
         while !chunks.is_empty() {
             let count = setting.cut.unwrap_or(chunks.len()).min(chunks.len());
-            let mut leg: VecDeque<(Chunk, Vec<u8>)> = chunks.drain(..count).collect();
+            let mut segment: VecDeque<(Chunk, Vec<u8>)> = chunks.drain(..count).collect();
             if !chunks.is_empty() {
                 // Checkpoint after the last chunk and after every second one before it.
-                let behind = leg.iter_mut().rev().step_by(2);
-                for (chunk, _) in behind {
+                let checkpointed = segment.iter_mut().rev().step_by(2);
+                for (chunk, _) in checkpointed {
                     chunk.barrier = Barrier::Changes;
                 }
-                for (chunk, _) in leg.iter_mut().rev().take(1) {
+                for (chunk, _) in segment.iter_mut().rev().take(1) {
                     chunk.barrier = Barrier::AllChanges;
                 }
             }
-            self.leg(&host, format, leg, peers)?;
+            self.run_segment(&host, format, segment, peers)?;
             peers = peers.map(|count| if count == 1 { 2 } else { count - 1 });
             peers[0] = peers[0].min(setting.processes);
         }
         let (outputs, dead) = std::mem::take(&mut *lock(&host.answer));
-        Ok(Answer { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
+        Ok(EngineOutput { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
     }
 
     /// Runs a fresh engine from the last checkpoint to the next restart.
-    fn leg(
+    fn run_segment(
         &self,
-        host: &Arc<Gathered>,
+        host: &Arc<CollectingHost>,
         format: Format,
         chunks: VecDeque<(Chunk, Vec<u8>)>,
         [processes, threads]: [usize; 2],
@@ -191,8 +191,8 @@ impl Compiled {
         let plan = &self.0;
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
         let states = newest_states(&lock(&host.states)).map_err(|error| error.to_string())?;
-        let states = Arc::new(stored(&states)?);
-        let state = Mutex::new(Pulling { chunks, carry_chain: TimeCarryChain::default(), batch: 0 });
+        let states = Arc::new(round_trip(&states)?);
+        let state = Mutex::new(PullState { chunks, carry_chain: TimeCarryChain::default(), batch: 0 });
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
@@ -211,7 +211,7 @@ impl Compiled {
 }
 
 /// Round-trips operator states through their stored representation.
-fn stored(states: &OperatorStates) -> Result<OperatorStates, String> {
+fn round_trip(states: &OperatorStates) -> Result<OperatorStates, String> {
     let again = |state: &Kept| {
         let mut stored = Kept { version: state.version, since: state.since, ..Kept::default() };
         for (bin, bytes) in state.parts() {

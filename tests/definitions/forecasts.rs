@@ -2,7 +2,7 @@
 
 use crate::definitions::engine::Setting;
 use crate::definitions::generate;
-use crate::definitions::per_key::{BEGIN, Reading, agree, run, seeds};
+use crate::definitions::per_key::{BEGIN, Reading, assert_same, run, seeds};
 use crate::definitions::random::Random;
 use crate::definitions::run::{SEED, number};
 use crate::definitions::trends::data;
@@ -11,7 +11,7 @@ const EVENTS: usize = 100_000;
 const TICK_MS: i64 = 100;
 /// Possible gaps between a key's events, in ticks. All are equally likely.
 const GAPS: [usize; 6] = [1, 2, 3, 5, 8, 13];
-const ALONE: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
+const SINGLE_THREADED: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
 
 /// The first three symbols are the steps of the sequence, and an `N` ends a run.
 struct MarkovSource {
@@ -26,7 +26,7 @@ struct MarkovSource {
 }
 
 /// A forecast with its ground truth.
-struct Judged {
+struct ScoredForecast {
     event: usize,
     step: usize,
     probability: f64,
@@ -52,9 +52,10 @@ fn mean(values: impl Iterator<Item = f64>) -> f64 {
     sum / count
 }
 
-fn gain(forecasts: &[Judged]) -> f64 {
+fn gain(forecasts: &[ScoredForecast]) -> f64 {
     let base = [0, 1].map(|step| mean(forecasts.iter().filter(|of| of.step == step).map(|of| of.truth)));
-    let error = |guess: &dyn Fn(&Judged) -> f64| mean(forecasts.iter().map(|of| (guess(of) - of.truth).powi(2)));
+    let error =
+        |guess: &dyn Fn(&ScoredForecast) -> f64| mean(forecasts.iter().map(|of| (guess(of) - of.truth).powi(2)));
     1.0 - error(&|of| of.probability) / error(&|of| base[of.step])
 }
 
@@ -136,11 +137,11 @@ impl MarkovSource {
             let age = (readings[event].2 - readings[first as usize / 100].2) / TICK_MS;
             let (truth, waits) = truth[self.horizon.min(self.within - age as usize)][contexts[event]][step];
             let wait = wait / 1e6 / TICK_MS as f64;
-            Judged { event, step, probability, bounds: [low, high], wait, truth, true_wait: waits / truth }
+            ScoredForecast { event, step, probability, bounds: [low, high], wait, truth, true_wait: waits / truth }
         };
         let (late, early): (Vec<_>, Vec<_>) =
-            run(&self.program(), &readings, ALONE).0.iter().map(judge).partition(|of| of.event >= EVENTS / 2);
-        let early: Vec<Judged> = early.into_iter().filter(|of| (5000..10_000).contains(&of.event)).collect();
+            run(&self.program(), &readings, SINGLE_THREADED).0.iter().map(judge).partition(|of| of.event >= EVENTS / 2);
+        let early: Vec<ScoredForecast> = early.into_iter().filter(|of| (5000..10_000).contains(&of.event)).collect();
         let mut bins = [0.0; 10];
         for of in &late {
             bins[((of.probability * 10.0) as usize).min(9)] += of.probability - of.truth;
@@ -159,7 +160,7 @@ impl MarkovSource {
         quality
     }
 
-    fn meets_the_goals(&self) {
+    fn assert_quality(&self) {
         let quality = self.quality();
         assert!(quality.gain >= 0.9 && quality.early_gain >= 0.7 && quality.calibration <= 0.02, "{quality:?}");
         assert!(quality.coverage >= 0.8 && quality.width <= 0.15 && quality.time_error <= 0.15, "{quality:?}");
@@ -200,17 +201,17 @@ const TIED: MarkovSource = MarkovSource {
 
 #[test]
 fn first_order_source() {
-    FIRST_ORDER.meets_the_goals();
+    FIRST_ORDER.assert_quality();
 }
 
 #[test]
 fn third_order_source_with_absence_and_horizon() {
-    THIRD_ORDER.meets_the_goals();
+    THIRD_ORDER.assert_quality();
 }
 
 #[test]
 fn second_order_source_with_conditions_and_keys() {
-    KEYED.meets_the_goals();
+    KEYED.assert_quality();
 }
 
 #[test]
@@ -237,10 +238,14 @@ fn independent_of_threads_batches_and_restarts() {
         for at in (0..10).map(|_| random.below(290)) {
             readings.swap(at, at + 9);
         }
-        let expected = run(&source.program(), &readings, ALONE);
+        let expected = run(&source.program(), &readings, SINGLE_THREADED);
         assert!(!expected.0.is_empty(), "{SEED}={seed}");
         for setting in generate::settings(seed).into_iter().skip(1) {
-            agree(&run(&source.program(), &readings, setting), &expected, &format!("{SEED}={seed}, {setting:?}\n"));
+            assert_same(
+                &run(&source.program(), &readings, setting),
+                &expected,
+                &format!("{SEED}={seed}, {setting:?}\n"),
+            );
         }
     }
 }

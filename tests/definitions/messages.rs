@@ -31,25 +31,26 @@ fn input(random: &mut Random) -> (String, String) {
     for _ in 0..12 {
         let topic = random.below(TOPICS.len());
         let device = random.pick(&["a", "b c", "ü", "0"]);
-        let mut around = Map::from_iter([("site".into(), json!(random.pick(&["north", "south"])))]);
+        let mut envelope = Map::from_iter([("site".into(), json!(random.pick(&["north", "south"])))]);
         if random.once_in(3) {
-            around.insert("v".into(), json!(random.between(0, 9)));
+            envelope.insert("v".into(), json!(random.between(0, 9)));
         }
         let mut readings = Vec::new();
         for _ in 0..random.below(5) {
             clock += random.between(-500, 1500);
             let mut reading = Map::from_iter([("ts".into(), json!(clock))]);
-            if !around.contains_key("v") || random.once_in(2) {
+            if !envelope.contains_key("v") || random.once_in(2) {
                 reading.insert("v".into(), json!(random.between(0, 9)));
             }
             let of_topic = [("type".into(), json!(format!("A{topic}"))), ("device".into(), json!(device))];
-            let alone: Map<String, Value> = around.clone().into_iter().chain(reading.clone()).chain(of_topic).collect();
+            let alone: Map<String, Value> =
+                envelope.clone().into_iter().chain(reading.clone()).chain(of_topic).collect();
             plain += &format!("{}\n", Value::Object(alone));
             readings.push(Value::Object(reading));
         }
-        around.insert("@topic".into(), json!(format!("{}/{device}", TOPICS[topic])));
-        around.insert("readings".into(), Value::Array(readings));
-        packed += &format!("{}\n", Value::Object(around));
+        envelope.insert("@topic".into(), json!(format!("{}/{device}", TOPICS[topic])));
+        envelope.insert("readings".into(), Value::Array(readings));
+        packed += &format!("{}\n", Value::Object(envelope));
     }
     (packed, plain)
 }
@@ -73,17 +74,17 @@ pub fn all(programs: u64) {
         let mut random = Random::new(seed);
         let chains = TOPICS.map(|_| random.pick(&CHAINS));
         let (packed, plain) = input(&mut random);
-        let mut of_messages = format!("connector b = mqtt(host: \"h\")\nevent A:\n{FIELDS}");
-        let mut of_lines = String::new();
+        let mut packed_program = format!("connector b = mqtt(host: \"h\")\nevent A:\n{FIELDS}");
+        let mut plain_program = String::new();
         for (index, (topic, chain)) in TOPICS.iter().zip(chains).enumerate() {
-            of_messages +=
+            packed_program +=
                 &format!("stream S{index} = A .from(b, topic: \"{topic}/{{device}}\", each: readings) {chain}\n");
-            of_lines += &format!("event A{index}:\n{FIELDS}stream S{index} = A{index} {chain}\n");
+            plain_program += &format!("event A{index}:\n{FIELDS}stream S{index} = A{index} {chain}\n");
         }
-        let expected = run(&of_lines, &plain, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
+        let expected = run(&plain_program, &plain, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
         for setting in generate::settings(seed) {
-            let found = run(&of_messages, &packed, setting);
-            assert_eq!(found, expected, "{SEED}={seed}, {setting:?}\n{of_messages}{packed}");
+            let found = run(&packed_program, &packed, setting);
+            assert_eq!(found, expected, "{SEED}={seed}, {setting:?}\n{packed_program}{packed}");
         }
     }
 }

@@ -128,12 +128,12 @@ fn packed_messages() {
 
 #[test]
 fn per_key_watermarks_isolate_keys() {
-    per_key::alone(120);
+    per_key::check_isolation(120);
 }
 
 #[test]
 fn idle_keys() {
-    per_key::silent(300);
+    per_key::check_idle_keys(300);
 }
 
 #[test]

@@ -68,8 +68,8 @@ fn readings(random: &mut Random) -> Vec<Reading> {
 pub fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String>, usize) {
     let compiled = engine::prepare(&format!("{EVENTS}{program}\n"));
     let compiled = compiled.unwrap_or_else(|refused| match refused {
-        engine::Refused::Wrong(why) => panic!("{program}\n{why}"),
-        engine::Refused::NotYet => panic!("{program}\nis refused"),
+        engine::Refused::Invalid(reason) => panic!("{program}\n{reason}"),
+        engine::Refused::Unsupported => panic!("{program}\nis refused"),
     });
     let answer = compiled.run(Format::Jsonl, &lines(readings), setting).expect("it runs");
     let mut outputs: Vec<String> = answer.outputs.lines().map(String::from).collect();
@@ -78,7 +78,7 @@ pub fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String
 }
 
 /// Asserts that the outputs and late record counts are equal.
-pub fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &str) {
+pub fn assert_same(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &str) {
     let missing = |from: &[String], of: &[String]| -> Vec<String> {
         of.iter().filter(|line| !from.contains(line)).cloned().collect()
     };
@@ -100,7 +100,7 @@ pub fn seeds(programs: u64) -> std::ops::Range<u64> {
 }
 
 /// With `per:`, a program's results equal those of running each key separately.
-pub fn alone(programs: u64) {
+pub fn check_isolation(programs: u64) {
     let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
@@ -122,7 +122,7 @@ pub fn alone(programs: u64) {
         expected.0.sort_unstable();
         for setting in generate::settings(seed) {
             let found = run(&program.replace(" W ", &of_all), &readings, setting);
-            agree(
+            assert_same(
                 &found,
                 &expected,
                 &format!("{SEED}={seed}, {setting:?}, {tolerance}\n{program}\n{}", lines(&readings)),
@@ -135,7 +135,7 @@ pub fn alone(programs: u64) {
 struct Key {
     clock: i64,
     /// The stream's time at the key's last event.
-    spoke: i64,
+    last_seen: i64,
     /// The key's lead over the stream's time, as of its first event or last clock jump.
     ahead: i64,
     /// Windows that end before this are closed.
@@ -155,7 +155,7 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
     };
     for &(_, key, time, v) in readings {
         let ahead = (time - passed).max(0);
-        let new = Key { clock: time, spoke: passed, ahead, closed: i64::MIN, windows: BTreeMap::new() };
+        let new = Key { clock: time, last_seen: passed, ahead, closed: i64::MIN, windows: BTreeMap::new() };
         let own = keys.entry(key).or_insert(new);
         let start = time.div_euclid(size) * size;
         if start + size <= own.closed {
@@ -170,10 +170,10 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
             passed = passed.max(time - own.ahead);
         }
         own.clock = own.clock.max(time);
-        own.spoke = if time - passed > HOUR { passed } else { passed.max(time) };
+        own.last_seen = if time - passed > HOUR { passed } else { passed.max(time) };
         own.closed = own.closed.max(own.clock - out_of_order);
         for (key, of_key) in &mut keys {
-            let silence = passed - of_key.spoke;
+            let silence = passed - of_key.last_seen;
             let clock = if silence >= idle { of_key.clock.saturating_add(silence) } else { of_key.clock };
             while let Some(first) =
                 of_key.windows.first_entry().filter(|first| first.key() + size <= clock - out_of_order)
@@ -194,7 +194,7 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
 }
 
 /// Windows of idle keys fire as other keys advance time, and only fired windows make records late.
-pub fn silent(programs: u64) {
+pub fn check_idle_keys(programs: u64) {
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
         let mut readings = readings(&mut random);
@@ -212,7 +212,11 @@ pub fn silent(programs: u64) {
             let data = |line: &String| line.split_once("\"data\":").map(|(_, data)| data.to_string());
             let mut outputs: Vec<String> = outputs.iter().filter_map(data).collect();
             outputs.sort_unstable();
-            agree(&(outputs, late), &expected, &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)));
+            assert_same(
+                &(outputs, late),
+                &expected,
+                &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)),
+            );
         }
     }
 }

@@ -11,9 +11,9 @@ use std::path::Path;
 /// Environment variable that selects a single seed.
 pub const SEED: &str = "RAROG_SEED";
 /// The run stops after this many failing seeds.
-const MOST_SHOWN: usize = 3;
+const MAX_FAILURES: usize = 3;
 /// At most one in this many programs may be too expensive for the reference model.
-const ONE_TOO_LONG_OF: usize = 500;
+const MIN_PASSES_PER_SKIP: usize = 500;
 /// Environment variable that sets the number of programs per area.
 pub const PROGRAMS: &str = "RAROG_PROGRAMS";
 
@@ -29,7 +29,7 @@ pub fn area(area: Area, programs: u64) {
         None => 0..number(PROGRAMS).unwrap_or(programs),
     };
     let mut agreed = 0;
-    let mut waiting = 0;
+    let mut unsupported = 0;
     let mut too_long = 0;
     let mut failed = Vec::new();
     for seed in seeds {
@@ -37,17 +37,20 @@ pub fn area(area: Area, programs: u64) {
         let settings = generate::settings(seed);
         match case.check(&settings) {
             Verdict::Agrees => agreed += 1,
-            Verdict::NotYet => waiting += 1,
+            Verdict::Unsupported => unsupported += 1,
             Verdict::TooLong => too_long += 1,
-            Verdict::Differs(message) if failed.len() < MOST_SHOWN => failed.push((seed, case, settings, message)),
+            Verdict::Differs(message) if failed.len() < MAX_FAILURES => failed.push((seed, case, settings, message)),
             Verdict::Differs(_) => break,
         }
     }
     let shown: Vec<String> =
         failed.iter().map(|(seed, case, settings, message)| fail(area, *seed, case, settings, message)).collect();
     assert!(failed.is_empty(), "{}", shown.join("\n"));
-    assert_eq!(waiting, 0, "{area:?}: programs were rejected as unsupported");
-    assert!(too_long <= agreed / ONE_TOO_LONG_OF, "{area:?}: the definition takes too long for {too_long} programs");
+    assert_eq!(unsupported, 0, "{area:?}: programs were rejected as unsupported");
+    assert!(
+        too_long <= agreed / MIN_PASSES_PER_SKIP,
+        "{area:?}: the definition takes too long for {too_long} programs"
+    );
     println!("{area:?}: {agreed} programs agree, {too_long} are too expensive for the model");
 }
 

@@ -1,7 +1,7 @@
 //! Shrinks a failing case by removing events, streams, operators, items and fields.
 
 use crate::definitions::case::{Case, Verdict};
-use crate::definitions::decided::is_decided;
+use crate::definitions::decided::is_deterministic;
 use crate::definitions::engine::Setting;
 use crate::definitions::expr::{Ex, Op as Binary};
 use crate::definitions::program::{Clauses, Join, Kept, Mode, Op, Sequence, Source, Step, Times};
@@ -13,7 +13,7 @@ pub fn shrink(case: &Case, settings: &[Setting]) -> Case {
         _ => None,
     };
     let wanted = kind(case);
-    let fails = |case: &Case| is_decided(&case.program) && kind(case) == wanted;
+    let fails = |case: &Case| is_deterministic(&case.program) && kind(case) == wanted;
     let mut best = case.clone();
     loop {
         let smaller = fewer_events(&best).chain(simpler_programs(&best)).find(|candidate| fails(candidate));

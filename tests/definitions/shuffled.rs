@@ -4,8 +4,8 @@
 //! broken by arrival order.
 
 use crate::definitions::case::{Case, compare};
-use crate::definitions::decided::is_decided_when_shuffled;
-use crate::definitions::engine::{self, Answer};
+use crate::definitions::decided::is_deterministic_when_shuffled;
+use crate::definitions::engine::{self, EngineOutput};
 use crate::definitions::events::Event;
 use crate::definitions::generate::{self, Area};
 use crate::definitions::program::{Op, Program, Source, Window};
@@ -30,11 +30,11 @@ pub fn all(seeds: u64) {
     for seed in seeds {
         let area = [Area::Windows, Area::Joins, Area::Sequences][(seed % 3) as usize];
         let mut case = generate::case(area, seed);
-        if !goes_by_time(&case.program) || !is_decided_when_shuffled(&case.program) {
+        if !is_event_time_only(&case.program) || !is_deterministic_when_shuffled(&case.program) {
             continue;
         }
-        tolerate(&mut case.program);
-        part(&mut case);
+        set_tolerance(&mut case.program);
+        make_times_unique(&mut case);
         if let Err(message) = check(&case, seed) {
             let lines = case.format.lines(&case.events);
             panic!("seed {seed}, in order of time:\n{}{lines}{message}\nAgain: {SEED}={seed}", vpl(&case.program));
@@ -49,7 +49,7 @@ pub fn all(seeds: u64) {
 }
 
 /// Returns whether no operator depends on arrival order or could need more than the tolerance.
-fn goes_by_time(program: &Program) -> bool {
+fn is_event_time_only(program: &Program) -> bool {
     program.streams.iter().all(|stream| {
         let mut windowed = false;
         // Records that a window releases together are in arrival order.
@@ -66,7 +66,7 @@ fn goes_by_time(program: &Program) -> bool {
     })
 }
 
-fn tolerate(program: &mut Program) {
+fn set_tolerance(program: &mut Program) {
     for stream in &mut program.streams {
         stream.ops.retain(|op| !matches!(op, Op::OutOfOrder(_)));
         stream.ops.insert(0, Op::OutOfOrder(TOLERANCE));
@@ -74,7 +74,7 @@ fn tolerate(program: &mut Program) {
 }
 
 /// Sorts the events by time and makes their timestamps unique.
-fn part(case: &mut Case) {
+fn make_times_unique(case: &mut Case) {
     case.events.sort_by_key(|event| event.time);
     let mut last = -MILLI;
     for event in &mut case.events {
@@ -102,7 +102,7 @@ fn check(case: &Case, seed: u64) -> Result<(), String> {
     for setting in generate::settings(seed) {
         let lines = case.format.lines(&shuffle(&case.events, &mut random));
         let answer = compiled.run(case.format, &lines, setting)?;
-        let answer = Answer { outputs: by_time(&answer.outputs), ..answer };
+        let answer = EngineOutput { outputs: by_time(&answer.outputs), ..answer };
         compare(&answer, &expected).map_err(|message| format!("{lines}with {setting:?}: {message}"))?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::generate;
-use crate::definitions::per_key::{BEGIN, Reading, agree, lines, run, seeds};
+use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run, seeds};
 use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
 use serde_json::{Value, json};
@@ -152,7 +152,11 @@ pub fn all(programs: u64) {
             };
             let mut outputs: Vec<String> = outputs.iter().map(|output| line(data(output))).collect();
             outputs.sort_unstable();
-            agree(&(outputs, late), &expected, &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)));
+            assert_same(
+                &(outputs, late),
+                &expected,
+                &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)),
+            );
         }
     }
     assert!(with_results >= seeds(programs).count() as u64 / 2, "only {with_results} programs have trends");

@@ -58,7 +58,7 @@ impl Case {
     }
 
     /// Checks that the program fails only with "not supported yet".
-    pub fn must_wait(&self) -> Result<(), String> {
+    pub fn check_unsupported(&self) -> Result<(), String> {
         let finished = self.rarog(&["check", "--format", "json", "program.vpl"])?;
         let errors = compare::errors(&finished.stdout)?;
         match finished.code {
@@ -71,7 +71,7 @@ impl Case {
                 expect_code(&run, 1)?;
                 if run.stdout.is_empty() { Ok(()) } else { Err(format!("rejected, but emitted {}", run.stdout)) }
             }
-            _ => Err(format!("should end in E0900 only\n{}", shown(&finished))),
+            _ => Err(format!("should end in E0900 only\n{}", format_output(&finished))),
         }
     }
 
@@ -94,12 +94,12 @@ impl Case {
     }
 
     /// Runs the case with a custom runner and compares outputs and dead letters.
-    pub fn compare_by(&self, by: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(), String> {
-        let (finished, dead) = self.run(by)?;
+    pub fn compare_by(&self, runner: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(), String> {
+        let (finished, dead) = self.run(runner)?;
         expect_code(&finished, 0)?;
-        let with_talk = |message: String| format!("{message}\n{}", talk(&finished));
-        let got = ExpectedOutputs::parse(&finished.stdout).map_err(with_talk)?;
-        got.compare(&ExpectedOutputs::parse(&self.read("expected.jsonl")?)?).map_err(with_talk)?;
+        let with_stderr = |message: String| format!("{message}\n{}", format_stderr(&finished));
+        let got = ExpectedOutputs::parse(&finished.stdout).map_err(with_stderr)?;
+        got.compare(&ExpectedOutputs::parse(&self.read("expected.jsonl")?)?).map_err(with_stderr)?;
         let got = compare::dead(&dead, false)?;
         let wanted = if self.folder.join("expected_dead.jsonl").exists() {
             compare::dead(&self.read("expected_dead.jsonl")?, true)?
@@ -109,13 +109,13 @@ impl Case {
         if got == wanted { Ok(()) } else { Err(format!("dead letters: expected {wanted:?}, got {got:?}\n{dead}")) }
     }
 
-    fn run(&self, by: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(Finished, String), String> {
+    fn run(&self, runner: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(Finished, String), String> {
         let Kind::Run { input } = &self.kind else { return Err("it has no input".into()) };
         let dead = Scratch::new(&self.name);
         let path = dead.0.to_string_lossy();
         let args =
             ["run", "program.vpl", "--input", input, "--output", "jsonl", "--accept-unusable", "--dead-letters", &path];
-        let finished = by(&args.map(String::from))?;
+        let finished = runner(&args.map(String::from))?;
         let dead = fs::read_to_string(&dead.0).unwrap_or_default();
         Ok((finished, dead))
     }
@@ -181,15 +181,15 @@ fn expect_code(finished: &Finished, code: i32) -> Result<(), String> {
     if finished.code == Some(code) {
         return Ok(());
     }
-    Err(format!("should end with code {code}, ended with {:?}\n{}", finished.code, shown(finished)))
+    Err(format!("should end with code {code}, ended with {:?}\n{}", finished.code, format_output(finished)))
 }
 
-fn talk(finished: &Finished) -> String {
+fn format_stderr(finished: &Finished) -> String {
     if finished.stderr.is_empty() { String::new() } else { format!("stderr:\n{}", finished.stderr) }
 }
 
-fn shown(finished: &Finished) -> String {
-    format!("stdout:\n{}\n{}", finished.stdout, talk(finished))
+fn format_output(finished: &Finished) -> String {
+    format!("stdout:\n{}\n{}", finished.stdout, format_stderr(finished))
 }
 
 /// A temporary file, removed on drop.

@@ -23,12 +23,12 @@ pub fn check(case: &Case) -> Result<(), String> {
     let records = case.records()? as u64;
     // Long cases restart less often, to stay within the process limit.
     let rows = if case.name.starts_with("restart-") { 1 } else { (1 + seed % ROWS).max(records / 60) };
-    case.compare_by(|args| in_pieces(case.folder(), args, rows, seed as usize))
+    case.compare_by(|args| run_with_restarts(case.folder(), args, rows, seed as usize))
         .map_err(|message| format!("cut every {rows} records: {message}"))
 }
 
 /// Runs processes until one finishes, and returns their combined output.
-fn in_pieces(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<Finished, String> {
+fn run_with_restarts(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<Finished, String> {
     let scratch = Scratch::new()?;
     let output = scratch.0.join("output");
     let mut stderr = String::new();
@@ -40,8 +40,8 @@ fn in_pieces(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<F
         command.args([format!("--batch-rows={rows}"), format!("--workers={workers}")]);
         command.current_dir(folder).stdin(Stdio::null()).stdout(append).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| format!("cannot start rarog: {error}"))?;
-        let said = process::drain(child.stderr.take().expect("stderr is piped"));
-        let finished = process::finish(child, "in pieces", &process::drain(std::io::empty()), &said)?;
+        let stderr_pipe = process::drain(child.stderr.take().expect("stderr is piped"));
+        let finished = process::finish(child, "in pieces", &process::drain(std::io::empty()), &stderr_pipe)?;
         stderr.push_str(&finished.stderr);
         if finished.code != Some(CUT) {
             let stdout = fs::read_to_string(&output).map_err(|error| error.to_string())?;

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     for case in cases {
         if waiting.contains(&case.name) {
             met.insert(case.name.clone());
-            trials.push(Trial::new(format!("waiting/{}", case.name), move || case.must_wait()));
+            trials.push(Trial::new(format!("waiting/{}", case.name), move || case.check_unsupported()));
             continue;
         }
         if matches!(case.kind, Kind::Run { .. }) {

@@ -26,7 +26,7 @@ impl Trial {
 
 /// Command-line options.
 #[derive(Default)]
-struct Choice {
+struct RunnerOptions {
     filters: Vec<String>,
     skip: Vec<String>,
     exact: bool,
@@ -35,29 +35,29 @@ struct Choice {
     threads: Option<usize>,
 }
 
-impl Choice {
-    fn read(mut args: impl Iterator<Item = String>) -> Choice {
-        let mut choice = Choice::default();
+impl RunnerOptions {
+    fn read(mut args: impl Iterator<Item = String>) -> RunnerOptions {
+        let mut options = RunnerOptions::default();
         while let Some(arg) = args.next() {
             let (flag, value) = match arg.split_once('=') {
                 Some((flag, value)) if flag.starts_with("--") => (flag.to_string(), Some(value.to_string())),
                 _ => (arg, None),
             };
             match flag.as_str() {
-                "--exact" => choice.exact = true,
-                "--list" => choice.list = true,
-                "--ignored" => choice.ignored = true,
-                "--test-threads" => choice.threads = value.or_else(|| args.next()).and_then(|n| n.parse().ok()),
-                "--skip" => choice.skip.extend(value.or_else(|| args.next())),
+                "--exact" => options.exact = true,
+                "--list" => options.list = true,
+                "--ignored" => options.ignored = true,
+                "--test-threads" => options.threads = value.or_else(|| args.next()).and_then(|n| n.parse().ok()),
+                "--skip" => options.skip.extend(value.or_else(|| args.next())),
                 "--format" | "--color" | "--logfile" | "-Z" => drop(value.or_else(|| args.next())),
                 flag if flag.starts_with('-') => {}
-                _ => choice.filters.push(flag),
+                _ => options.filters.push(flag),
             }
         }
-        choice
+        options
     }
 
-    fn takes(&self, name: &str) -> bool {
+    fn selects(&self, name: &str) -> bool {
         let matches = |text: &String| if self.exact { name == text } else { name.contains(text.as_str()) };
         // No trial is ignored, so `--ignored` selects nothing.
         !self.ignored && (self.filters.is_empty() || self.filters.iter().any(matches)) && !self.skip.iter().any(matches)
@@ -66,10 +66,10 @@ impl Choice {
 
 /// Runs the trials that the command line chooses; fails if one fails.
 pub fn run(trials: Vec<Trial>) -> ExitCode {
-    let choice = Choice::read(std::env::args().skip(1));
+    let options = RunnerOptions::read(std::env::args().skip(1));
     let all = trials.len();
-    let chosen: Vec<Trial> = trials.into_iter().filter(|trial| choice.takes(&trial.name)).collect();
-    if choice.list {
+    let chosen: Vec<Trial> = trials.into_iter().filter(|trial| options.selects(&trial.name)).collect();
+    if options.list {
         for trial in &chosen {
             println!("{}: test", trial.name);
         }
@@ -77,7 +77,7 @@ pub fn run(trials: Vec<Trial>) -> ExitCode {
     }
     let began = Instant::now();
     println!("\nrunning {} tests", chosen.len());
-    let failures = run_all(&chosen, choice.threads);
+    let failures = run_all(&chosen, options.threads);
     for (name, message) in &failures {
         println!("\n---- {name} ----\n{message}");
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 /// Writes the program with its connector declaration to a file.
 fn sums(broker: &Broker) -> std::path::PathBuf {
@@ -21,18 +21,18 @@ fn start(broker: &Broker, name: &str, path: &Path) -> Process {
     let state = state.to_str().expect("temporary paths are text");
     let options = ["run", path, "--checkpoint-dir", state, "--checkpoint-interval", "100ms"];
     let mut process = Process::rarog(broker.directory(), name, &options);
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
 
 /// Waits for the first checkpoint. On a slow host the kill could otherwise precede it.
-fn wait_for_a_checkpoint(broker: &Broker) {
+fn wait_for_checkpoint(broker: &Broker) {
     let folder = broker.directory().join("state").join("sums");
     let is_one = |path: &Path| path.extension().is_some_and(|extension| extension == "checkpoint");
     let stored = || std::fs::read_dir(&folder).is_ok_and(|files| files.flatten().any(|file| is_one(&file.path())));
     let began = Instant::now();
     while !stored() {
-        assert!(began.elapsed() < PATIENCE, "no checkpoint in {}", folder.display());
+        assert!(began.elapsed() < TIMEOUT, "no checkpoint in {}", folder.display());
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -53,14 +53,14 @@ fn windows_survive_kills() {
     });
     for (kill, pause) in (1..).zip([700, 1900, 1300]) {
         std::thread::sleep(Duration::from_millis(pause));
-        wait_for_a_checkpoint(&broker);
+        wait_for_checkpoint(&broker);
         process.kill();
         process = start(&broker, &format!("run-{kill}"), &path);
         assert!(process.stderr().contains("resuming from checkpoint"), "{}", process.stderr());
     }
     assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
     let wanted = expected(COUNT);
-    let all = observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len() && windows(seen).0.len() >= wanted.len());
+    let all = observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len() && windows(seen).0.len() >= wanted.len());
     let (got, repeats) = windows(&observer.seen());
     println!("{COUNT} readings, 3 kills: {} windows, {repeats} repeated with the same id", got.len());
     assert!(all, "{} of {} windows", got.len(), wanted.len());
@@ -77,16 +77,16 @@ fn graceful_stop_keeps_open_windows() {
         let mut process = start(&broker, &format!("run-{part}"), &path);
         publisher.publish_paced("in", 1, f64::INFINITY, range.map(|seq| reading(if seq == 1500 { 2000 } else { seq })));
         // A checkpoint shows that some input was consumed. The broker redelivers the rest.
-        wait_for_a_checkpoint(&broker);
+        wait_for_checkpoint(&broker);
         // In the last part all windows are closed.
         if part == 2 {
-            observer.wait_for(10, PATIENCE);
+            observer.wait_for(10, TIMEOUT);
         }
         process.signal("TERM");
-        let status = process.wait(PATIENCE);
-        let said = process.stderr();
-        assert_eq!(status.code(), Some(0), "{said}");
-        assert!(said.contains("kept in the checkpoint") && !said.contains("discarded"), "{said}");
+        let status = process.wait(TIMEOUT);
+        let stderr = process.stderr();
+        assert_eq!(status.code(), Some(0), "{stderr}");
+        assert!(stderr.contains("kept in the checkpoint") && !stderr.contains("discarded"), "{stderr}");
     }
     publisher.finish();
     observer.settle(Duration::from_millis(300));
@@ -110,7 +110,7 @@ fn backlog_from_sink_outage_is_not_late() {
     let options = ["run", path.to_str().expect("text"), "--checkpoint-dir", state.to_str().expect("text")];
     let mut process = start(&one, "before", &path);
     publish(0..1500);
-    wait_for_a_checkpoint(&one);
+    wait_for_checkpoint(&one);
     process.kill();
     other.stop();
     publish(1500..1900);
@@ -118,16 +118,16 @@ fn backlog_from_sink_outage_is_not_late() {
     program::write(one.directory(), "sums", &program.replace("10h", "500ms"));
     for run in ["away", "away again"] {
         let mut process = Process::rarog(one.directory(), run, &options);
-        process.wait_for_stderr("(out)", PATIENCE);
+        process.wait_for_stderr("(out)", TIMEOUT);
         std::thread::sleep(Duration::from_secs(2));
         process.signal("TERM");
-        assert!(process.wait(PATIENCE).success(), "{}", process.stderr());
+        assert!(process.wait(TIMEOUT).success(), "{}", process.stderr());
     }
     program::write(one.directory(), "sums", &program);
     other.launch();
     let observer = Observer::subscribe(&other.uri(), "judge", "sums", 1);
     let mut process = Process::rarog(one.directory(), "after", &options);
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     publish(1900..2001);
     // The first window may have been emitted earlier, so check the last one.
     let last = |windows: sums::Windows| -> BTreeMap<String, (u64, u64)> {
@@ -135,9 +135,9 @@ fn backlog_from_sink_outage_is_not_late() {
         windows.into_iter().filter(|((of, _), _)| Some(*of) == end).map(|((_, key), sums)| (key, sums)).collect()
     };
     let wanted = last(expected(2000));
-    observer.wait_until(PATIENCE, |seen| last(windows(seen).0) == wanted);
+    observer.wait_until(TIMEOUT, |seen| last(windows(seen).0) == wanted);
     process.signal("TERM");
-    process.wait(PATIENCE);
+    process.wait(TIMEOUT);
     assert_eq!(last(windows(&observer.seen()).0), wanted, "{}", process.stderr());
 }
 
@@ -165,19 +165,19 @@ stream Sums = Reading
     let output = directory.join("out.jsonl");
     let run = |options: &[&str]| Process::rarog(directory, "run", &[&["run", path][..], options].concat());
     let mut whole = run(&[]);
-    assert_eq!(whole.wait(PATIENCE).code(), Some(0), "{}", whole.stderr());
+    assert_eq!(whole.wait(TIMEOUT).code(), Some(0), "{}", whole.stderr());
     let wanted = std::fs::read_to_string(&output).expect("there are results");
     std::fs::remove_file(&output).expect("it is ours");
     let state = directory.join("state");
     let mut processes = 0;
     loop {
-        let mut piece =
+        let mut attempt =
             run(&["--checkpoint-dir", state.to_str().expect("text"), "--checkpoint-cut", "--batch-rows", "4000"]);
         processes += 1;
-        match piece.wait(PATIENCE).code() {
+        match attempt.wait(TIMEOUT).code() {
             Some(86) => {}
             code => {
-                assert_eq!(code, Some(0), "{}", piece.stderr());
+                assert_eq!(code, Some(0), "{}", attempt.stderr());
                 break;
             }
         }

@@ -1,6 +1,6 @@
 //! `rarog connectors test` for PostgreSQL, MQTT and Redis. Kafka and NATS are in `logs`.
 
-use super::directory::{Directory, PATIENCE};
+use super::directory::{Directory, TIMEOUT};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::postgres::Postgres;
 use rarog_mqtt_tests::{Broker, Process};
@@ -13,10 +13,10 @@ fn assert_ends_at(connector: &str, step: &str, outcome: &str) {
     let program = directory.path("p.vpl");
     let words = ["connectors", "test", "c", "--program", &program.to_string_lossy()];
     let mut process = Process::rarog(&directory.0, "test", &words);
-    let code = process.wait(PATIENCE).code();
-    let said = process.stdout() + &process.stderr();
-    let last = said.lines().last().unwrap_or_default();
-    assert!(last.starts_with(step) && last.contains(outcome), "{connector}:\n{said}");
+    let code = process.wait(TIMEOUT).code();
+    let output = process.stdout() + &process.stderr();
+    let last = output.lines().last().unwrap_or_default();
+    assert!(last.starts_with(step) && last.contains(outcome), "{connector}:\n{output}");
     assert_eq!(code, Some((outcome != "ok").into()));
 }
 

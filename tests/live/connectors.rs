@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config(broker: &Broker, client_id: &str) -> MqttConfig {
     MqttConfig::new(Address::new("127.0.0.1", broker.port()), client_id)
@@ -24,7 +24,7 @@ fn source_config(broker: &Broker, client_id: &str) -> SourceConfig {
 
 fn source_with(config: SourceConfig) -> MqttSource {
     let source = MqttSource::start(config, || {}, None).expect("the configuration is valid");
-    source.wait_connected(PATIENCE).expect("the broker is there");
+    source.wait_connected(TIMEOUT).expect("the broker is there");
     source
 }
 
@@ -33,7 +33,7 @@ fn source(broker: &Broker, client_id: &str) -> MqttSource {
 }
 
 /// Starts a source that uses MQTT 3.1.1.
-fn old_source(broker: &Broker, client_id: &str) -> MqttSource {
+fn v311_source(broker: &Broker, client_id: &str) -> MqttSource {
     let mqtt = MqttConfig { protocol: Protocol::V311, ..config(broker, client_id) };
     source_with(SourceConfig::new(mqtt, vec!["in/#".into()]))
 }
@@ -41,7 +41,7 @@ fn old_source(broker: &Broker, client_id: &str) -> MqttSource {
 /// Receives until there are `count` messages.
 fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
     let mut messages = Vec::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} messages came", messages.len());
         messages.extend(source.receive(count - messages.len(), Duration::from_millis(100)).expect("the source runs"));
@@ -61,7 +61,7 @@ fn acknowledge(source: &MqttSource, messages: &[Message]) {
 
 /// Polls until `done` holds.
 fn wait(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < deadline, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(2));
@@ -154,15 +154,15 @@ fn source_to_sink_delivers_once_in_order() {
         }));
     }
     load.join().expect("the load was published");
-    observer.wait_for(COUNT as usize, PATIENCE);
+    observer.wait_for(COUNT as usize, TIMEOUT);
     wait("all acknowledgements are sent", || source.counters().acknowledged == COUNT);
     let numbers: Vec<u64> = observer.seen().iter().map(|seen| number(&seen.payload)).collect();
     assert!(numbers.iter().copied().eq(0..COUNT));
     assert!(observer.seen().iter().all(|seen| seen.id == Some(format!("id-{}", number(&seen.payload)))));
-    assert_eq!(source.close(PATIENCE), LinkState::Closed);
+    assert_eq!(source.close(TIMEOUT), LinkState::Closed);
     let again = self::source(&broker, "src");
     assert_quiet(&again);
-    assert_eq!(sink.close(PATIENCE).unconfirmed, []);
+    assert_eq!(sink.close(TIMEOUT).unconfirmed, []);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn unacked_messages_are_redelivered() {
         assert!(after.is_redelivered);
     }
     acknowledge(&second, &again);
-    assert_eq!(second.close(PATIENCE), LinkState::Closed);
+    assert_eq!(second.close(TIMEOUT), LinkState::Closed);
     assert_quiet(&source(&broker, "src"));
 }
 
@@ -212,7 +212,7 @@ fn source_survives_broker_restart() {
     acknowledge(&source, &messages[300..]);
     acknowledge(&source, &more);
     wait("all acknowledgements are sent", || source.counters().open == 0);
-    assert_eq!(source.close(PATIENCE), LinkState::Closed);
+    assert_eq!(source.close(TIMEOUT), LinkState::Closed);
     assert_quiet(&self::source(&broker, "src"));
 }
 
@@ -230,13 +230,13 @@ fn sink_survives_broker_restart() {
         sink.send(&output(number)).expect("there is room");
     }
     broker.launch();
-    assert!(sink.flush(PATIENCE), "{:?}", sink.state());
+    assert!(sink.flush(TIMEOUT), "{:?}", sink.state());
     let confirmed: BTreeSet<u64> = outcomes.confirmed().into_iter().collect();
     assert_eq!((outcomes.get().len(), confirmed.len()), (4000, 4000), "each is reported once");
     let all = |seen: &[rarog_mqtt_tests::Seen]| {
         seen.iter().map(|seen| number(&seen.payload)).collect::<BTreeSet<_>>().len() == 4000
     };
-    assert!(observer.wait_until(PATIENCE, all), "{} arrived", observer.count());
+    assert!(observer.wait_until(TIMEOUT, all), "{} arrived", observer.count());
     for seen in observer.seen() {
         assert_eq!(seen.id, Some(format!("id-{}", number(&seen.payload))), "duplicates keep their id");
     }
@@ -284,8 +284,8 @@ fn oversized_messages_do_not_block_others() {
     }
     let huge = Output { payload: vec![b'x'; 17_000_000].into(), ..output(1) };
     assert!(sink.send(&huge).is_err());
-    assert!(sink.flush(PATIENCE));
-    observer.wait_for(5, PATIENCE);
+    assert!(sink.flush(TIMEOUT));
+    observer.wait_for(5, TIMEOUT);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn authenticates_and_reports_bad_credentials() {
         ..config(&broker, "src")
     };
     let source = MqttSource::start(SourceConfig::new(wrong, vec!["in/#".into()]), || {}, None).expect("it is valid");
-    match source.wait_connected(PATIENCE) {
+    match source.wait_connected(TIMEOUT) {
         Err(MqttError::ConnectTimeout { reason, .. }) => assert!(reason.contains("refused"), "{reason}"),
         other => panic!("{other:?}"),
     }
@@ -314,11 +314,11 @@ fn authenticates_and_reports_bad_credentials() {
 #[test]
 fn newer_client_wins_session_takeover() {
     for protocol in [Protocol::V5, Protocol::V311] {
-        newer_stays(protocol);
+        check_takeover(protocol);
     }
 }
 
-fn newer_stays(protocol: Protocol) {
+fn check_takeover(protocol: Protocol) {
     let broker = Broker::start();
     let mqtt = MqttConfig { protocol, ..config(&broker, "src") };
     let start = |mqtt| source_with(SourceConfig::new(mqtt, vec!["in/#".into()]));
@@ -331,7 +331,7 @@ fn newer_stays(protocol: Protocol) {
         panic!("{:?}", old.state());
     };
     assert_eq!(client_id, "src");
-    assert_eq!(evidence, TakeoverEvidence::Seen(std::process::id()));
+    assert_eq!(evidence, TakeoverEvidence::LocalProcess(std::process::id()));
     publish_numbers(&broker, "in/a", 0..10);
     let messages = receive(&new, 10);
     acknowledge(&new, &messages);
@@ -344,7 +344,7 @@ fn forget_clears_session() {
     let broker = Broker::start();
     drop(source(&broker, "src"));
     publish_numbers(&broker, "in/a", 0..10);
-    forget(&config(&broker, "src"), PATIENCE).expect("the broker is there");
+    forget(&config(&broker, "src"), TIMEOUT).expect("the broker is there");
     let source = source(&broker, "src");
     assert_quiet(&source);
     assert!(matches!(source.state(), LinkState::Connected { session_present: false }));
@@ -365,7 +365,7 @@ fn rejected_output_does_not_block_others() {
         let topic = if number % 3 == 0 { "secret" } else { "out/x" };
         sink.send(&Output { topic: topic.into(), ..output(number) }).expect("there is room");
     }
-    assert!(sink.flush(PATIENCE), "{:?} {:?}\n{}", sink.counters(), sink.state(), broker.log());
+    assert!(sink.flush(TIMEOUT), "{:?} {:?}\n{}", sink.counters(), sink.state(), broker.log());
     let failed: BTreeSet<u64> = outcomes
         .get()
         .iter()
@@ -375,7 +375,7 @@ fn rejected_output_does_not_block_others() {
         })
         .collect();
     assert!(failed.iter().copied().eq((0..300).step_by(3)), "{failed:?}");
-    observer.wait_for(200, PATIENCE);
+    observer.wait_for(200, TIMEOUT);
     assert_eq!(sink.counters().connections, 1);
     drop(std::fs::remove_dir_all(rules));
 }
@@ -391,20 +391,20 @@ fn v311_oversized_output_does_not_block_others() {
         let payload = if number == 50 { vec![b'x'; 100_000].into() } else { output(number).payload };
         sink.send(&Output { payload, ..output(number) }).expect("there is room");
     }
-    assert!(sink.flush(PATIENCE), "{:?} {:?}\n{}", sink.counters(), sink.state(), broker.log());
+    assert!(sink.flush(TIMEOUT), "{:?} {:?}\n{}", sink.counters(), sink.state(), broker.log());
     assert_eq!((sink.counters().confirmed, sink.counters().failed), (99, 1));
     assert!(outcomes.confirmed().into_iter().eq((0..100).filter(|number| *number != 50)));
-    observer.wait_for(99, PATIENCE);
+    observer.wait_for(99, TIMEOUT);
 }
 
 #[test]
 fn retained_messages_only_on_first_subscribe() {
-    for source in [source, old_source] {
-        retained_come_once(source);
+    for source in [source, v311_source] {
+        check_retained_once(source);
     }
 }
 
-fn retained_come_once(source: fn(&Broker, &str) -> MqttSource) {
+fn check_retained_once(source: fn(&Broker, &str) -> MqttSource) {
     let mut broker = Broker::start();
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish_retained("in/a", "1");
@@ -425,18 +425,18 @@ fn retained_come_once(source: fn(&Broker, &str) -> MqttSource) {
 #[test]
 fn v311_session_persists_until_forgotten() {
     let broker = Broker::start();
-    let first = old_source(&broker, "src");
+    let first = v311_source(&broker, "src");
     publish_numbers(&broker, "in/a", 0..10);
     let messages = receive(&first, 10);
     acknowledge(&first, &messages[..4]);
-    assert_eq!(first.close(PATIENCE), LinkState::Closed);
-    let second = old_source(&broker, "src");
+    assert_eq!(first.close(TIMEOUT), LinkState::Closed);
+    let second = v311_source(&broker, "src");
     assert!(matches!(second.state(), LinkState::Connected { session_present: true }));
     assert!(receive(&second, 6).iter().map(|m| number(&m.payload)).eq(4..10));
     drop(second);
     let mqtt = MqttConfig { protocol: Protocol::V311, ..config(&broker, "src") };
-    forget(&mqtt, PATIENCE).expect("the broker is there");
-    let third = old_source(&broker, "src");
+    forget(&mqtt, TIMEOUT).expect("the broker is there");
+    let third = v311_source(&broker, "src");
     assert!(matches!(third.state(), LinkState::Connected { session_present: false }));
     assert_quiet(&third);
 }
@@ -444,7 +444,7 @@ fn v311_session_persists_until_forgotten() {
 #[test]
 fn v311_has_no_incoming_size_limit() {
     let broker = Broker::start();
-    let source = old_source(&broker, "src");
+    let source = v311_source(&broker, "src");
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("in/a", 1, vec![b'1'; 20 * 1024 * 1024]);
     publisher.publish("in/a", 1, "2");
@@ -463,9 +463,9 @@ fn v311_sink_pipelines_outputs() {
     for number in 0..10_000 {
         sink.send(&output(number)).expect("the sink runs");
     }
-    assert!(sink.flush(PATIENCE), "{:?}", sink.counters());
+    assert!(sink.flush(TIMEOUT), "{:?}", sink.counters());
     assert!(outcomes.confirmed().into_iter().eq(0..10_000));
-    observer.wait_for(10_000, PATIENCE);
+    observer.wait_for(10_000, TIMEOUT);
     assert!(observer.seen().iter().map(|seen| number(&seen.payload)).eq(0..10_000));
     assert_eq!(sink.counters().connections, 1);
 }
@@ -479,7 +479,7 @@ fn stop_intake_loses_nothing() {
     first.stop_intake();
     publish_numbers(&broker, "in/a", 100..3000); // arrives during shutdown and is not read
     acknowledge(&first, &messages);
-    assert_eq!(first.close(PATIENCE), LinkState::Closed);
+    assert_eq!(first.close(TIMEOUT), LinkState::Closed);
     let second = source(&broker, "src");
     let rest = receive(&second, 2900);
     assert!(rest.iter().map(|m| number(&m.payload)).eq(100..3000), "none of the acknowledged comes again");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 const HOME: &str = r#"
 event Climate:
@@ -51,13 +51,13 @@ fn run(broker: &Broker) -> Process {
     let path = program::write(broker.directory(), "home", &text);
     let mut process =
         Process::rarog(broker.directory(), "home", &["run", path.to_str().expect("text"), "--output", "jsonl"]);
-    process.wait_for_stderr("(in): connected", PATIENCE);
+    process.wait_for_stderr("(in): connected", TIMEOUT);
     process
 }
 
 /// Waits for `count` outputs of a stream and returns their data, sorted.
 fn wait_for(process: &Process, event: &str, count: usize) -> Vec<Value> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let text = process.stdout();
         let complete = text.rsplit_once('\n').map_or("", |(complete, _)| complete);
@@ -75,7 +75,7 @@ fn wait_for(process: &Process, event: &str, count: usize) -> Vec<Value> {
 
 fn stop(mut process: Process) -> String {
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE).code(), Some(0), "{}", process.stderr());
+    assert_eq!(process.wait(TIMEOUT).code(), Some(0), "{}", process.stderr());
     process.stderr()
 }
 
@@ -87,12 +87,12 @@ fn devices_are_identified_by_topic() {
     publisher.finish();
     let mut process = run(&broker);
     // {"temperature":49}, gzip-compressed.
-    let packed = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV*I\xcd-H-J,)-JU\xb22\xb1\xac\x05\0\"ih7\x12\0\0\0";
+    let gzipped = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV*I\xcd-H-J,)-JU\xb22\xb1\xac\x05\0\"ih7\x12\0\0\0";
     for (topic, payload) in [
         ("zigbee2mqtt/living room", &br#"{"battery":97,"temperature":31.5}"#[..]),
         ("zigbee2mqtt/0x00158d0001a2b3c4", br#"{"temperature":20.5}"#),
         ("zigbee2mqtt/cellar", b"{\"temperature\":40}\0"),
-        ("zigbee2mqtt/oven", packed),
+        ("zigbee2mqtt/oven", gzipped),
         ("tele/kitchen/SENSOR", br#"{"Time":"2026-01-01T10:00:00","ENERGY":{"Power":17}}"#),
         ("tele/bath/SENSOR", br#"{"Time":"2026-01-01T10:00:00","ENERGY":{"Power":19}}"#),
         ("esphome/desk/light/ring/state", b"ON"),
@@ -116,16 +116,16 @@ fn devices_are_identified_by_topic() {
     assert_eq!(wait_for(&process, "State", 2), states);
     let seen = [1.0, 2.0, 3.0].map(|v| json!({"device":"a","v":v}));
     assert_eq!(wait_for(&process, "Seen", 3), seen, "fields of the topic go out with the record");
-    process.wait_for_stderr("no stream reads", PATIENCE);
-    let said = process.stderr();
-    assert!(said.contains(r#"a message at sensors/a/reading has the type "reading""#), "{said}");
-    assert!(said.contains(r#".from(broker, topic: "sensors/{device}/reading")"#), "{said}");
+    process.wait_for_stderr("no stream reads", TIMEOUT);
+    let stderr = process.stderr();
+    assert!(stderr.contains(r#"a message at sensors/a/reading has the type "reading""#), "{stderr}");
+    assert!(stderr.contains(r#".from(broker, topic: "sensors/{device}/reading")"#), "{stderr}");
     stop(process);
     // Everything was acknowledged, so nothing is redelivered.
     let process = run(&broker);
     publisher.publish("tele/bath/SENSOR", 1, r#"{"ENERGY":{"Power":20}}"#);
     publisher.finish();
     assert_eq!(wait_for(&process, "Bath", 1), [json!({"power":20})]);
-    let said = stop(process);
-    assert!(said.contains("in 1, out 1, late 0, dead 0"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 1, out 1, late 0, dead 0"), "{stderr}");
 }

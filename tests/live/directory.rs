@@ -1,14 +1,14 @@
 //! Runs programs in a temporary directory, and reads their results and dead letters.
 
 use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::wait_until_or_tell;
+use rarog_mqtt_tests::cluster::wait_until_with;
 use rarog_mqtt_tests::{Broker, Process};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub const PATIENCE: Duration = Duration::from_secs(240);
+pub const TIMEOUT: Duration = Duration::from_secs(240);
 
 pub fn json_lines(text: &str) -> Vec<Value> {
     let complete = text.rsplit_once('\n').map_or("", |(complete, _)| complete);
@@ -21,12 +21,12 @@ pub fn data(process: &Process) -> Vec<Value> {
 
 pub fn wait_for_data(process: &Process, count: usize) -> Vec<Value> {
     let enough = || Some(data(process)).filter(|data| data.len() >= count);
-    wait_until_or_tell(PATIENCE, enough, || process.stdout() + &process.stderr()).0
+    wait_until_with(TIMEOUT, enough, || process.stdout() + &process.stderr()).0
 }
 
 pub fn stop(mut process: Process) -> String {
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE).code(), Some(0), "{}", process.stderr());
+    assert_eq!(process.wait(TIMEOUT).code(), Some(0), "{}", process.stderr());
     process.stderr()
 }
 
@@ -65,24 +65,24 @@ impl Directory {
 
     pub fn connect(&self, program: &str, options: &str) -> Process {
         let mut process = self.start(program, options);
-        process.wait_for_stderr("(in): connected", PATIENCE);
+        process.wait_for_stderr("(in): connected", TIMEOUT);
         process
     }
 
     /// Runs to the end of the input.
     pub fn run(&self, program: &str, options: &str) -> Process {
         let mut process = self.start(program, options);
-        assert_eq!(process.wait(PATIENCE).code(), Some(0), "{}", process.stderr());
+        assert_eq!(process.wait(TIMEOUT).code(), Some(0), "{}", process.stderr());
         process
     }
 
     /// Runs to the end of the input, and aborts and resumes after each checkpoint.
-    pub fn run_in_pieces(&self, program: &str, options: &str) {
-        for piece in 0.. {
+    pub fn run_with_restarts(&self, program: &str, options: &str) {
+        for attempt in 0.. {
             let mut process = self.start(program, &format!("{options} --checkpoint-dir DIR/state --checkpoint-cut"));
-            match process.wait(PATIENCE).code() {
+            match process.wait(TIMEOUT).code() {
                 Some(86) => {}
-                code => return assert!(code == Some(0) && piece > 0, "piece {piece}: {}", process.stderr()),
+                code => return assert!(code == Some(0) && attempt > 0, "piece {attempt}: {}", process.stderr()),
             }
         }
     }

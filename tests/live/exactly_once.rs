@@ -7,7 +7,7 @@ use rarog_connectors::client_id::{ConnectionEnd, for_run};
 use rarog_connectors::mqtt::{Address, MqttConfig, forget};
 use rarog_mqtt_tests::broker::{fresh_directory, signal};
 use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::publisher::LoadEnd;
+use rarog_mqtt_tests::publisher::StopLoadOnDrop;
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::sums::{self, reading, windows};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Seen, Settings, program};
@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECTED: &str = "(in): connected";
 /// An interval longer than any test, so only pending outputs trigger checkpoints.
 const NEVER: &str = "1h";
@@ -55,7 +55,7 @@ fn start_with(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Pro
 
 fn started(broker: &Broker, name: &str, path: &Path, interval: &str) -> Process {
     let mut process = start(broker, name, path, interval);
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
 
@@ -90,7 +90,7 @@ fn difference(seen: &[u64], wanted: &[u64]) -> Option<String> {
 fn forget_echoes(broker: &Broker, run: &str) {
     let client_id = for_run("", run, "broker", ConnectionEnd::Echo);
     let config = MqttConfig::new(Address::new("127.0.0.1", broker.port()), client_id);
-    forget(&config, PATIENCE).expect("the broker is there");
+    forget(&config, TIMEOUT).expect("the broker is there");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn exactly_once_across_kills() {
     let stop = AtomicBool::new(false);
     let uri = broker.uri();
     let count = thread::scope(|scope| {
-        let end = LoadEnd(&stop);
+        let end = StopLoadOnDrop(&stop);
         let load = scope.spawn(|| {
             let mut publisher = Publisher::connect(&uri, "load");
             let mut count = 0;
@@ -124,7 +124,7 @@ fn exactly_once_across_kills() {
             process.kill();
             process = start(&broker, &format!("run-{kill}"), &path, "1s");
         }
-        process.wait_for_stderr(CONNECTED, PATIENCE);
+        process.wait_for_stderr(CONNECTED, TIMEOUT);
         drop(end);
         load.join().expect("it has published everything")
     });
@@ -134,23 +134,23 @@ fn exactly_once_across_kills() {
         let of = |topic: &str| seen.iter().filter(|output| *output.topic == *topic).count();
         of("out/once") >= wanted.len() && of("out/sums") >= of_windows.len() && of("out/more") >= wanted.len()
     };
-    let is_complete = observer.wait_until(PATIENCE, is_all);
+    let is_complete = observer.wait_until(TIMEOUT, is_all);
     observer.settle(Duration::from_millis(500));
     let seen = observer.seen();
-    let said = process.stderr();
+    let stderr = process.stderr();
     let more = numbers(&seen, "out/more").len();
     println!(
         "{count} readings, {kills} kills: {} outputs once, and {} of {more} again without",
         wanted.len(),
         more - wanted.len()
     );
-    assert!(is_complete, "{} of {} arrived\n{said}", numbers(&seen, "out/once").len(), wanted.len());
-    assert_eq!(numbers(&seen, "out/once"), wanted, "{said}");
+    assert!(is_complete, "{} of {} arrived\n{stderr}", numbers(&seen, "out/once").len(), wanted.len());
+    assert_eq!(numbers(&seen, "out/once"), wanted, "{stderr}");
     let sums: Vec<Seen> = seen.into_iter().filter(|output| &*output.topic == "out/sums").collect();
     let (got, repeats) = windows(&sums);
-    assert_eq!((got, repeats), (of_windows, 0), "{said}");
+    assert_eq!((got, repeats), (of_windows, 0), "{stderr}");
     assert!(more > wanted.len(), "no kill caused a duplicate");
-    assert!(!said.contains("does not echo"), "{said}");
+    assert!(!stderr.contains("does not echo"), "{stderr}");
 }
 
 #[test]
@@ -164,12 +164,12 @@ fn resends_only_after_echo_session_loss() {
         publisher.publish("in", 1, reading(v));
     }
     publisher.finish();
-    observer.wait_for(50, PATIENCE);
+    observer.wait_for(50, TIMEOUT);
     // The latest checkpoint's outbox holds outputs that have since been delivered.
     process.kill();
     let mut process = started(&broker, "second", &path, NEVER);
     publisher.publish("in", 1, reading(100));
-    observer.wait_for(51, PATIENCE);
+    observer.wait_for(51, TIMEOUT);
     process.kill();
     let wanted: Vec<u64> = (0..=100).filter(|v| v % 2 == 0).collect();
     assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None);
@@ -177,17 +177,17 @@ fn resends_only_after_echo_session_loss() {
     let port = free_port();
     let options = ["--checkpoint-interval", NEVER, "--metrics", &port.to_string()];
     let mut process = start_with(&broker, "third", &path, &options);
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     publisher.publish("in", 1, reading(102));
-    observer.wait_until(PATIENCE, |seen| numbers(seen, "out").last() == Some(&102));
+    observer.wait_until(TIMEOUT, |seen| numbers(seen, "out").last() == Some(&102));
     let seen = observer.seen();
-    let said = process.stderr();
+    let stderr = process.stderr();
     let got = numbers(&seen, "out");
-    assert!(got.len() > wanted.len() + 1, "nothing was resent: {got:?}\n{said}");
-    assert_eq!(got.iter().copied().collect::<BTreeSet<_>>(), (0..=102).filter(|v| v % 2 == 0).collect(), "{said}");
+    assert!(got.len() > wanted.len() + 1, "nothing was resent: {got:?}\n{stderr}");
+    assert_eq!(got.iter().copied().collect::<BTreeSet<_>>(), (0..=102).filter(|v| v % 2 == 0).collect(), "{stderr}");
     let ids: BTreeSet<&String> = seen.iter().flat_map(|output| &output.id).collect();
     assert_eq!(ids.len(), wanted.len() + 1, "duplicates keep their id");
-    assert!(said.contains("outputs may arrive twice, with the same rarog-id"), "{said}");
+    assert!(stderr.contains("outputs may arrive twice, with the same rarog-id"), "{stderr}");
     let again = got.len() - wanted.len() - 1;
     let metrics = Rest::at(port).get("/metrics").expect("it answers").body;
     let counted = metrics.lines().find(|line| line.starts_with("rarog_connector_events_maybe_repeated{"));
@@ -205,27 +205,28 @@ fn edited_program_delivers_or_dead_letters_outbox() {
         publisher.publish("in", 1, reading(v));
     }
     publisher.finish();
-    observer.wait_for(50, PATIENCE);
+    observer.wait_for(50, TIMEOUT);
     // The latest checkpoint's outbox holds the last outputs.
     process.kill();
-    let letters = broker.directory().join("letters.jsonl");
+    let dead_letters = broker.directory().join("letters.jsonl");
     let run = |name: &str, path: PathBuf| {
-        let letters = letters.to_str().expect("temporary paths are text");
-        start_with(&broker, name, &path, &["--checkpoint-interval", NEVER, "--dead-letters", letters])
+        let dead_letters = dead_letters.to_str().expect("temporary paths are text");
+        start_with(&broker, name, &path, &["--checkpoint-interval", NEVER, "--dead-letters", dead_letters])
     };
     let mut process = run("second", path(&even(broker.port(), &[("out", "")])));
     // An at-least-once sink resends the outbox without checking what was delivered.
-    let came_again = observer.wait_until(PATIENCE, |seen| seen.len() > 50);
-    assert!(came_again, "{}", process.stderr());
+    let resent = observer.wait_until(TIMEOUT, |seen| seen.len() > 50);
+    assert!(resent, "{}", process.stderr());
     process.kill();
-    assert!(std::fs::read_to_string(&letters).expect("there is a file").is_empty());
+    assert!(std::fs::read_to_string(&dead_letters).expect("there is a file").is_empty());
     let text = even(broker.port(), &[]) + "stream Shown = Evens\n    .print(v)\n";
     let mut process = run("third", path(&text));
-    process.wait_for_stderr(CONNECTED, PATIENCE);
-    let letters = std::fs::read_to_string(&letters).expect("there is a file");
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
+    let dead_letters = std::fs::read_to_string(&dead_letters).expect("there is a file");
     assert!(
-        letters.contains("undeliverable") && letters.contains("no longer has this output to connector broker"),
-        "{letters}"
+        dead_letters.contains("undeliverable")
+            && dead_letters.contains("no longer has this output to connector broker"),
+        "{dead_letters}"
     );
 }
 
@@ -251,16 +252,16 @@ fn exactly_once_across_broker_restarts() {
     }
     // Wait for the last reading, because a stop leaves unread input to the next run.
     let is_last = |seen: &[Seen]| numbers(&seen[seen.len().saturating_sub(500)..], "out").contains(&19_998);
-    assert!(progress.wait_until(PATIENCE, is_last), "{}", process.stderr());
+    assert!(progress.wait_until(TIMEOUT, is_last), "{}", process.stderr());
     // The run exits once everything is delivered.
     process.signal("TERM");
-    let status = process.wait(PATIENCE);
-    let said = process.stderr();
-    assert_eq!(status.code(), Some(0), "{said}");
+    let status = process.wait(TIMEOUT);
+    let stderr = process.stderr();
+    assert_eq!(status.code(), Some(0), "{stderr}");
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
-    observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());
+    observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len());
     observer.settle(Duration::from_millis(500));
-    assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None, "{said}");
+    assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None, "{stderr}");
 }
 
 #[test]
@@ -275,7 +276,7 @@ fn outbox_of_finished_file_is_delivered_on_restart() {
     let text = format!("connector file = file(path: \"{}\")\n{text}", input.display());
     let path = program::write(broker.directory(), "evens", &text);
     let mut process = start(&broker, "first", &path, "100ms");
-    process.wait_for_stderr("(out): connected", PATIENCE);
+    process.wait_for_stderr("(out): connected", TIMEOUT);
     signal(broker.pid(), "STOP");
     // Wait until the whole file is read and its outputs are waiting for the broker.
     let state = broker.directory().join("state").join("evens");
@@ -284,16 +285,16 @@ fn outbox_of_finished_file_is_delivered_on_restart() {
     while !std::fs::read_dir(&state)
         .is_ok_and(|files| files.flatten().any(|file| std::fs::read(file.path()).is_ok_and(is_at_end)))
     {
-        assert!(began.elapsed() < PATIENCE, "the end is in no checkpoint:\n{}", process.stderr());
+        assert!(began.elapsed() < TIMEOUT, "the end is in no checkpoint:\n{}", process.stderr());
         thread::sleep(Duration::from_millis(10));
     }
     process.kill();
     signal(broker.pid(), "CONT");
     let mut second = start(&broker, "second", &path, "100ms");
-    assert_eq!(second.wait(PATIENCE).code(), Some(0), "{}", second.stderr());
-    observer.wait_for(COUNT as usize / 2, PATIENCE);
+    assert_eq!(second.wait(TIMEOUT).code(), Some(0), "{}", second.stderr());
+    observer.wait_for(COUNT as usize / 2, TIMEOUT);
     let mut third = start(&broker, "third", &path, "100ms");
-    assert_eq!(third.wait(PATIENCE).code(), Some(2), "{}", third.stderr());
+    assert_eq!(third.wait(TIMEOUT).code(), Some(2), "{}", third.stderr());
     assert!(third.stderr().contains("use --forget to start over"), "{}", third.stderr());
     observer.settle(Duration::from_millis(300));
     let wanted: Vec<u64> = (0..COUNT).filter(|v| v % 2 == 0).collect();
@@ -312,7 +313,7 @@ fn warns_when_acl_blocks_echoes() {
     let mut process = started(&broker, "run", &path, NEVER);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("in", 1, reading(2));
-    process.wait_for_stderr("the broker does not echo all outputs", PATIENCE);
+    process.wait_for_stderr("the broker does not echo all outputs", TIMEOUT);
     std::fs::remove_dir_all(directory).expect("it is ours");
 }
 
@@ -321,7 +322,7 @@ fn exactly_once_requires_checkpoints() {
     let broker = broker();
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
     let mut process = Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]);
-    assert_eq!(process.wait(PATIENCE).code(), Some(2));
-    let said = process.stderr();
-    assert!(said.contains("delivery exactly_once needs checkpoints: pass --checkpoint-dir"), "{said}");
+    assert_eq!(process.wait(TIMEOUT).code(), Some(2));
+    let stderr = process.stderr();
+    assert!(stderr.contains("delivery exactly_once needs checkpoints: pass --checkpoint-dir"), "{stderr}");
 }

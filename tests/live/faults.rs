@@ -1,23 +1,23 @@
 //! `rarog run` under faults: a sink's broker that is down or rejects outputs, and a suspended process.
 
 use rarog_mqtt_tests::broker::signal;
-use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
+use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
-fn unhurried() -> Broker {
+fn unlimited_broker() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
 
 fn start(directory: &Path, name: &str, path: &Path, options: &[&str]) -> Process {
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(directory, name, &[&["run", path], options].concat());
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
 
@@ -31,7 +31,7 @@ fn publish(broker: &Broker, topic: &str, numbers: std::ops::Range<u64>) {
 
 fn stop(mut process: Process) -> String {
     process.signal("TERM");
-    let status = process.wait(PATIENCE);
+    let status = process.wait(TIMEOUT);
     assert_eq!(status.code(), Some(0), "{}", process.stderr());
     process.stderr()
 }
@@ -44,7 +44,7 @@ fn resident(process: &Process) -> u64 {
 }
 
 /// The standard filter program, reading from one broker and writing to another.
-fn from_one_to_another(one: &Broker, other: &Broker) -> String {
+fn two_broker_program(one: &Broker, other: &Broker) -> String {
     format!(
         "connector other = mqtt(host: \"127.0.0.1\", port: {})\n{}",
         other.port(),
@@ -55,22 +55,22 @@ fn from_one_to_another(one: &Broker, other: &Broker) -> String {
 #[test]
 fn sink_outage_applies_backpressure() {
     const COUNT: u64 = 100_000;
-    let one = unhurried();
-    let mut other = unhurried();
-    let path = program::write(one.directory(), "between", &from_one_to_another(&one, &other));
+    let one = unlimited_broker();
+    let mut other = unlimited_broker();
+    let path = program::write(one.directory(), "between", &two_broker_program(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
     let mut process = start(one.directory(), "run", &path, &[]);
     publish(&one, "in", 0..1000);
-    wait_for_distinct(&observer, program::hot(1000), PATIENCE);
+    wait_for_distinct(&observer, program::hot(1000), TIMEOUT);
     let before = resident(&process);
     other.stop();
-    process.wait_for_stderr("(out): not connected", PATIENCE);
+    process.wait_for_stderr("(out): not connected", TIMEOUT);
     publish(&one, "in", 1000..COUNT);
     let meanwhile = resident(&process);
     other.launch();
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    let verdict = judge(&observer.seen(), COUNT);
+    let verdict = verify_outputs(&observer.seen(), COUNT);
     println!(
         "the sink's broker was away for {COUNT} readings: {verdict:?}, {before} MiB before, {meanwhile} MiB meanwhile"
     );
@@ -80,34 +80,34 @@ fn sink_outage_applies_backpressure() {
 
 #[test]
 fn stop_does_not_wait_for_unreachable_broker() {
-    let one = unhurried();
-    let mut other = unhurried();
-    let path = program::write(one.directory(), "between", &from_one_to_another(&one, &other));
+    let one = unlimited_broker();
+    let mut other = unlimited_broker();
+    let path = program::write(one.directory(), "between", &two_broker_program(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
     let mut process = start(one.directory(), "run", &path, &[]);
     other.stop();
-    process.wait_for_stderr("(out): not connected", PATIENCE);
+    process.wait_for_stderr("(out): not connected", TIMEOUT);
     publish(&one, "in", 0..1000);
     let began = Instant::now();
-    let said = stop(process);
+    let stderr = stop(process);
     println!("stopped in {:.1?} while the sink's broker was away", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(20), "{said}");
+    assert!(began.elapsed() < Duration::from_secs(20), "{stderr}");
     // Inputs with undelivered outputs were not acknowledged, so the next run receives them.
     other.launch();
     let process = start(one.directory(), "again", &path, &[]);
-    wait_for_distinct(&observer, program::hot(1000), PATIENCE);
-    judge(&observer.seen(), 1000);
+    wait_for_distinct(&observer, program::hot(1000), TIMEOUT);
+    verify_outputs(&observer.seen(), 1000);
     stop(process);
 }
 
 #[test]
 fn rejected_outputs_become_dead_letters() {
     // Without a limit on queued messages, mosquitto also closes the connection, up to 2.0.21.
-    refused("max_queued_messages 100000");
-    refused("max_queued_messages 0");
+    check_rejected_outputs("max_queued_messages 100000");
+    check_rejected_outputs("max_queued_messages 0");
 }
 
-fn refused(setting: &str) {
+fn check_rejected_outputs(setting: &str) {
     let rules = rarog_mqtt_tests::broker::fresh_directory();
     std::fs::write(rules.join("acl"), "topic readwrite in\ntopic read out\n").expect("it is writable");
     let acl = format!("acl_file {}", rules.join("acl").display());
@@ -116,10 +116,10 @@ fn refused(setting: &str) {
     let dead = broker.directory().join("dead.jsonl");
     let process = start(broker.directory(), "run", &path, &["--dead-letters", dead.to_str().expect("text")]);
     publish(&broker, "in", 0..30);
-    let deadline = Instant::now() + PATIENCE;
-    let letters = || std::fs::read_to_string(&dead).unwrap_or_default().lines().count();
-    while letters() < program::hot(30) {
-        assert!(Instant::now() < deadline, "{} letters\n{}", letters(), process.stderr());
+    let deadline = Instant::now() + TIMEOUT;
+    let dead_letters = || std::fs::read_to_string(&dead).unwrap_or_default().lines().count();
+    while dead_letters() < program::hot(30) {
+        assert!(Instant::now() < deadline, "{} letters\n{}", dead_letters(), process.stderr());
         std::thread::sleep(Duration::from_millis(10));
     }
     let text = std::fs::read_to_string(&dead).expect("dead letters are written");
@@ -128,15 +128,15 @@ fn refused(setting: &str) {
     };
     assert!(text.lines().all(|line| line.contains("undeliverable") && has_reason(line)), "{text}");
     stop(process);
-    let said = stop(start(broker.directory(), "again", &path, &[]));
-    assert!(said.contains("in 0, "), "their inputs are acknowledged: {said}");
+    let stderr = stop(start(broker.directory(), "again", &path, &[]));
+    assert!(stderr.contains("in 0, "), "their inputs are acknowledged: {stderr}");
     drop(std::fs::remove_dir_all(rules));
 }
 
 #[test]
 fn suspended_run_detects_takeover() {
     const COUNT: u64 = 20_000;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let path = program::write(broker.directory(), "seed", &program::seed("m", broker.port(), "in", "out"));
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let mut sleeper = start(broker.directory(), "sleeper", &path, &[]);
@@ -145,11 +145,11 @@ fn suspended_run_detects_takeover() {
     let awake = start(broker.directory(), "awake", &path, &[]);
     publish(&broker, "in", COUNT / 2..COUNT);
     signal(sleeper.pid(), "CONT");
-    let status = sleeper.wait(PATIENCE);
+    let status = sleeper.wait(TIMEOUT);
     assert_eq!(status.code(), Some(4), "{}", sleeper.stderr());
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    let verdict = judge(&observer.seen(), COUNT);
+    let verdict = verify_outputs(&observer.seen(), COUNT);
     println!("taken over while asleep, over {COUNT} readings: {verdict:?}, 0 lost");
     stop(awake);
 }
@@ -157,7 +157,7 @@ fn suspended_run_detects_takeover() {
 #[test]
 fn broker_hang_loses_nothing() {
     const COUNT: u64 = 20_000;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let path = program::write(broker.directory(), "seed", &program::seed("m", broker.port(), "in", "out"));
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let process = start(broker.directory(), "run", &path, &[]);
@@ -173,8 +173,8 @@ fn broker_hang_loses_nothing() {
     std::thread::sleep(Duration::from_millis(1500));
     signal(broker.pid(), "CONT");
     load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    assert_eq!(judge(&observer.seen(), COUNT).repeated, 0);
+    assert_eq!(verify_outputs(&observer.seen(), COUNT).repeated, 0);
     stop(process);
 }

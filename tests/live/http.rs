@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
 struct Directory(PathBuf);
@@ -26,13 +26,13 @@ fn start(directory: &Path, name: &str, text: &str, options: &[&str], ready: &str
     let path = program::write(directory, "program", text);
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(directory, name, &[&["run", path], options].concat());
-    process.wait_for_stderr(ready, PATIENCE);
+    process.wait_for_stderr(ready, TIMEOUT);
     process
 }
 
 fn stop(mut process: Process) -> String {
     process.signal("TERM");
-    let status = process.wait(PATIENCE);
+    let status = process.wait(TIMEOUT);
     assert_eq!(status.code(), Some(0), "{}", process.stderr());
     process.stderr()
 }
@@ -75,26 +75,29 @@ fn post_responds_after_outputs_are_confirmed() {
     let process = start(&directory.0, "run", &text, &[], "/in (in): listening on 127.0.0.1:");
     let began = Instant::now();
     let body = format!("[{},{},{}]", reading(1, 60), reading(2, 40), reading(3, 70));
-    let answer = read(&mut post(port, "/in", &body)).expect("it is answered");
-    assert_eq!((&*answer.first, answer.body.trim()), ("HTTP/1.1 200 OK", "{\"accepted\":3}"));
+    let response = read(&mut post(port, "/in", &body)).expect("it is answered");
+    assert_eq!((&*response.start_line, response.body.trim()), ("HTTP/1.1 200 OK", "{\"accepted\":3}"));
     println!("answered after {:?}", began.elapsed());
     let requests = web.requests();
     let taken: BTreeSet<i64> = requests.iter().map(|r| r.json()["n"].as_i64().expect("a number")).collect();
     assert_eq!((requests.len(), taken), (3, BTreeSet::from([1, 3])), "both outputs were taken before the answer");
     for request in &requests {
-        assert_eq!(request.first, "PUT /api/hot HTTP/1.1");
+        assert_eq!(request.start_line, "PUT /api/hot HTTP/1.1");
         assert!(request.headers.contains("authorization:Bearer secret") && request.headers.contains("rarog-id:"));
     }
     // An invalid record is accepted too; its effect is a dead letter.
-    let answer = read(&mut post(port, "/in", "{\"event_type\":\"R\",\"n\":\"many\"}")).expect("it is answered");
-    assert!(answer.first.contains("200"), "{answer:?}");
-    let answer = read(&mut post(port, "/in", "{\"event_type\":")).expect("it is answered");
-    assert!(answer.first.contains("400") && answer.body.contains("not JSON"), "{answer:?}");
-    let said = stop(process);
-    assert!(said.contains("in 4, out 2, late 0, dead 1") && said.contains("dead letter bad_field from /in"), "{said}");
+    let response = read(&mut post(port, "/in", "{\"event_type\":\"R\",\"n\":\"many\"}")).expect("it is answered");
+    assert!(response.start_line.contains("200"), "{response:?}");
+    let response = read(&mut post(port, "/in", "{\"event_type\":")).expect("it is answered");
+    assert!(response.start_line.contains("400") && response.body.contains("not JSON"), "{response:?}");
+    let stderr = stop(process);
     assert!(
-        said.contains("trying again: the server answered 503") && said.contains("requests succeed again"),
-        "{said}"
+        stderr.contains("in 4, out 2, late 0, dead 1") && stderr.contains("dead letter bad_field from /in"),
+        "{stderr}"
+    );
+    assert!(
+        stderr.contains("trying again: the server answered 503") && stderr.contains("requests succeed again"),
+        "{stderr}"
     );
 }
 
@@ -106,15 +109,15 @@ fn post_blocks_during_sink_outage_and_gets_503_on_stop() {
     let text = program(&http_in(port), out, ".to(web)");
     let mut process = start(&directory.0, "run", &text, &[], "(in): listening");
     let mut waiting = post(port, "/in", &reading(1, 60));
-    process.wait_for_stderr("(out): trying again", PATIENCE);
+    process.wait_for_stderr("(out): trying again", TIMEOUT);
     waiting.get_ref().set_read_timeout(Some(Duration::from_millis(200))).expect("not zero");
     assert!(waiting.fill_buf().is_err(), "nothing is safe so far");
-    waiting.get_ref().set_read_timeout(Some(PATIENCE)).expect("not zero");
+    waiting.get_ref().set_read_timeout(Some(TIMEOUT)).expect("not zero");
     let began = Instant::now();
-    let said = stop(process);
-    assert!(began.elapsed() < Duration::from_secs(30) && said.contains("1 outputs are not confirmed"), "{said}");
-    let answer = read(&mut waiting).expect("it is answered");
-    assert!(answer.first.contains("503") && answer.headers.contains("retry-after:1"), "{answer:?}");
+    let stderr = stop(process);
+    assert!(began.elapsed() < Duration::from_secs(30) && stderr.contains("1 outputs are not confirmed"), "{stderr}");
+    let response = read(&mut waiting).expect("it is answered");
+    assert!(response.start_line.contains("503") && response.headers.contains("retry-after:1"), "{response:?}");
 }
 
 #[test]
@@ -125,16 +128,16 @@ fn inputs_are_acked_after_http_delivery() {
     let text = program(&mqtt_in(&broker), out, ".to(web)");
     let mut process = start(broker.directory(), "killed", &text, &[], CONNECTED);
     publish(&broker, (0..COUNT).map(|n| reading(n, 60)));
-    process.wait_for_stderr("(out): trying again", PATIENCE);
+    process.wait_for_stderr("(out): trying again", TIMEOUT);
     process.kill();
     let process = start(broker.directory(), "run", &text, &[], CONNECTED);
     let web = Web::start(out, |number| if number % 100 == 7 { "500 Oops" } else { "202 Accepted" });
-    let numbers = |requests: &[rarog_mqtt_tests::web::Parcel]| -> BTreeSet<i64> {
+    let numbers = |requests: &[rarog_mqtt_tests::web::HttpMessage]| -> BTreeSet<i64> {
         requests.iter().map(|request| request.json()["n"].as_i64().expect("a number")).collect()
     };
-    web.wait_until(PATIENCE, |requests| requests.len() as u64 >= COUNT && numbers(requests).len() as u64 == COUNT);
-    let said = stop(process);
-    assert!(said.contains(&format!("in {COUNT}, out {COUNT}")) && !said.contains("not confirmed"), "{said}");
+    web.wait_until(TIMEOUT, |requests| requests.len() as u64 >= COUNT && numbers(requests).len() as u64 == COUNT);
+    let stderr = stop(process);
+    assert!(stderr.contains(&format!("in {COUNT}, out {COUNT}")) && !stderr.contains("not confirmed"), "{stderr}");
     let rest = stop(start(broker.directory(), "rest", &text, &[], CONNECTED));
     assert!(rest.contains("in 0, "), "{rest}");
 }
@@ -148,13 +151,13 @@ fn rejected_outputs_become_dead_letters() {
     let text = program(&mqtt_in(&broker), web.port, ".to(web)");
     let process = start(broker.directory(), "run", &text, &options, CONNECTED);
     publish(&broker, (0..10).map(|n| reading(n, 60)));
-    let deadline = Instant::now() + PATIENCE;
-    let letters = || std::fs::read_to_string(&dead).unwrap_or_default();
-    while letters().lines().count() < 10 {
+    let deadline = Instant::now() + TIMEOUT;
+    let dead_letters = || std::fs::read_to_string(&dead).unwrap_or_default();
+    while dead_letters().lines().count() < 10 {
         assert!(Instant::now() < deadline, "{}", process.stderr());
         std::thread::sleep(Duration::from_millis(10));
     }
-    let text_of = letters();
+    let text_of = dead_letters();
     let url = format!("to http://127.0.0.1:{}/api: the server answered 422", web.port);
     assert!(text_of.lines().all(|line| line.contains("undeliverable") && line.contains(&url)), "{text_of}");
     stop(process);
@@ -175,17 +178,17 @@ fn alerts_are_retried_and_block_acks() {
     // The webhook stays down until after the run is killed.
     let mut process = start(broker.directory(), "killed", &alert(out), &[], CONNECTED);
     publish(&broker, [reading(1, 60), reading(2, 40), reading(3, 70)].into_iter());
-    process.wait_for_stderr("/hook (out): trying again", PATIENCE);
+    process.wait_for_stderr("/hook (out): trying again", TIMEOUT);
     process.kill();
     let web = Web::start(out, |number| if number < 2 { "503 Busy" } else { "204 No Content" });
     let process = start(broker.directory(), "run", &alert(out), &["--output", "jsonl"], CONNECTED);
-    web.wait_until(PATIENCE, |requests| requests.len() == 4);
-    let said = stop(process);
-    assert!(said.contains("Hot: 2 alerts\n") && said.contains("in 3, out 2, late 0, dead 0"), "{said}");
+    web.wait_until(TIMEOUT, |requests| requests.len() == 4);
+    let stderr = stop(process);
+    assert!(stderr.contains("Hot: 2 alerts\n") && stderr.contains("in 3, out 2, late 0, dead 0"), "{stderr}");
     let bodies: BTreeSet<String> = web.requests().into_iter().map(|request| request.body).collect();
     let body = |text: &str| format!(r#"{{"text":"{text}\"","event_type":"alert","stream":"Hot"}}"#);
     assert_eq!(bodies, BTreeSet::from([body("reading 1 of 60.0"), body("reading 3 of 70.0")]));
-    assert!(web.requests().iter().all(|request| request.first == "POST /hook HTTP/1.1"));
+    assert!(web.requests().iter().all(|request| request.start_line == "POST /hook HTTP/1.1"));
     let rest = stop(start(broker.directory(), "rest", &alert(out), &[], CONNECTED));
     assert!(rest.contains("in 0, "), "{rest}");
 }
@@ -198,9 +201,9 @@ fn undeliverable_alert_becomes_dead_letter() {
     let text = program(&mqtt_in(&broker), out, &last);
     let mut process = start(broker.directory(), "run", &text, &[], CONNECTED);
     publish(&broker, std::iter::once(reading(1, 60)));
-    process.wait_for_stderr("dead letter undeliverable: to http://127.0.0.1", PATIENCE);
-    let said = stop(process);
-    assert!(said.contains("after 8 attempts") && said.contains("Hot: 1 alerts"), "{said}");
+    process.wait_for_stderr("dead letter undeliverable: to http://127.0.0.1", TIMEOUT);
+    let stderr = stop(process);
+    assert!(stderr.contains("after 8 attempts") && stderr.contains("Hot: 1 alerts"), "{stderr}");
 }
 
 #[test]
@@ -217,16 +220,16 @@ fn https_verifies_server_certificate() {
     let arguments = ["run", path.to_str().expect("temporary paths are text")];
     let run = |name: &str, trust: &Path| {
         let mut process = Process::rarog_with(broker.directory(), name, &arguments, &[("SSL_CERT_FILE", trust)]);
-        process.wait_for_stderr(CONNECTED, PATIENCE);
+        process.wait_for_stderr(CONNECTED, TIMEOUT);
         process
     };
     let mut process = run("doubting", &tls_file("stranger.pem"));
     publish(&broker, std::iter::once(reading(1, 60)));
-    process.wait_for_stderr("specify the CA with SSL_CERT_FILE", PATIENCE);
+    process.wait_for_stderr("specify the CA with SSL_CERT_FILE", TIMEOUT);
     process.kill();
     assert!(web.requests().is_empty(), "nothing is sent to an unverified server");
     let process = run("trusting", &tls_file("ca.pem"));
-    web.wait_until(PATIENCE, |requests| requests.len() == 2);
-    let said = stop(process);
-    assert!(said.contains("in 1, out 1, late 0, dead 0") && said.contains("All: 1 alerts"), "{said}");
+    web.wait_until(TIMEOUT, |requests| requests.len() == 2);
+    let stderr = stop(process);
+    assert!(stderr.contains("in 1, out 1, late 0, dead 0") && stderr.contains("All: 1 alerts"), "{stderr}");
 }

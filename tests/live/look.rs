@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 const MESSAGES: [(&str, &str); 6] = [
     ("tele/kitchen/SENSOR", r#"{"at":"2026-01-01T08:00:00Z","AM2301":{"Temperature":21.5},"type":"EndDevice"}"#),
@@ -27,7 +27,7 @@ fn generated_program_runs_on_messages() {
     let folder = broker.directory();
     let url = format!("mqtt://127.0.0.1:{}", broker.port());
     let mut look = Process::rarog(folder, "look", &["look", &url, "--program", "--count", "6"]);
-    assert_eq!(look.wait(PATIENCE).code(), Some(0), "{}", look.stderr());
+    assert_eq!(look.wait(TIMEOUT).code(), Some(0), "{}", look.stderr());
     let written = look.stdout();
     for part in [
         &format!("connector broker = mqtt(host: \"127.0.0.1\", port: {})", broker.port()),
@@ -42,9 +42,9 @@ fn generated_program_runs_on_messages() {
     let program = folder.join("first.vpl");
     fs::write(&program, &written).expect("the folder is writable");
     let mut run = Process::rarog(folder, "first", &["run", program.to_str().expect("text"), "--output", "jsonl"]);
-    let came =
+    let expected =
         [r#""device":"kitchen","at":"2026-01-01T08:00:00Z","temperature":21.5"#, r#""device":"hall","value":17.5"#];
-    for part in came {
+    for part in expected {
         while !run.stdout().contains(part) {
             assert!(run.is_running(), "{written}\n{}\n{}", run.stdout(), run.stderr());
             std::thread::sleep(Duration::from_millis(10));
@@ -61,6 +61,6 @@ fn unreachable_broker_is_reported() {
     broker.stop();
     let url = format!("mqtt://127.0.0.1:{}", broker.port());
     let mut look = Process::rarog(broker.directory(), "look", &["look", &url, "--connect-timeout", "200ms"]);
-    assert_eq!(look.wait(PATIENCE).code(), Some(3), "{}", look.stderr());
+    assert_eq!(look.wait(TIMEOUT).code(), Some(3), "{}", look.stderr());
     assert!(look.stderr().contains(&format!("no connection to 127.0.0.1:{}", broker.port())), "{}", look.stderr());
 }

@@ -1,26 +1,26 @@
 //! `rarog run` against a real broker: no message is lost across kills and restarts.
 
 use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::judge::{Distinct, judge, seq, wait_for_distinct};
+use rarog_mqtt_tests::judge::{Distinct, seq, verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
 /// Starts a program and waits until it has subscribed. The run is named after the file.
 fn start(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(broker.directory(), name, &[&["run", path], options].concat());
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
 
 /// Starts a broker without an in-flight limit.
-fn unhurried() -> Broker {
+fn unlimited_broker() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
 
@@ -46,10 +46,10 @@ fn publish(broker: &Broker, count: u64, rate: f64) -> std::thread::JoinHandle<u6
 /// Stops a run with SIGTERM, asserts that it exits with 0 and returns its stderr.
 fn stop(mut process: Process) -> String {
     process.signal("TERM");
-    let status = process.wait(PATIENCE);
-    let said = process.stderr();
-    assert_eq!(status.code(), Some(0), "{said}");
-    said
+    let status = process.wait(TIMEOUT);
+    let stderr = process.stderr();
+    assert_eq!(status.code(), Some(0), "{stderr}");
+    stderr
 }
 
 #[test]
@@ -65,18 +65,18 @@ fn output_payload_format_is_stable() {
     publisher.publish("e2e/input/1", 1, payload("50", 2));
     publisher.publish("e2e/input/1", 1, payload("50.5", 3));
     publisher.finish();
-    observer.wait_for(2, PATIENCE);
+    observer.wait_for(2, TIMEOUT);
     let texts: Vec<String> = observer.seen().iter().map(|seen| String::from_utf8_lossy(&seen.payload).into()).collect();
     for (text, rest) in texts.iter().zip([r#","temperature":60.0,"seq":1}"#, r#","temperature":50.5,"seq":3}"#]) {
         let begin = r#"{"event_type":"HighTemp","timestamp":"20"#;
         assert!(text.starts_with(begin) && text.contains(r#"Z","sensor_id":"s1""#) && text.ends_with(rest), "{text}");
     }
-    let said = stop(process);
-    assert!(said.contains("in 3, out 2, late 0, dead 0"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 3, out 2, late 0, dead 0"), "{stderr}");
 }
 
 /// Kills and restarts a run `kills` times at random moments, and returns the last process.
-fn kill_again_and_again(broker: &Broker, path: &Path, kills: u64, pauses: std::ops::Range<u64>) -> Process {
+fn kill_repeatedly(broker: &Broker, path: &Path, kills: u64, pauses: std::ops::Range<u64>) -> Process {
     let mut process = start(broker, "run-0", path, &[]);
     // A fixed seed makes the pauses reproducible.
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
@@ -94,49 +94,49 @@ fn kill_again_and_again(broker: &Broker, path: &Path, kills: u64, pauses: std::o
 fn repeated_kills_lose_nothing() {
     const COUNT: u64 = 200_000;
     const KILLS: u64 = 5;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = observe(&broker);
     let path = seed(&broker);
     drop(start(&broker, "session", &path, &[]));
     let began = Instant::now();
     let load = publish(&broker, COUNT, f64::INFINITY);
-    let process = kill_again_and_again(&broker, &path, KILLS, 300..1500);
+    let process = kill_repeatedly(&broker, &path, KILLS, 300..1500);
     assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     let taken = began.elapsed();
     observer.settle(Duration::from_millis(500));
-    let verdict = judge(&observer.seen(), COUNT);
+    let verdict = verify_outputs(&observer.seen(), COUNT);
     println!("{COUNT} readings, {KILLS} kills, {taken:.1?}: {verdict:?}, 0 lost, repeats carry the same id");
-    let said = stop(process);
-    assert!(!said.contains("not confirmed"), "{said}");
-    assert_nothing_is_left(&broker, &path);
+    let stderr = stop(process);
+    assert!(!stderr.contains("not confirmed"), "{stderr}");
+    assert_all_acked(&broker, &path);
 }
 
 #[test]
 fn kills_during_backlog_lose_nothing() {
     const COUNT: u64 = 60_000;
     const KILLS: u64 = 8;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = observe(&broker);
     let path = seed(&broker);
     drop(start(&broker, "session", &path, &[]));
     publish(&broker, COUNT, f64::INFINITY).join().expect("the load is published");
-    let process = kill_again_and_again(&broker, &path, KILLS, 20..400);
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    let process = kill_repeatedly(&broker, &path, KILLS, 20..400);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(500));
-    let verdict = judge(&observer.seen(), COUNT);
+    let verdict = verify_outputs(&observer.seen(), COUNT);
     println!("a backlog of {COUNT} readings, {KILLS} kills: {verdict:?}, 0 lost, repeats carry the same id");
     stop(process);
-    assert_nothing_is_left(&broker, &path);
+    assert_all_acked(&broker, &path);
 }
 
 /// Asserts that everything was acknowledged: a new run receives nothing.
-fn assert_nothing_is_left(broker: &Broker, path: &Path) {
+fn assert_all_acked(broker: &Broker, path: &Path) {
     let process = start(broker, "rest", path, &[]);
     let quiet = Observer::subscribe(&broker.uri(), "second-judge", "e2e/output", 1);
     quiet.settle(Duration::from_millis(500));
-    let said = stop(process);
-    assert!(said.contains("in 0, out 0, "), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 0, out 0, "), "{stderr}");
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn broker_restart_loses_nothing() {
         broker.launch();
     }
     let again = load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(500));
     let seen = observer.seen();
     // The publisher may resend readings with new packet ids after a restart.
@@ -162,10 +162,10 @@ fn broker_restart_loses_nothing() {
     numbers.sort_unstable();
     numbers.dedup();
     assert_eq!(numbers, distinct);
-    let said = stop(process);
+    let stderr = stop(process);
     println!("{COUNT} readings, 2 broker restarts: 0 lost, {} outputs, {again} readings published again", seen.len());
-    println!("{}", said.trim_end());
-    assert_nothing_is_left(&broker, &path);
+    println!("{}", stderr.trim_end());
+    assert_all_acked(&broker, &path);
 }
 
 #[test]
@@ -195,11 +195,11 @@ fn invalid_messages_are_dead_lettered_without_blocking() {
         publisher.publish("e2e/input/1", 1, message);
     }
     publisher.finish();
-    observer.wait_for(4, PATIENCE);
+    observer.wait_for(4, TIMEOUT);
     let numbers: Vec<u64> = observer.seen().iter().map(seq).collect();
     assert_eq!(numbers, [0, 1, 2, 4]);
-    let said = stop(process);
-    assert!(said.contains("in 9, out 4, late 0, dead 5"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 9, out 4, late 0, dead 5"), "{stderr}");
     let text = std::fs::read_to_string(&dead).expect("dead letters are written");
     let reason = |line: &str| {
         let letter: serde_json::Value = serde_json::from_str(line).expect("a dead letter is JSON");
@@ -209,7 +209,7 @@ fn invalid_messages_are_dead_lettered_without_blocking() {
     let reasons: Vec<String> = text.lines().map(reason).collect();
     assert_eq!(reasons, ["bad_json", "too_large", "not_object", "bad_json", "bad_field"]);
     println!("11 kB and 900 kB pass; 2 MB and malformed messages become dead letters: {reasons:?}");
-    assert_nothing_is_left(&broker, &path);
+    assert_all_acked(&broker, &path);
 }
 
 #[test]
@@ -235,14 +235,14 @@ fn suspicious_timestamp_warns_once_with_topic() {
     publisher.finish();
     process.wait_for_stderr(
         "a record from plant, tele/bath/Meter: field timestamp of Meter has the invalid timestamp",
-        PATIENCE,
+        TIMEOUT,
     );
-    wait_until("all outputs are printed", PATIENCE, || (process.stdout().lines().count() == 5).then_some(()));
+    wait_until("all outputs are printed", TIMEOUT, || (process.stdout().lines().count() == 5).then_some(()));
     let years: Vec<String> = process.stdout().lines().map(|line| line[line.len() - 7..line.len() - 3].into()).collect();
     assert_eq!((&years[0][..], &years[1][..], &years[4][..]), ("2023", "1970", "1970"));
-    let said = stop(process);
-    assert!(said.contains("a record from plant, tele/kitchen/Meter: field ts of Meter is 123456"), "{said}");
-    assert_eq!(said.matches("a record from").count(), 2, "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("a record from plant, tele/kitchen/Meter: field ts of Meter is 123456"), "{stderr}");
+    assert_eq!(stderr.matches("a record from").count(), 2, "{stderr}");
 }
 
 #[test]
@@ -260,21 +260,21 @@ fn programs_sharing_connector_are_independent() {
     // Two programs share a process, and the third has its own.
     let arguments = ["run", a.to_str().expect("text"), b.to_str().expect("text")];
     let mut both = Process::rarog(broker.directory(), "both", &arguments);
-    both.wait_for_stderr("first: 127.0.0.1", PATIENCE);
-    both.wait_for_stderr("second: 127.0.0.1", PATIENCE);
+    both.wait_for_stderr("first: 127.0.0.1", TIMEOUT);
+    both.wait_for_stderr("second: 127.0.0.1", TIMEOUT);
     let alone = start(&broker, "alone", c, &[]);
     for name in ["first", "second"] {
-        both.wait_for_stderr(&format!("{name}: 127.0.0.1:{} {CONNECTED}", broker.port()), PATIENCE);
+        both.wait_for_stderr(&format!("{name}: 127.0.0.1:{} {CONNECTED}", broker.port()), TIMEOUT);
     }
     publish(&broker, COUNT, f64::INFINITY).join().expect("the load is published");
     for observer in &observers {
-        observer.wait_for(program::hot(COUNT), PATIENCE);
+        observer.wait_for(program::hot(COUNT), TIMEOUT);
         observer.settle(Duration::from_millis(200));
-        assert_eq!(judge(&observer.seen(), COUNT).repeated, 0);
+        assert_eq!(verify_outputs(&observer.seen(), COUNT).repeated, 0);
     }
     for process in [both, alone] {
-        let said = stop(process);
-        assert!(said.contains(&format!("in {COUNT}, out {}", program::hot(COUNT))), "{said}");
+        let stderr = stop(process);
+        assert!(stderr.contains(&format!("in {COUNT}, out {}", program::hot(COUNT))), "{stderr}");
     }
 }
 
@@ -286,17 +286,20 @@ fn run_with_same_name_takes_over() {
     let path = seed(&broker);
     let mut first = start(&broker, "first", &path, &["--name", "mine"]);
     let load = publish(&broker, COUNT, 5000.0);
-    observer.wait_for(500, PATIENCE);
+    observer.wait_for(500, TIMEOUT);
     let second = start(&broker, "second", &path, &["--name", "mine"]);
-    let status = first.wait(PATIENCE);
-    let said = first.stderr();
-    assert_eq!(status.code(), Some(4), "{said}");
-    assert!(said.contains("is used by another client") && said.contains("rarog-mine-"), "{said}");
+    let status = first.wait(TIMEOUT);
+    let stderr = first.stderr();
+    assert_eq!(status.code(), Some(4), "{stderr}");
+    assert!(stderr.contains("is used by another client") && stderr.contains("rarog-mine-"), "{stderr}");
     load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    let verdict = judge(&observer.seen(), COUNT);
-    println!("taken over in the middle of {COUNT} readings: {verdict:?}, 0 lost; the loser said:\n{}", said.trim_end());
+    let verdict = verify_outputs(&observer.seen(), COUNT);
+    println!(
+        "taken over in the middle of {COUNT} readings: {verdict:?}, 0 lost; the loser said:\n{}",
+        stderr.trim_end()
+    );
     stop(second);
 }
 
@@ -307,20 +310,20 @@ fn retries_connecting_until_timeout() {
     broker.stop();
     let path_text = path.to_str().expect("text");
     let arguments = ["run", path_text, "--connect-timeout", "500ms"];
-    let mut hasty = Process::rarog(broker.directory(), "hasty", &arguments);
-    assert_eq!(hasty.wait(PATIENCE).code(), Some(3), "{}", hasty.stderr());
-    assert!(hasty.stderr().contains("no connection to 127.0.0.1"), "{}", hasty.stderr());
-    let mut patient = Process::rarog(broker.directory(), "patient", &["run", path_text]);
-    patient.wait_for_stderr("not connected, trying again", PATIENCE);
+    let mut with_timeout = Process::rarog(broker.directory(), "hasty", &arguments);
+    assert_eq!(with_timeout.wait(TIMEOUT).code(), Some(3), "{}", with_timeout.stderr());
+    assert!(with_timeout.stderr().contains("no connection to 127.0.0.1"), "{}", with_timeout.stderr());
+    let mut without_timeout = Process::rarog(broker.directory(), "patient", &["run", path_text]);
+    without_timeout.wait_for_stderr("not connected, trying again", TIMEOUT);
     broker.launch();
-    patient.wait_for_stderr(CONNECTED, PATIENCE);
-    stop(patient);
+    without_timeout.wait_for_stderr(CONNECTED, TIMEOUT);
+    stop(without_timeout);
 }
 
 #[test]
 fn graceful_stop_drains_in_flight_messages() {
     const COUNT: u64 = 30_000;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = observe(&broker);
     let path = seed(&broker);
     drop(start(&broker, "session", &path, &[])); // makes the session
@@ -337,25 +340,25 @@ fn graceful_stop_drains_in_flight_messages() {
         }
         assert!(runs < 50, "no progress");
         let process = start(&broker, &format!("run-{runs}"), &path, &[]);
-        let more = observer.wait_until(PATIENCE, |now| now.len() > seen.len());
+        let more = observer.wait_until(TIMEOUT, |now| now.len() > seen.len());
         assert!(more, "run {runs} adds nothing to {} outputs:\n{}", seen.len(), process.stderr());
-        let said = stop(process);
+        let stderr = stop(process);
         // A busy host may not drain within the stop timeout. The summary then counts the unfinished work.
         left += ["outputs are not confirmed", "messages were processed but not acknowledged"]
-            .map(|what| number_before(&said, what))
+            .map(|what| number_before(&stderr, what))
             .iter()
             .sum::<usize>();
         runs += 1;
     }
     observer.settle(Duration::from_millis(300));
-    let verdict = judge(&observer.seen(), COUNT);
+    let verdict = verify_outputs(&observer.seen(), COUNT);
     println!("{COUNT} readings in {runs} runs, each stopped in the middle, {left} left: {verdict:?}");
     assert!(verdict.repeated <= left, "completed messages were repeated: {verdict:?}, {left} left");
 }
 
 /// Returns the count before `what` in a run's summary, or 0 if there is no such line.
-fn number_before(said: &str, what: &str) -> usize {
-    let line = said.lines().find(|line| line.contains(what));
+fn number_before(stderr: &str, what: &str) -> usize {
+    let line = stderr.lines().find(|line| line.contains(what));
     line.and_then(|line| line.split_whitespace().next())
         .map_or(0, |number| number.parse().expect("the line starts with a count"))
 }
@@ -372,7 +375,7 @@ fn forget_discards_session() {
     let process = start(&broker, "run", &path, &["--forget"]);
     publisher.publish("e2e/input/1", 1, program::reading(0));
     publisher.finish();
-    observer.wait_for(1, PATIENCE);
+    observer.wait_for(1, TIMEOUT);
     observer.settle(Duration::from_millis(300));
     assert_eq!(observer.count(), 1, "the queued message is discarded");
     stop(process);
@@ -381,20 +384,20 @@ fn forget_discards_session() {
 #[test]
 fn multithreaded_run_survives_kill() {
     const COUNT: u64 = 20_000;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = observe(&broker);
     let path = seed(&broker);
     let mut process = start(&broker, "killed", &path, &["--workers", "2"]);
     let load = publish(&broker, COUNT, 20_000.0);
-    observer.wait_for(1000, PATIENCE);
+    observer.wait_for(1000, TIMEOUT);
     process.kill();
     let process = start(&broker, "run", &path, &["--workers", "2"]);
     load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    println!("on two threads, killed once, {COUNT} readings: {:?}", judge(&observer.seen(), COUNT));
+    println!("on two threads, killed once, {COUNT} readings: {:?}", verify_outputs(&observer.seen(), COUNT));
     stop(process);
-    assert_nothing_is_left(&broker, &path);
+    assert_all_acked(&broker, &path);
 }
 
 #[test]
@@ -410,14 +413,14 @@ fn failing_program_does_not_stop_others() {
     let mut both =
         Process::rarog(broker.directory(), "both", &["run", a.to_str().expect("text"), b.to_str().expect("text")]);
     for name in ["first", "second"] {
-        both.wait_for_stderr(&format!("{name}: 127.0.0.1:{} {CONNECTED}", broker.port()), PATIENCE);
+        both.wait_for_stderr(&format!("{name}: 127.0.0.1:{} {CONNECTED}", broker.port()), TIMEOUT);
     }
     let thief = start(&broker, "thief", &a, &[]);
-    both.wait_for_stderr("first: client id `rarog-first-", PATIENCE);
+    both.wait_for_stderr("first: client id `rarog-first-", TIMEOUT);
     publish(&broker, 100, f64::INFINITY).join().expect("the load is published");
-    observer.wait_for(program::hot(100), PATIENCE);
+    observer.wait_for(program::hot(100), TIMEOUT);
     both.signal("TERM");
-    assert_eq!(both.wait(PATIENCE).code(), Some(4), "{}", both.stderr());
+    assert_eq!(both.wait(TIMEOUT).code(), Some(4), "{}", both.stderr());
     stop(thief);
 }
 
@@ -428,13 +431,13 @@ fn run_serves_metrics_and_health() {
     let path = seed(&broker);
     let mut process = start(&broker, "run", &path, &["--metrics", "0"]);
     // The metrics URL may be logged after the connection messages.
-    process.wait_for_stderr("/metrics\n", PATIENCE);
-    let said = process.stderr();
-    let port = said.split("metrics at http://127.0.0.1:").nth(1).and_then(|rest| rest.split('/').next());
-    let port = port.and_then(|port| port.parse().ok()).unwrap_or_else(|| panic!("no port: {said}"));
+    process.wait_for_stderr("/metrics\n", TIMEOUT);
+    let stderr = process.stderr();
+    let port = stderr.split("metrics at http://127.0.0.1:").nth(1).and_then(|rest| rest.split('/').next());
+    let port = port.and_then(|port| port.parse().ok()).unwrap_or_else(|| panic!("no port: {stderr}"));
     let rest = Rest::at(port);
     assert_eq!(publish(&broker, 100, f64::INFINITY).join().expect("the load is published"), 0);
-    observer.wait_for(program::hot(100), PATIENCE);
+    observer.wait_for(program::hot(100), TIMEOUT);
     let labels = r#"{stream="seed",group="",pipeline="seed"}"#;
     for line in [
         format!("varpulis_events_processed{labels} 100"),
@@ -443,18 +446,18 @@ fn run_serves_metrics_and_health() {
     ] {
         // The subscriber may receive an output before the run has counted it.
         let metrics = || Some(rest.get("/metrics").expect("it answers").body);
-        wait_until(&line, PATIENCE, || metrics().filter(|metrics| metrics.lines().any(|it| it == line)));
+        wait_until(&line, TIMEOUT, || metrics().filter(|metrics| metrics.lines().any(|it| it == line)));
     }
     let health = rest.get("/health").expect("it answers").json();
     assert_eq!((&health["role"], &health["pipelines"][0]["status"]), (&"run".into(), &"running".into()), "{health}");
     assert_eq!(rest.get("/ready").expect("it answers").status, 200);
     let taken = ["run", path.to_str().expect("text"), "--name", "other", "--metrics", &port.to_string()];
     let mut other = Process::rarog(broker.directory(), "other", &taken);
-    assert_eq!(other.wait(PATIENCE).code(), Some(2));
+    assert_eq!(other.wait(TIMEOUT).code(), Some(2));
     assert!(other.stderr().contains(&format!("cannot listen on 127.0.0.1:{port}")), "{}", other.stderr());
     broker.stop();
-    let away = || Some(rest.get("/ready").expect("it answers")).filter(|answer| answer.status == 503);
-    let (answer, _) = wait_until("the outage is detected", PATIENCE, away);
-    assert!(answer.body.contains("seed is degraded: mqtt_1"), "{answer}");
+    let not_ready = || Some(rest.get("/ready").expect("it answers")).filter(|response| response.status == 503);
+    let (response, _) = wait_until("the outage is detected", TIMEOUT, not_ready);
+    assert!(response.body.contains("seed is degraded: mqtt_1"), "{response}");
     assert_eq!(rest.get("/health").expect("it answers").status, 200, "that is no reason to start it again");
 }

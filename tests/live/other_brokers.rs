@@ -1,7 +1,7 @@
 //! RabbitMQ's MQTT plugin and NATS's MQTT listener. The ignored tests need these servers, and are run by
 //! `tests/mqtt/other-brokers.sh`.
 
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::other_broker::OtherBroker;
 use rarog_mqtt_tests::relay::Relay;
 use rarog_mqtt_tests::sums::reading;
@@ -12,7 +12,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECTED: &str = "(in): connected";
 
 fn connector(port: u16, protocol: &str) -> String {
@@ -40,8 +40,8 @@ fn wait_for_count(process: &Process, count: u64) -> (u64, u64) {
         let data = line.get("data").unwrap_or(&line);
         Some((data["n"].as_u64()?, data["total"].as_f64()? as u64)).filter(|(n, _)| *n >= count)
     };
-    let told = || format!("a count of {count}:\n{}\n{:?}", process.stderr(), process.stdout().lines().last());
-    wait_until_or_tell(PATIENCE, latest, told).0
+    let describe = || format!("a count of {count}:\n{}\n{:?}", process.stderr(), process.stdout().lines().last());
+    wait_until_with(TIMEOUT, latest, describe).0
 }
 
 /// Counts 300 readings through five cut connections and three kills, and returns the logs of all runs.
@@ -51,14 +51,14 @@ fn count_through_faults(broker: &OtherBroker, protocol: &str) -> String {
     let text = totals(relay.port(), protocol);
     let mut process = start(broker, "run", &text, "1s");
     let mut log = String::new();
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     for batch in 0..10 {
         broker.publish("in", (batch * BATCH..(batch + 1) * BATCH).map(reading));
         wait_for_count(&process, batch * BATCH + 13);
         match batch {
             0..5 => {
                 relay.cut();
-                relay.mend();
+                relay.heal();
             }
             5..8 => {
                 process.kill();
@@ -74,9 +74,9 @@ fn count_through_faults(broker: &OtherBroker, protocol: &str) -> String {
 
 /// Replicas without a key fail on this broker, and a rescale to them is rolled back.
 fn assert_keyless_replicas_are_refused(port: u16, protocol: &str) {
-    let cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    let cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let source = connector(port, protocol) + "stream Plain = Reading .from(broker, topic: \"in\") .emit(v: v)\n";
     let group = |name: &str, replicas: u64| json!({"name": name, "pipelines": [{"name": name, "source": source, "replicas": replicas}]});
     let rest = cluster.coordinator(0);
@@ -84,15 +84,15 @@ fn assert_keyless_replicas_are_refused(port: u16, protocol: &str) {
     let wait_for = |name: &str, status: &str| {
         let get = || rest.get(&format!("{groups}/{name}")).expect("it answers").json();
         let has_status = || Some(get()).filter(|group| group["status"] == status);
-        wait_until_or_tell(PATIENCE, has_status, || format!("{status}: {}", get())).0
+        wait_until_with(TIMEOUT, has_status, || format!("{status}: {}", get())).0
     };
-    cluster.post_decided(0, groups, &group("two", 2));
+    cluster.post_with_retry(0, groups, &group("two", 2));
     assert!(wait_for("two", "failed").to_string().contains("partition_key or use one replica"));
-    cluster.post_decided(0, groups, &group("one", 1));
+    cluster.post_with_retry(0, groups, &group("one", 1));
     wait_for("one", "running");
-    let answer = rest.put(&format!("{groups}/one"), &group("one", 2)).expect("it answers");
-    assert_eq!((answer.status, &answer.json()["code"]), (409, &json!("start_failed")), "{answer}");
-    assert!(answer.body.contains("partition_key"), "{answer}");
+    let response = rest.put(&format!("{groups}/one"), &group("one", 2)).expect("it answers");
+    assert_eq!((response.status, &response.json()["code"]), (409, &json!("start_failed")), "{response}");
+    assert!(response.body.contains("partition_key"), "{response}");
     wait_for("one", "running");
 }
 
@@ -157,11 +157,11 @@ fn rabbitmq_5_exactly_once_across_kills() {
     for kill in 1..=3 {
         // Only pending outputs trigger checkpoints.
         let _process = start(&broker, &format!("run-{kill}"), &text, "1h");
-        observer.wait_for(observer.count() + 300, PATIENCE);
+        observer.wait_for(observer.count() + 300, TIMEOUT);
     }
     let mut last = start(&broker, "last", &text, "1h");
-    assert_eq!(last.wait(PATIENCE).code(), Some(0), "{}", last.stderr());
-    observer.wait_until(PATIENCE, |seen| seen.last().is_some_and(|output| output.json()["seq"] == COUNT - 1));
+    assert_eq!(last.wait(TIMEOUT).code(), Some(0), "{}", last.stderr());
+    observer.wait_until(TIMEOUT, |seen| seen.last().is_some_and(|output| output.json()["seq"] == COUNT - 1));
     let numbers: Vec<u64> = observer.seen().iter().filter_map(|output| output.json()["seq"].as_u64()).collect();
     assert!(numbers.iter().copied().eq(0..COUNT), "{} outputs:\n{}", numbers.len(), last.stderr());
 }
@@ -179,16 +179,16 @@ fn nats_deduplicates_and_rejects_keyless_replicas() {
 #[ignore = "needs NATS"]
 fn nats_protocol_and_ack_wait_warnings() {
     let broker = OtherBroker::nats(Duration::from_secs(15));
-    start(&broker, "five", &totals(broker.port(), "5"), "1h").wait_for_stderr(r#"set protocol: "3.1.1""#, PATIENCE);
+    start(&broker, "five", &totals(broker.port(), "5"), "1h").wait_for_stderr(r#"set protocol: "3.1.1""#, TIMEOUT);
     let text = totals(broker.port(), "3.1.1");
     let mut process = start(&broker, "first", &text, "1h");
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     broker.publish("in", (0..3).map(reading));
     wait_for_count(&process, 3);
     process.kill();
     let mut process = start(&broker, "second", &text, "1h");
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     broker.publish("in", (3..4).map(reading));
-    process.wait_for_stderr("ack_wait", PATIENCE);
+    process.wait_for_stderr("ack_wait", TIMEOUT);
     assert_eq!(wait_for_count(&process, 4), (4, 6));
 }

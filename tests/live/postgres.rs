@@ -1,8 +1,8 @@
 //! The PostgreSQL sink, verified with `psql`.
 
 use super::cluster::commands::rarog;
-use super::directory::{Directory, PATIENCE, stop, with_broker};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use super::directory::{Directory, TIMEOUT, stop, with_broker};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::postgres::Postgres;
 use rarog_mqtt_tests::{Broker, Publisher, Settings};
 use serde_json::{Value, json};
@@ -25,21 +25,21 @@ fn write(server: &Postgres, streams: &str, records: &[Value]) -> Directory {
 }
 
 fn wait_for_rows(server: &Postgres, query: &str, expected: &str) {
-    wait_until_or_tell(PATIENCE, || (server.sql(query) == expected).then_some(()), || server.sql(query));
+    wait_until_with(TIMEOUT, || (server.sql(query) == expected).then_some(()), || server.sql(query));
 }
 
 #[test]
 fn records_become_rows() {
     let server = Postgres::start();
-    values_keep_their_meaning(&server);
-    created_tables_have_the_types_of_the_fields(&server);
+    values_round_trip(&server);
+    created_columns_match_field_types(&server);
     upserts_leave_other_columns_alone(&server);
-    changes_keep_a_table_in_step(&server);
-    refused_rows_do_not_affect_their_batch(&server);
-    tables_that_do_not_fit_are_explained(&server);
+    changes_mirror_table(&server);
+    rejected_rows_do_not_affect_batch(&server);
+    schema_mismatches_are_reported(&server);
 }
 
-fn values_keep_their_meaning(server: &Postgres) {
+fn values_round_trip(server: &Postgres) {
     let text = "'); DROP TABLE t; --\t\\N\n\\.\né\"";
     for (table, key) in [("copied", ""), ("upserted", ", key: [N]")] {
         server.sql(&format!(
@@ -57,7 +57,7 @@ fn values_keep_their_meaning(server: &Postgres) {
     }
 }
 
-fn created_tables_have_the_types_of_the_fields(server: &Postgres) {
+fn created_columns_match_field_types(server: &Postgres) {
     let streams = "event R:\n    site: str\n    n: int\n    x: float\n    on: bool\n    more: any\n\
         stream S = R.from(i).select(site, n, x, on, more, d: 90s).to(db, table: \"My Rows\", create: true, key: [site, timestamp])";
     let record = json!({"site": "a", "n": 1, "x": 2, "on": true, "more": {"a": 1}});
@@ -80,7 +80,7 @@ fn upserts_leave_other_columns_alone(server: &Postgres) {
     directory.assert_dead(&[("undeliverable", "the key k is null")]);
 }
 
-fn changes_keep_a_table_in_step(server: &Postgres) {
+fn changes_mirror_table(server: &Postgres) {
     let streams = "event R:\n    k: str\n    v: int\nstream In = R.from(i)\ntable T = In.key(k)\n\
         view Big = T.where(v > 10).select(k, v)\n\
         stream A = T.changes().to(db, table: \"mirror\", create: true)\n\
@@ -91,7 +91,7 @@ fn changes_keep_a_table_in_step(server: &Postgres) {
     assert_eq!(server.sql("SELECT * FROM big ORDER BY k"), "b|12\nc|13");
 }
 
-fn refused_rows_do_not_affect_their_batch(server: &Postgres) {
+fn rejected_rows_do_not_affect_batch(server: &Postgres) {
     server.sql("CREATE TABLE strict (n int UNIQUE DEFERRABLE INITIALLY DEFERRED CHECK (n <> 500), s varchar(3))");
     let record = |n: u64| match n {
         900 => json!({"n": "x"}),
@@ -107,9 +107,9 @@ fn refused_rows_do_not_affect_their_batch(server: &Postgres) {
     directory.assert_dead(&details.map(|detail| ("undeliverable", detail)));
 }
 
-fn tables_that_do_not_fit_are_explained(server: &Postgres) {
+fn schema_mismatches_are_reported(server: &Postgres) {
     server.sql("CREATE TABLE plain (k text, v int)");
-    for (operators, said) in [
+    for (operators, message) in [
         (".emit(k).to(db, table: \"Plain\")", "table Plain: it does not exist"),
         (".emit(k, value: v).to(db, table: \"plain\")", "no column value; its columns are k, v"),
         (".emit(k, v).to(db, table: \"plain\", key: [k])", "CREATE UNIQUE INDEX ON \"plain\" (\"k\")"),
@@ -122,7 +122,7 @@ fn tables_that_do_not_fit_are_explained(server: &Postgres) {
             reading(&directory, server, &format!("stream S = R.from(i){operators}"), &[json!({"k": "a", "v": 1})]);
         let mut process = directory.start(&program, "");
         assert!(
-            !process.wait(PATIENCE).success() && process.stderr().contains(said),
+            !process.wait(TIMEOUT).success() && process.stderr().contains(message),
             "{operators}: {}",
             process.stderr()
         );
@@ -175,7 +175,7 @@ fn exactly_once_across_kills_and_server_restarts() {
         }
         publish(&broker, round * 500..(round + 1) * 500);
         if round % 8 == 3 {
-            server.start_again();
+            server.restart();
         }
         // Every other kill follows a commit that the latest checkpoint may not include.
         if round % 2 == 1 {
@@ -194,21 +194,21 @@ fn exactly_once_across_failover_and_rescale() {
     let server = Postgres::start();
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     server.sql(TABLES);
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     let file = cluster.directory().join("sums.vpl");
     std::fs::write(&file, with_broker(&cluster.broker, &with_database(&server, SUMS))).expect("it is writable");
     rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
     publish(&cluster.broker, 0..700);
     wait_for_rows(&server, "SELECT count(*) > 0 FROM sums", "t");
     // A worker that hangs, unlike one that dies, keeps its connection.
-    let index = cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
+    let index = cluster.worker(&cluster.wait_placed(0, "sums", "", TIMEOUT).0);
     publish(&cluster.broker, 700..1200);
     cluster.workers[index].pause();
     wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1200");
     publish(&cluster.broker, 1200..1700);
     wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1700");
     cluster.workers[index].resume();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     rarog(&cluster, &["rescale", "sums", "--replicas", "2", "--partition-key", "k", "--wait"]);
     publish(&cluster.broker, 1700..2500);
     assert_complete(&server, &cluster.broker, 2500);
@@ -217,9 +217,9 @@ fn exactly_once_across_failover_and_rescale() {
 #[test]
 fn parallel_writers_are_exactly_once_and_ordered() {
     let mut server = Postgres::start();
-    let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
+    let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).long_ping_deadline());
     server.sql(&format!("{TABLES}; CREATE TABLE pairs (id serial, part int, v int)"));
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     let file = cluster.directory().join("sums.vpl");
     // Enough keys for every worker to own some.
     let pairs = "stream Pairs = R.select(part: v % 50, v).partition_by(part).window(2)
@@ -242,11 +242,11 @@ fn parallel_writers_are_exactly_once_and_ordered() {
         publish(&cluster.broker, first..first + 1500);
         // The broker delivers only a few messages beyond the last checkpoint.
         let is_read = || (workers(&cluster).len() == members && read() >= 1500).then_some(());
-        wait_until_or_tell(PATIENCE, is_read, || cluster.logs());
+        wait_until_with(TIMEOUT, is_read, || cluster.logs());
         let last = cluster.worker(workers(&cluster)[members - 1]["worker_id"].as_str().expect("it has a name"));
         cluster.workers[last].kill();
         publish(&cluster.broker, first + 1500..first + 2000);
-        server.start_again();
+        server.restart();
         wait_for_rows(&server, "SELECT count(*) FROM sums", &((first + 2000) / 100).to_string());
     }
     publish(&cluster.broker, 5005..5500);
@@ -263,7 +263,7 @@ fn exactly_once_through_pgbouncer() {
     server.sql("CREATE TABLE t (n int CHECK (n <> 7))");
     let records: Vec<_> = (0..3000).map(|n| json!({"n": n})).collect();
     let program = reading(&directory, &server, "stream S = R.from(i).emit(n).to(db, table: \"t\")", &records);
-    directory.run_in_pieces(&program.replace(&server.url(), &server.start_pooler()), "--batch-rows 500");
+    directory.run_with_restarts(&program.replace(&server.url(), &server.start_pooler()), "--batch-rows 500");
     assert_eq!(server.sql("SELECT count(*), count(DISTINCT n) FROM t"), "2999|2999");
 }
 
@@ -280,7 +280,7 @@ fn sink_waits_for_grant_and_detects_new_column() {
     let mut process = directory.connect(&with_broker(&broker, &streams), "");
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("in", 1, r#"{"a":1}"#);
-    process.wait_for_stderr("permission denied for table t", PATIENCE);
+    process.wait_for_stderr("permission denied for table t", TIMEOUT);
     server.sql("GRANT INSERT ON t TO writer");
     wait_for_rows(&server, "SELECT * FROM t", "1");
     server.sql("ALTER TABLE t ADD b int");

@@ -6,13 +6,13 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn model_upgrade_keeps_state() {
-    let cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
+    let cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());
     let broker = Broker::start();
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let source = format!(
         "connector b = mqtt(host: \"127.0.0.1\", port: {})\nstream Risk = Payment .from(b, topic: \"in\")\n    \
          .score(model: \"risk.onnx\", inputs: [x, x, x, x], outputs: [p])\n    .where(p > 0.0)\n    \
@@ -24,7 +24,7 @@ fn model_upgrade_keeps_state() {
     let command = |words: &[&str], code| {
         let mut process =
             Process::rarog(broker.directory(), "client", &[words, &["-f", &path, "--coordinator", &url]].concat());
-        assert_eq!(process.wait(PATIENCE).code(), Some(code), "{}", process.stderr());
+        assert_eq!(process.wait(TIMEOUT).code(), Some(code), "{}", process.stderr());
         process.stdout()
     };
     let outputs = Observer::subscribe(&broker.uri(), "out", "out", 1);
@@ -36,7 +36,7 @@ fn model_upgrade_keeps_state() {
         assert!(diff.matches("model: \"data:… ").count() == 2 * (count - 1) && diff.len() < 1500, "{diff}");
         command(&["apply", "--wait"], 0);
         publisher.publish("in", 1, json!({"x": 1.0}).to_string());
-        outputs.wait_for(count, PATIENCE);
+        outputs.wait_for(count, TIMEOUT);
     }
     let [before, after] = [0, 1].map(|index| outputs.seen()[index].json());
     assert!(after["n"] == 2 && after["last"] != before["last"], "{before} {after}");

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A temporary directory, removed on drop.
 struct Directory(PathBuf);
@@ -34,7 +34,7 @@ fn run(broker: &Broker, text: &str, options: &[&str]) -> Process {
     let path = program::write(broker.directory(), "program", text);
     let mut process =
         Process::rarog(broker.directory(), "run", &[&["run", path.to_str().expect("text")], options].concat());
-    process.wait_for_stderr("(in): connected", PATIENCE);
+    process.wait_for_stderr("(in): connected", TIMEOUT);
     process
 }
 
@@ -44,7 +44,7 @@ fn lines(text: &str) -> Vec<Value> {
 
 /// Waits until standard output has `count` lines.
 fn wait_for_lines(process: &Process, count: usize) -> Vec<Value> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while process.stdout().lines().count() < count {
         assert!(Instant::now() < deadline, "{}\n{}", process.stdout(), process.stderr());
         std::thread::sleep(Duration::from_millis(10));
@@ -54,7 +54,7 @@ fn wait_for_lines(process: &Process, count: usize) -> Vec<Value> {
 
 /// Waits until standard output contains a text.
 fn wait_for_text(process: &Process, text: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !process.stdout().contains(text) {
         assert!(Instant::now() < deadline, "{}\n{}", process.stdout(), process.stderr());
         std::thread::sleep(Duration::from_millis(10));
@@ -65,15 +65,15 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_millis() as u64
 }
 
-fn ended(mut process: Process) -> String {
-    let status = process.wait(PATIENCE);
+fn wait_for_exit(mut process: Process) -> String {
+    let status = process.wait(TIMEOUT);
     assert_eq!(status.code(), Some(0), "{}", process.stderr());
     process.stderr()
 }
 
 fn stop(process: Process) -> String {
     process.signal("TERM");
-    ended(process)
+    wait_for_exit(process)
 }
 
 fn write(path: &Path, lines: &[String]) {
@@ -112,8 +112,8 @@ stream Hours = Reading
     let results = wait_for_lines(&process, 1);
     assert_eq!((&results[0]["data"]["total"], &results[0]["data"]["n"]), (&Value::from(6), &Value::from(3)));
     // A stop does not fire open windows, but reports them.
-    let said = stop(process);
-    assert!(said.contains("in 3, out 1, late 0, dead 0") && said.contains("1 open window discarded"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 3, out 1, late 0, dead 0") && stderr.contains("1 open window discarded"), "{stderr}");
 }
 
 #[test]
@@ -132,21 +132,21 @@ fn backlog_from_source_outage_is_not_late() {
     for seq in 0..1500 {
         publisher.publish("in", 1, sums::reading(seq));
     }
-    observer.wait_for(sums::expected(1000).len(), PATIENCE);
+    observer.wait_for(sums::expected(1000).len(), TIMEOUT);
     relay.cut();
-    process.wait_for_stderr("(in): not connected", PATIENCE);
+    process.wait_for_stderr("(in): not connected", TIMEOUT);
     for seq in 1500..COUNT {
         publisher.publish("in", 1, sums::reading(seq));
     }
     publisher.finish();
     // An idle source's clock would pass the whole backlog in this time.
     std::thread::sleep(Duration::from_millis(4500));
-    relay.mend();
+    relay.heal();
     let expected = sums::expected(COUNT);
-    observer.wait_until(PATIENCE, |seen| sums::windows(seen).0.len() >= expected.len());
+    observer.wait_until(TIMEOUT, |seen| sums::windows(seen).0.len() >= expected.len());
     assert_eq!(sums::windows(&observer.seen()).0, expected);
-    let said = stop(process);
-    assert!(said.contains("late 0, "), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("late 0, "), "{stderr}");
 }
 
 #[test]
@@ -163,8 +163,8 @@ fn timers_follow_the_wall_clock() {
     }
     assert!(taken >= Duration::from_millis(450), "ten ticks in {taken:?}");
     println!("ten ticks of 50 ms, with the start of the process, in {taken:?}");
-    let said = stop(process);
-    assert!(!said.contains("a crash loses"), "timers hold no record state: {said}");
+    let stderr = stop(process);
+    assert!(!stderr.contains("a crash loses"), "timers hold no record state: {stderr}");
 }
 
 #[test]
@@ -193,13 +193,13 @@ stream Sums = Reading
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
     let run = || {
         let path = program::write(broker.directory(), "program", &text);
-        ended(Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]))
+        wait_for_exit(Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]))
     };
-    let said = run();
-    observer.wait_for(10, PATIENCE);
-    assert!(said.contains("in 1000, out 10, late 0, dead 0"), "{said}");
+    let stderr = run();
+    observer.wait_for(10, TIMEOUT);
+    assert!(stderr.contains("in 1000, out 10, late 0, dead 0"), "{stderr}");
     run();
-    observer.wait_for(20, PATIENCE);
+    observer.wait_for(20, TIMEOUT);
     let seen = observer.seen();
     let total: u64 = seen[..10].iter().map(|seen| seen.json()["n"].as_u64().expect("a count")).sum();
     assert_eq!(total, 1000, "the end of the file closes the last window");
@@ -227,10 +227,10 @@ stream Hot = SensorReading
 "#,
         output.display()
     );
-    let said = ended(directory.run(&text, &[]));
-    assert!(said.contains("in 5000, "), "{said}");
+    let stderr = wait_for_exit(directory.run(&text, &[]));
+    assert!(stderr.contains("in 5000, "), "{stderr}");
     let written = lines(&std::fs::read_to_string(&output).expect("the file is written"));
-    assert!(said.contains(&format!("out {}, ", written.len())), "{said}");
+    assert!(stderr.contains(&format!("out {}, ", written.len())), "{stderr}");
     assert!(written.len() > 1000 && written.len() < 4500);
     assert!(written.iter().all(|record| record["temperature"].as_f64().is_some_and(|t| t > 50.0)));
     let seqs: Vec<i64> = written.iter().map(|record| record["seq"].as_i64().expect("an integer")).collect();
@@ -282,8 +282,8 @@ stream Last = Order
         of_event.map(|result| result["data"]["n"].as_i64().expect("a count")).sum()
     };
     assert!(of("Orders") >= 180 && of("Payments") >= 90, "{} orders, {} payments", of("Orders"), of("Payments"));
-    let said = stop(process);
-    assert!(said.contains("in 300, ") && said.contains("late 0"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("in 300, ") && stderr.contains("late 0"), "{stderr}");
 }
 
 #[test]
@@ -300,11 +300,11 @@ fn stale_subscription_messages_are_acked_and_counted() {
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     publisher.publish("new", 1, program::reading(0));
     publisher.finish();
-    observer.wait_for(1, PATIENCE);
-    let said = stop(process);
-    assert!(said.contains("in 1, out 1") && said.contains("10 messages came from subscriptions"), "{said}");
-    let said = stop(run(&broker, &text("old"), &[]));
-    assert!(said.contains("in 0, "), "{said}");
+    observer.wait_for(1, TIMEOUT);
+    let stderr = stop(process);
+    assert!(stderr.contains("in 1, out 1") && stderr.contains("10 messages came from subscriptions"), "{stderr}");
+    let stderr = stop(run(&broker, &text("old"), &[]));
+    assert!(stderr.contains("in 0, "), "{stderr}");
 }
 
 #[test]
@@ -329,15 +329,15 @@ stream Hot = SensorReading
     let results = wait_for_lines(&process, program::hot(4) + 1);
     let last = results.last().expect("there are results");
     assert_eq!((&last["event_type"], &last["data"]["seq"]), (&Value::from("Hot"), &Value::from(77)));
-    let said = stop(process);
-    assert!(said.contains("with qos 0 in-flight messages are lost"), "{said}");
+    let stderr = stop(process);
+    assert!(stderr.contains("with qos 0 in-flight messages are lost"), "{stderr}");
 }
 
 #[test]
 fn program_without_source_is_rejected() {
     let directory = Directory::new();
     let mut process = directory.run("stream S = E\n    .emit(n: 1)\n", &[]);
-    assert_eq!(process.wait(PATIENCE).code(), Some(2), "{}", process.stderr());
+    assert_eq!(process.wait(TIMEOUT).code(), Some(2), "{}", process.stderr());
     assert!(process.stderr().contains("--input"), "{}", process.stderr());
 }
 
@@ -354,6 +354,6 @@ fn password_auth_and_wrong_password_error() {
     let path = program::write(broker.directory(), "wrong", &text("ice"));
     let arguments = ["run", path.to_str().expect("text"), "--connect-timeout", "5s"];
     let mut process = Process::rarog(broker.directory(), "wrong", &arguments);
-    assert_eq!(process.wait(PATIENCE).code(), Some(3), "{}", process.stderr());
+    assert_eq!(process.wait(TIMEOUT).code(), Some(3), "{}", process.stderr());
     assert!(process.stderr().contains("refused the connection"), "{}", process.stderr());
 }

@@ -3,7 +3,7 @@
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
 use crate::live::directory::{Directory, wait_for_data};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::sums::{Windows, expected, reading, windows};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
 use serde_json::json;
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn open_windows_resume_from_old_checkpoint() {
@@ -26,7 +26,7 @@ fn open_windows_resume_from_old_checkpoint() {
     let connector = format!("broker=mqtt://127.0.0.1:{}", broker.port());
     let options = ["run", &program, "--connector", &connector, "--checkpoint-dir", &folder];
     let mut run = Process::rarog(broker.directory(), "run", &options);
-    run.wait_for_stderr("(in): connected", PATIENCE);
+    run.wait_for_stderr("(in): connected", TIMEOUT);
     assert!(run.stderr().contains("resuming from checkpoint"), "{}", run.stderr());
 
     // The checkpoint was taken after reading 1499. The last reading closes the open window.
@@ -37,7 +37,7 @@ fn open_windows_resume_from_old_checkpoint() {
     publisher.finish();
     let wanted = expected(2000).into_iter().filter(|((window, _), _)| *window == 1);
     let wanted = wanted.map(|((_, key), sum)| ((0, key), sum)).collect();
-    sums.wait_for(5, PATIENCE);
+    sums.wait_for(5, TIMEOUT);
     assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", run.stderr());
     assert_eq!(first.count(), 0, "its timer has ticked before");
 }
@@ -78,7 +78,7 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     const STORED_READINGS: u64 = 1030;
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.2.0/cluster");
     let layout = Layout { broker_lines: vec!["log_type subscribe".into()], ..Layout::independent(1, &[0, 0]) };
-    let mut cluster = Cluster::start(&layout.patient());
+    let mut cluster = Cluster::start(&layout.long_ping_deadline());
     let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
     for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
         member.kill();
@@ -88,14 +88,14 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
         member.launch();
     }
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
 
     let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
     let connector = json!({"name": "broker", "connector_type": "mqtt", "params": params});
     let response = cluster.coordinator(0).put("/api/v1/cluster/connectors/broker", &connector).expect("a response");
     assert_eq!(response.status, 200, "{}", response.body);
     let is_subscribed = || (cluster.broker.log().matches(" 1 in\n").count() >= 2).then_some(());
-    wait_until_or_tell(PATIENCE, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));
+    wait_until_with(TIMEOUT, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));
     meanwhile(&cluster);
 
     // One more reading per key joins the stored window; a later one per key closes it.
@@ -122,6 +122,6 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
         let (count, total) = wanted.entry((0, format!("k{}", n % KEYS))).or_default();
         (*count, *total) = (*count + 1, *total + n);
     }
-    sums.wait_for(KEYS as usize, PATIENCE);
+    sums.wait_for(KEYS as usize, TIMEOUT);
     assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", cluster.logs());
 }

@@ -3,26 +3,26 @@
 use rarog_connectors::access::{AccessPolicy, Resource};
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttError, MqttSource, Protocol, SourceConfig};
 use rarog_connectors::tls::{TlsFiles, TlsIdentity};
-use rarog_mqtt_tests::broker::{Secure, tls_file};
-use rarog_mqtt_tests::judge::{judge, seq, wait_for_distinct};
+use rarog_mqtt_tests::broker::{TlsListener, tls_file};
+use rarog_mqtt_tests::judge::{seq, verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Seen, Settings, program};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
 
 fn start(broker: &Broker, name: &str, path: &Path) -> Process {
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(broker.directory(), name, &["run", path]);
-    process.wait_for_stderr(CONNECTED, PATIENCE);
+    process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
 
-fn secure(certificate: &'static str, demanding: bool) -> Secure {
-    Secure { certificate, demanding }
+fn secure(certificate: &'static str, mutual_tls: bool) -> TlsListener {
+    TlsListener { certificate, mutual_tls }
 }
 
 /// The standard filter program, on a port that requires client certificates.
@@ -39,7 +39,7 @@ fn seed(broker: &Broker, protocol: &str) -> String {
 }
 
 /// Gives each output an id derived from its sequence number, because MQTT 3.1.1 cannot carry one.
-fn identified(seen: Vec<Seen>) -> Vec<Seen> {
+fn with_synthetic_ids(seen: Vec<Seen>) -> Vec<Seen> {
     assert!(seen.iter().all(|output| output.id.is_none()));
     seen.into_iter().map(|output| Seen { id: Some(format!("{:032}", seq(&output))), ..output }).collect()
 }
@@ -59,20 +59,20 @@ fn kill_and_broker_restart_lose_nothing() {
             publisher.publish_paced("in", 1, 10_000.0, (0..COUNT).map(|seq| program::reading(seq).into_bytes()));
             publisher.finish()
         });
-        observer.wait_for(program::hot(COUNT) / 10, PATIENCE);
+        observer.wait_for(program::hot(COUNT) / 10, TIMEOUT);
         process.kill();
         let mut process = start(&broker, "second", &path);
-        observer.wait_for(program::hot(COUNT) / 2, PATIENCE);
+        observer.wait_for(program::hot(COUNT) / 2, TIMEOUT);
         broker.stop();
         broker.launch();
         load.join().expect("the load is published");
-        wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+        wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
         observer.settle(Duration::from_millis(300));
         let seen = observer.seen();
-        let verdict = judge(&if protocol == "5" { seen } else { identified(seen) }, COUNT);
+        let verdict = verify_outputs(&if protocol == "5" { seen } else { with_synthetic_ids(seen) }, COUNT);
         println!("protocol {protocol} over TLS, a kill and a restart of the broker: {verdict:?}, 0 lost");
         process.signal("TERM");
-        assert_eq!(process.wait(PATIENCE).code(), Some(0), "{}", process.stderr());
+        assert_eq!(process.wait(TIMEOUT).code(), Some(0), "{}", process.stderr());
     }
 }
 
@@ -83,7 +83,7 @@ fn run_exits_on_takeover() {
         let path = program::write(broker.directory(), "seed", &seed(&broker, protocol));
         let mut old = start(&broker, "old", &path);
         let _new = start(&broker, "new", &path);
-        assert_eq!(old.wait(PATIENCE).code(), Some(4), "{protocol}: {}", old.stderr());
+        assert_eq!(old.wait(TIMEOUT).code(), Some(4), "{protocol}: {}", old.stderr());
     }
 }
 
@@ -92,7 +92,7 @@ fn tls_errors_suggest_fix() {
     let ports = ["server", "elsewhere", "expired"].map(|certificate| secure(certificate, false));
     let ports = [&ports[..], &[secure("server", true)]].concat();
     let broker = Broker::with(&Settings { secure: ports, ..Settings::default() });
-    let &[right, elsewhere, expired, demanding] = broker.secure_ports() else { panic!("there are four") };
+    let &[right, elsewhere, expired, mutual_tls] = broker.secure_ports() else { panic!("there are four") };
     let identity = |name: &str| {
         Some(TlsIdentity { certificates: tls_file(&format!("{name}.pem")), key: tls_file(&format!("{name}.key")) })
     };
@@ -102,7 +102,7 @@ fn tls_errors_suggest_fix() {
         let mqtt = MqttConfig::new(address, "src");
         let mqtt = MqttConfig { protocol, tls: tls.clone().into(), ..mqtt };
         let source = MqttSource::start(SourceConfig::new(mqtt, ["in".to_owned()]), || {}, None)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while source.state() == LinkState::Connecting && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(1));
         }
@@ -113,7 +113,7 @@ fn tls_errors_suggest_fix() {
             (right, true, trusting("stranger.pem"), "specify the CA with ca_file"),
             (elsewhere, true, trusting("ca.pem"), "elsewhere.example"),
             (expired, true, trusting("ca.pem"), "expired"),
-            (demanding, true, trusting("ca.pem"), "cert_file and key_file"),
+            (mutual_tls, true, trusting("ca.pem"), "cert_file and key_file"),
             (right, false, TlsFiles::default(), "it may expect TLS"),
             (broker.port(), true, trusting("ca.pem"), "TLS"),
         ] {
@@ -125,8 +125,8 @@ fn tls_errors_suggest_fix() {
         let known = TlsFiles { identity: identity("client"), ..trusting("ca.pem") };
         for (hosts, is_allowed) in [("localhost", true), ("127.0.0.0/8", true), ("10.0.0.0/8", false)] {
             let policy = AccessPolicy::new(&[], &[hosts.into()], &[]).expect("it can be read");
-            let mut address = address(demanding, true);
-            let server = Resource::Server { host: "localhost", port: demanding, limit: &mut address.limit };
+            let mut address = address(mutual_tls, true);
+            let server = Resource::Server { host: "localhost", port: mutual_tls, limit: &mut address.limit };
             policy.check(server).expect("the name is allowed, or there is a range");
             match attempt(protocol, address, &known) {
                 Ok(LinkState::Connected { .. }) if is_allowed => {}

@@ -38,7 +38,7 @@ impl Postgres {
         let sockets = format!("unix_socket_directories='{}'", server.folder.display());
         let settings = format!("port={port}\nlisten_addresses='127.0.0.1'\n{sockets}\nfsync=off\nshared_buffers=8MB\n");
         server.write("postgresql.conf", settings.as_bytes());
-        server.start_again();
+        server.restart();
         server.sql(&format!("ALTER USER postgres PASSWORD '{PASSWORD}'"));
         server
     }
@@ -87,7 +87,7 @@ impl Postgres {
     }
 
     /// Starts the server on the same port and waits until it accepts connections.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         run(self.program("pg_ctl").args(["start", "-D", ".", "-l", "log"]));
     }
 

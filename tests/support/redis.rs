@@ -34,7 +34,7 @@ impl Redis {
         let settings = format!("bind 127.0.0.1\nport {port}\nrequirepass {PASSWORD}\nsave ''\n{settings}");
         fs::write(folder.join("redis.conf"), settings).expect("the folder can be written");
         let mut server = Redis { port, folder, process: None };
-        server.start_again();
+        server.restart();
         server
     }
 
@@ -45,7 +45,7 @@ impl Redis {
 
     /// Runs a command and returns the output of `redis-cli`.
     pub fn command(&self, words: &[&str]) -> String {
-        self.try_command(words).unwrap_or_else(|why| panic!("{words:?}: {why}"))
+        self.try_command(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
     /// Saves the data and stops the server.
@@ -55,14 +55,14 @@ impl Redis {
     }
 
     /// Starts the server on the same port and waits until it responds.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         assert!(self.process.is_none(), "it runs");
         let process =
             Command::new("redis-server").arg("redis.conf").current_dir(&self.folder).stdout(Stdio::null()).spawn();
         self.process = Some(process.expect("redis-server is installed"));
         let began = Instant::now();
-        while let Err(why) = self.try_command(&["DBSIZE"]) {
-            assert!(began.elapsed() < START_LIMIT, "redis-server does not start: {why}");
+        while let Err(error) = self.try_command(&["DBSIZE"]) {
+            assert!(began.elapsed() < START_LIMIT, "redis-server does not start: {error}");
             thread::sleep(Duration::from_millis(10));
         }
     }

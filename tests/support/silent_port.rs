@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 /// On loopback, a connection succeeds immediately or not at all.
-const SILENCE: Duration = Duration::from_millis(200);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub struct SilentPort {
     listener: TcpListener,
@@ -21,7 +21,7 @@ impl SilentPort {
         let address = listener.local_addr().expect("it is bound");
         let mut waiting = Vec::new();
         loop {
-            match TcpStream::connect_timeout(&address, SILENCE) {
+            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => waiting.push(stream),
                 Err(error) if error.kind() == ErrorKind::TimedOut => break,
                 Err(error) => panic!("the queue cannot be filled: {error}"),

@@ -81,7 +81,7 @@ pub fn beside(rest: Router, settings: UiSettings) -> Router {
 /// Validates the host name against DNS rebinding and adds security headers.
 async fn guard(State(ui): State<Arc<Ui>>, request: Request, next: Next) -> Response {
     let UiSettings { keys, origins, .. } = &ui.settings;
-    let is_for_changes = live::is_for_changes(request.headers());
+    let is_for_changes = live::is_update_request(request.headers());
     let mut response = match origins.check_name(Role::Viewer.into(), keys, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => PageError::from(refused).into_response(),

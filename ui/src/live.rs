@@ -34,10 +34,10 @@ pub const FAST: Duration = Duration::from_secs(1);
 pub const SLOW: Duration = Duration::from_secs(2);
 
 /// How long a page waits for its regions' initial content. The script fills in slower regions.
-const FIRST: Duration = Duration::from_millis(500);
+const INITIAL_CONTENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The heartbeat interval. After several missed heartbeats, the script marks the page as stale.
-const BEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A region's markup, or the error to display instead.
 pub type RegionContent = Result<Markup, PageError>;
@@ -59,24 +59,24 @@ impl Region {
             pause_for(pause).await;
             Some((render(context.clone()).await, (context, every)))
         };
-        Region::of(id, stream::unfold((context.clone(), Duration::ZERO), next).boxed())
+        Region::from_stream(id, stream::unfold((context.clone(), Duration::ZERO), next).boxed())
     }
 
     /// Creates a region driven by a stream of contents.
-    pub fn of(id: &'static str, contents: BoxStream<'static, RegionContent>) -> Region {
+    pub fn from_stream(id: &'static str, contents: BoxStream<'static, RegionContent>) -> Region {
         Region { id, contents }
     }
 
     async fn first(mut self) -> Markup {
-        let content = timeout(FIRST, self.contents.next()).await.ok().flatten();
-        html! { div id=(self.id) data-live { (content.map_or_else(|| parts::empty("Loading…"), shown)) } }
+        let content = timeout(INITIAL_CONTENT_TIMEOUT, self.contents.next()).await.ok().flatten();
+        html! { div id=(self.id) data-live { (content.map_or_else(|| parts::empty("Loading…"), content_or_error)) } }
     }
 
     fn changes(self) -> BoxStream<'static, Event> {
         let Region { id, contents } = self;
         let mut last = String::new();
         let changed = move |content| {
-            let markup = shown(content).into_string();
+            let markup = content_or_error(content).into_string();
             let event = (markup != last).then(|| Event::default().data(json!({"id": id, "html": markup}).to_string()));
             last = markup;
             ready(event)
@@ -87,7 +87,7 @@ impl Region {
 
 /// Returns the deadline of a pause that starts now. For pauses of a second or more it is rounded down to a whole
 /// second, so that all regions of all pages render in a single wakeup, which is much cheaper.
-pub fn end_of(pause: Duration) -> Instant {
+pub fn aligned_deadline(pause: Duration) -> Instant {
     static FIRST_SECOND: LazyLock<Instant> = LazyLock::new(Instant::now);
     let first = *FIRST_SECOND;
     let end = Instant::now() + pause;
@@ -97,12 +97,12 @@ pub fn end_of(pause: Duration) -> Instant {
 /// Sleeps until the aligned deadline. Returns immediately if `pause` is zero.
 pub async fn pause_for(pause: Duration) {
     if !pause.is_zero() {
-        sleep_until(end_of(pause)).await;
+        sleep_until(aligned_deadline(pause)).await;
     }
 }
 
 /// Returns the content, or its error.
-pub fn shown(content: RegionContent) -> Markup {
+pub fn content_or_error(content: RegionContent) -> Markup {
     content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
 }
 
@@ -125,13 +125,13 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
         let message = format!(
             "This page is not up to date: the server has reached its limit of {STREAMS} live pages. Close some."
         );
-        return only("refused", &message);
+        return single_event("refused", &message);
     };
     // When the session ends, `None` terminates the stream for all regions.
     let beats = stream::unfold((visit, permit, Duration::ZERO), |(visit, permit, pause)| async move {
         pause_for(pause).await;
-        let beat = visit.goes_on().then(|| Event::default().event("beat").data(&*assets::VERSION));
-        Some((beat, (visit, permit, BEAT)))
+        let beat = visit.is_still_authorized().then(|| Event::default().event("beat").data(&*assets::VERSION));
+        Some((beat, (visit, permit, HEARTBEAT_INTERVAL)))
     });
     let all = regions.into_iter().map(|region| region.changes().map(Some).boxed()).chain([beats.boxed()]);
     let events = select_all(all).take_while(|event| ready(event.is_some())).filter_map(ready);
@@ -139,15 +139,15 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
 }
 
 /// Returns whether this is the page script's request for live updates.
-pub fn is_for_changes(headers: &HeaderMap) -> bool {
+pub fn is_update_request(headers: &HeaderMap) -> bool {
     headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream")
 }
 
 /// Makes the script reload the page, because a login is required or the displayed object no longer exists.
 pub fn reload() -> Response {
-    only("reload", "the page has ended")
+    single_event("reload", "the page has ended")
 }
 
-fn only(event: &str, data: &str) -> Response {
+fn single_event(event: &str, data: &str) -> Response {
     Sse::new(stream::iter([Ok::<_, Infallible>(Event::default().event(event).data(data))])).into_response()
 }

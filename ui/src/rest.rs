@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tower::ServiceExt;
 
 /// Timeout for GET requests. Without it, a hung worker would block the page much longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a page, or a region of it, cannot be shown.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl PageError {
         PageError { status, message: message.into() }
     }
 
-    fn strange(error: impl std::fmt::Display) -> PageError {
+    fn invalid_response(error: impl std::fmt::Display) -> PageError {
         PageError::new(StatusCode::BAD_GATEWAY, format!("cannot read the response: {error}"))
     }
 }
@@ -84,8 +84,8 @@ impl RestClient {
     /// Sends a GET request and returns the streaming body.
     pub async fn follow(&self, path: &str) -> Result<Body, PageError> {
         let late =
-            |_| PageError::new(StatusCode::GATEWAY_TIMEOUT, format!("no response within {} s", PATIENCE.as_secs()));
-        timeout(PATIENCE, self.call(Method::GET, path, Body::empty())).await.map_err(late)?
+            |_| PageError::new(StatusCode::GATEWAY_TIMEOUT, format!("no response within {} s", TIMEOUT.as_secs()));
+        timeout(TIMEOUT, self.call(Method::GET, path, Body::empty())).await.map_err(late)?
     }
 
     async fn call(&self, method: Method, path: &str, body: Body) -> Result<Body, PageError> {
@@ -106,5 +106,6 @@ impl RestClient {
 }
 
 async fn read<T: DeserializeOwned>(body: Body) -> Result<T, PageError> {
-    serde_json::from_slice(&body.collect().await.map_err(PageError::strange)?.to_bytes()).map_err(PageError::strange)
+    serde_json::from_slice(&body.collect().await.map_err(PageError::invalid_response)?.to_bytes())
+        .map_err(PageError::invalid_response)
 }

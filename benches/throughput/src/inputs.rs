@@ -17,7 +17,7 @@ impl Inputs {
     }
 
     /// Generates a data set's files, and removes those of the previous set.
-    pub fn of_set<const N: usize>(&self, rarog: &Path, set: &str, sizes: [u64; N]) -> Result<[PathBuf; N], String> {
+    pub fn generate<const N: usize>(&self, rarog: &Path, set: &str, sizes: [u64; N]) -> Result<[PathBuf; N], String> {
         _ = std::fs::remove_dir_all(&self.folder);
         std::fs::create_dir_all(&self.folder).map_err(|error| format!("{}: {error}", self.folder.display()))?;
         let files = sizes.map(|events| self.folder.join(format!("{set}-{events}.jsonl")));

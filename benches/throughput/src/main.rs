@@ -94,8 +94,8 @@ fn main() -> ExitCode {
         Some(Part::Anchor { workload, file, count }) => {
             anchor::run(workload, &file, count).map(|rows| println!("{rows}"))
         }
-        Some(Part::Ratios { groups, rarog }) => ratios::compare(&rarog.unwrap_or_else(report::beside), &groups),
-        Some(Part::Soak { operators, rarog }) => soak::run(&rarog.unwrap_or_else(report::beside), &operators),
+        Some(Part::Ratios { groups, rarog }) => ratios::compare(&rarog.unwrap_or_else(report::default_binary), &groups),
+        Some(Part::Soak { operators, rarog }) => soak::run(&rarog.unwrap_or_else(report::default_binary), &operators),
         None => report::compare(&options),
     };
     match done {

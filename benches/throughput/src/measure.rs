@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use wait4::Wait4;
 
 /// How often memory usage is sampled.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The resource usage of one run.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub fn run(command: &mut Command) -> Result<Cost, String> {
     let pid = child.id();
     let running = Arc::new(AtomicBool::new(true));
     let watched = running.clone();
-    let watch = thread::spawn(move || peak_while(pid, &watched));
+    let watch = thread::spawn(move || poll_peak_rss(pid, &watched));
     let used = child.wait4();
     running.store(false, Ordering::Release);
     let peak = watch.join().unwrap_or(0);
@@ -45,14 +45,14 @@ pub fn run(command: &mut Command) -> Result<Cost, String> {
 
 /// Polls a running process for its peak resident memory, in bytes. The value from `wait4` would include the parent's
 /// memory.
-fn peak_while(pid: u32, running: &AtomicBool) -> u64 {
+fn poll_peak_rss(pid: u32, running: &AtomicBool) -> u64 {
     let mut peak = 0;
     while running.load(Ordering::Acquire) {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
         peak = peak.max(kib.unwrap_or(0) << 10);
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     peak
 }

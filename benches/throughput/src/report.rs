@@ -65,7 +65,7 @@ struct Slope {
 
 /// Runs the benchmark and prints the table.
 pub fn compare(options: &Options) -> Result<(), String> {
-    let rarog = options.rarog.clone().unwrap_or_else(beside);
+    let rarog = options.rarog.clone().unwrap_or_else(default_binary);
     if !rarog.is_file() {
         return Err(format!("{} is not there; build it with cargo build --profile dist", rarog.display()));
     }
@@ -82,13 +82,13 @@ pub fn compare(options: &Options) -> Result<(), String> {
     println!("| | program | CPU-s per million | x anchor | must | events/s | peak MB | spread | rows |");
     println!("|-|-|-|-|-|-|-|-|-|");
     let mut run = Run { options, rarog, inputs: Inputs::new()?, costs: BTreeMap::new(), failed: Vec::new() };
-    run.all()?;
+    run.run_all()?;
     run.compare_keys();
     if run.failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", run.failed.join(" "))) }
 }
 
 /// Returns the path of the rarog binary built with this one: in the same directory, or in the parent of `examples`.
-pub fn beside() -> PathBuf {
+pub fn default_binary() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     let folder = own.parent().filter(|folder| folder.ends_with("examples")).unwrap_or(&own);
     folder.with_file_name("rarog")
@@ -116,7 +116,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Runs the workloads grouped by data set, so that only one set is on disk at a time.
-    fn all(&mut self) -> Result<(), String> {
+    fn run_all(&mut self) -> Result<(), String> {
         let all: Vec<&Workload> = WORKLOADS.iter().collect();
         let wanted = if self.options.workloads.is_empty() { all } else { self.options.workloads.clone() };
         let mut sets: Vec<&str> = Vec::new();
@@ -128,7 +128,7 @@ impl Run<'_> {
         for set in sets {
             let mut of_set = Vec::new();
             for workload in wanted.iter().filter(|workload| workload.set == set) {
-                if runs(&self.rarog, workload)? {
+                if is_supported(&self.rarog, workload)? {
                     of_set.push(*workload)
                 } else {
                     println!("| {} | skipped: this rarog does not run its program yet (E0900) |", workload.name)
@@ -138,9 +138,9 @@ impl Run<'_> {
                 continue;
             }
             let sizes = [self.options.checked, self.options.small, self.options.large];
-            let [checked, small, large] = self.inputs.of_set(&self.rarog, set, sizes)?;
+            let [checked, small, large] = self.inputs.generate(&self.rarog, set, sizes)?;
             for workload in of_set {
-                if let Err(message) = self.one(workload, &checked, &[small.clone(), large.clone()]) {
+                if let Err(message) = self.run_workload(workload, &checked, &[small.clone(), large.clone()]) {
                     println!("| {} | FAILED: {message} |", workload.name);
                     self.failed.push(workload.name);
                 }
@@ -149,7 +149,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn one(&mut self, workload: &'static Workload, checked: &Path, inputs: &[PathBuf; 2]) -> Result<(), String> {
+    fn run_workload(
+        &mut self,
+        workload: &'static Workload,
+        checked: &Path,
+        inputs: &[PathBuf; 2],
+    ) -> Result<(), String> {
         let rows = same_rows(&self.rarog, workload, checked)?;
         let rarog = self.options.workers.iter().map(|&workers| Program::Rarog { workers, encode: false });
         let encoded = self.options.encode.then_some(Program::Rarog { workers: 1, encode: true });
@@ -172,7 +177,7 @@ impl Run<'_> {
                 if *program == Program::Anchor { format!("same {}", rows.count) } else { String::new() },
             );
         }
-        self.print_rest(workload, &programs, &slopes, inputs)
+        self.print_speedup_and_encoding(workload, &programs, &slopes, inputs)
     }
 
     fn measure(&self, workload: &Workload, programs: &[Program], inputs: &[PathBuf; 2]) -> Result<Vec<Slope>, String> {
@@ -188,7 +193,7 @@ impl Run<'_> {
     }
 
     /// Prints the speedup from additional workers and the cost of encoding.
-    fn print_rest(
+    fn print_speedup_and_encoding(
         &mut self,
         workload: &'static Workload,
         programs: &[Program],
@@ -226,7 +231,7 @@ impl Run<'_> {
 }
 
 fn verdict(workload: &Workload, program: Program, ratio: f64) -> String {
-    match (workload.must, program) {
+    match (workload.max_ratio, program) {
         (Some(must), Program::Rarog { workers: 1, encode: false }) => {
             format!("{must:.1} {}", if ratio <= must { "reached" } else { "MISSED" })
         }
@@ -250,7 +255,7 @@ fn memory(peaks: [u64; 2]) -> String {
 }
 
 /// Returns whether this rarog binary supports the workload's program. Fails on any compile error other than E0900.
-fn runs(rarog: &Path, workload: &Workload) -> Result<bool, String> {
+fn is_supported(rarog: &Path, workload: &Workload) -> Result<bool, String> {
     let mut command = Command::new(rarog);
     command.args(["check", "--format", "json"]).arg(program(workload));
     let output = command.output().map_err(|error| format!("{}: {error}", rarog.display()))?;
@@ -280,7 +285,7 @@ fn same_rows(rarog: &Path, workload: &Workload, input: &Path) -> Result<Rows, St
             _ = stderr.read_to_end(&mut text);
             String::from_utf8_lossy(&text).into_owned()
         });
-        let rows = Rows::of_output(workload, BufReader::with_capacity(1 << 20, stdout));
+        let rows = Rows::from_output(workload, BufReader::with_capacity(1 << 20, stdout));
         let status = child.wait().map_err(|error| format!("{}: {error}", rarog.display()))?;
         let messages = messages.join().unwrap_or_default();
         if !status.success() {

@@ -27,7 +27,7 @@ impl Rows {
     }
 
     /// Reads the output of `rarog run --output jsonl`.
-    pub fn of_output(workload: &Workload, output: impl BufRead) -> Result<Rows, String> {
+    pub fn from_output(workload: &Workload, output: impl BufRead) -> Result<Rows, String> {
         let mut rows = Rows::default();
         for line in output.lines() {
             let line = line.map_err(|error| format!("the output: {error}"))?;
@@ -71,7 +71,7 @@ mod tests {
     use crate::workloads::named;
 
     fn rows(workload: &str, output: &str) -> Result<Rows, String> {
-        Rows::of_output(named(workload).expect("a workload"), output.as_bytes())
+        Rows::from_output(named(workload).expect("a workload"), output.as_bytes())
     }
 
     fn expected(rows: &[&str]) -> Rows {

@@ -7,7 +7,7 @@ pub struct Workload {
     /// The data set's name in `rarog generate`.
     pub set: &'static str,
     /// The largest acceptable ratio of CPU per event to the anchor's.
-    pub must: Option<f64>,
+    pub max_ratio: Option<f64>,
     /// The result columns by event type prefix. `c*k` means that column c is multiplied by k and rounded before
     /// comparison.
     pub rows: &'static [(&'static str, &'static [&'static str])],
@@ -42,10 +42,10 @@ pub const WORKLOADS: &[Workload] = &[
 const fn workload(
     name: &'static str,
     set: &'static str,
-    must: Option<f64>,
+    max_ratio: Option<f64>,
     rows: &'static [(&'static str, &'static [&'static str])],
 ) -> Workload {
-    Workload { name, set, must, rows }
+    Workload { name, set, max_ratio, rows }
 }
 
 /// Looks up a workload by name.

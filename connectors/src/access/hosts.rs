@@ -23,7 +23,7 @@ enum HostPattern {
     /// `broker.example`
     Name(String),
     /// `*.example`, without the star.
-    Below(String),
+    Subdomains(String),
     /// `10.0.0.0/8`, or one address.
     Range(AddressRange),
 }
@@ -41,7 +41,7 @@ pub struct AddressLimit(Option<Arc<[AddressRange]>>);
 
 impl AddressLimit {
     /// Filters resolved addresses down to the allowed ones. Fails if all are forbidden.
-    pub(crate) fn among(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, AccessError> {
+    pub(crate) fn filter(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, AccessError> {
         let Some(ranges) = &self.0 else { return Ok(found) };
         let first = found.first().map(SocketAddr::ip);
         found.retain(|address| ranges.iter().any(|range| range.contains(address.ip())));
@@ -71,7 +71,7 @@ impl HostPattern {
         match self {
             HostPattern::All => true,
             HostPattern::Name(own) => own == name,
-            HostPattern::Below(end) => name.len() > end.len() && name.ends_with(end),
+            HostPattern::Subdomains(end) => name.len() > end.len() && name.ends_with(end),
             HostPattern::Range(_) => false,
         }
     }
@@ -120,7 +120,7 @@ fn pattern(text: &str) -> Option<HostPattern> {
     if !is_name || name.trim_matches('.').is_empty() {
         None
     } else if text.starts_with("*.") {
-        Some(HostPattern::Below(name))
+        Some(HostPattern::Subdomains(name))
     } else if text.starts_with(['*', '.']) {
         None
     } else {
@@ -179,13 +179,13 @@ mod tests {
         let limit =
             limit_of(&allowed(&["10.0.0.0/8:80", "0.0.0.0/0:81"]), "some.example", 80).expect("there is a range");
         let at = |ip: &str| SocketAddr::new(ip.parse().expect("an address"), 80);
-        assert_eq!(limit.among("h", vec![at("127.0.0.1"), at("10.0.0.1")]), Ok(vec![at("10.0.0.1")]));
+        assert_eq!(limit.filter("h", vec![at("127.0.0.1"), at("10.0.0.1")]), Ok(vec![at("10.0.0.1")]));
         assert!(
             limit
-                .among("h", vec![at("127.0.0.1")])
-                .is_err_and(|why| why.to_string().contains("h resolves to 127.0.0.1"))
+                .filter("h", vec![at("127.0.0.1")])
+                .is_err_and(|reason| reason.to_string().contains("h resolves to 127.0.0.1"))
         );
-        assert_eq!(AddressLimit::default().among("h", vec![at("127.0.0.1")]), Ok(vec![at("127.0.0.1")]));
+        assert_eq!(AddressLimit::default().filter("h", vec![at("127.0.0.1")]), Ok(vec![at("127.0.0.1")]));
     }
 
     #[test]
@@ -208,7 +208,7 @@ mod tests {
             "::1/200",
         ] {
             assert!(
-                text.parse::<AllowedHost>().is_err_and(|why| why.to_string().contains(&format!("`{text}`"))),
+                text.parse::<AllowedHost>().is_err_and(|reason| reason.to_string().contains(&format!("`{text}`"))),
                 "{text}"
             );
         }

@@ -91,7 +91,7 @@ impl AccessPolicy {
     pub(crate) fn check_address(&self, host: &str, address: SocketAddr) -> Result<(), AccessError> {
         let mut limit = AddressLimit::default();
         self.check(Resource::Server { host, port: address.port(), limit: &mut limit })?;
-        limit.among(host, vec![address]).map(drop)
+        limit.filter(host, vec![address]).map(drop)
     }
 
     /// Checks whether a resource may be used.

@@ -7,7 +7,7 @@ use crate::connector::{ConnectorKind, PlannedSink, Sink, SinkHooks, SinkSetup, W
 use crate::declaration::KindDeclaration;
 use crate::declaration::TopicSyntax;
 use crate::error::{ConfigError, OpenError};
-use crate::file::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
+use crate::file::{FORMAT, LINE_SINK_GUARANTEES, LineSink, LineWriter, lines_destination};
 use crate::message::{Outcome, Output, Ticket};
 use crate::settings::ConnectorSettings;
 use std::io;
@@ -29,7 +29,7 @@ const fn declaration(name: &'static str) -> KindDeclaration {
         topic: None,
         topic_syntax: TopicSyntax::Path,
         source: &[],
-        sink: WRITTEN,
+        sink: LINE_SINK_GUARANTEES,
     }
 }
 

@@ -26,10 +26,10 @@ pub fn create_folder(folder: &Path) -> io::Result<()> {
 
 /// Syncs the directory entry of a path, if the platform supports it.
 pub fn sync_name(path: &Path) -> io::Result<()> {
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // A writable directory may not be readable, and some file systems cannot sync directories.
     let cannot = [ErrorKind::PermissionDenied, ErrorKind::InvalidInput, ErrorKind::Unsupported];
-    match File::open(above).and_then(|folder| folder.sync_all()) {
+    match File::open(parent).and_then(|folder| folder.sync_all()) {
         Err(error) if !cannot.contains(&error.kind()) => Err(error),
         _ => Ok(()),
     }

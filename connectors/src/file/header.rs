@@ -39,7 +39,7 @@ impl FileHeader {
 }
 
 /// The outcome of an output for which [`FileHeader::before`] has returned `None`.
-pub(super) fn other_header(output: &Output) -> Outcome {
+pub(super) fn header_mismatch(output: &Output) -> Outcome {
     let header = String::from_utf8_lossy(output.metadata().file_header.as_deref().unwrap_or_default());
     refused(
         output,

@@ -26,7 +26,7 @@ pub struct FileRecovery {
     /// The first chunk after the checkpoint, or 0 without one.
     pub next_chunk: u64,
     /// Whether the run starts over, and leaves the outputs of earlier runs alone.
-    pub forgets: bool,
+    pub starts_fresh: bool,
 }
 
 type Entry = (u64, String, Option<u64>, u64);
@@ -60,7 +60,7 @@ impl Journal {
             text.split(|byte| *byte == b'\n').map_while(|line| serde_json::from_slice(line).ok()).collect();
         let since = recovery.next_chunk;
         // Without a checkpoint, only a run that never had one is undone.
-        let is_resumed = !recovery.forgets && (since > 0 || entries.first().is_some_and(|entry| entry.0 == 0));
+        let is_resumed = !recovery.starts_fresh && (since > 0 || entries.first().is_some_and(|entry| entry.0 == 0));
         let (kept, undone) = entries.split_at(if is_resumed { entries.partition_point(|of| of.0 < since) } else { 0 });
         if is_resumed {
             // Other programs may be able to write to the directory of the journal.

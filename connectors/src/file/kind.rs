@@ -1,10 +1,10 @@
 //! The `file` and `stdin` connector kinds.
 
-use super::header::{FileHeader, confirmed, other_header};
+use super::header::{FileHeader, confirmed, header_mismatch};
 use super::journal::{FileRecovery, Journal};
 use super::polled::TableFile;
 use super::routed::RoutedFiles;
-use super::{FileSet, FileSink, PieceReader};
+use super::{BlockReader, FileSet, FileSink};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
@@ -31,7 +31,7 @@ pub(crate) const FORMAT: Parameter = Parameter {
 };
 
 /// The delivery guarantee of file and stream sinks.
-pub(crate) const WRITTEN: &[Guarantee] = &[Guarantee {
+pub(crate) const LINE_SINK_GUARANTEES: &[Guarantee] = &[Guarantee {
     when: &[],
     text: "at least once: after a crash, the outputs of unacknowledged input are written again",
 }];
@@ -72,7 +72,7 @@ static FILE: KindDeclaration = KindDeclaration {
     topic: None,
     topic_syntax: TopicSyntax::Path,
     source: &[],
-    sink: WRITTEN,
+    sink: LINE_SINK_GUARANTEES,
 };
 
 /// The `stdin` kind.
@@ -88,7 +88,7 @@ static STDIN: KindDeclaration = KindDeclaration {
     topic: None,
     topic_syntax: TopicSyntax::Path,
     source: &[],
-    sink: WRITTEN,
+    sink: LINE_SINK_GUARANTEES,
 };
 
 impl ConnectorKind for FileKind {
@@ -243,8 +243,8 @@ pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destinat
     if let (None, Some(name)) = (settings.text_of_use("format")?, settings.text("format")?)
         && !matches!(line_format(settings), Ok(Some(LineFormat::Jsonl)))
     {
-        let why = format_args!("records are written as JSON lines, not as {name}, unless their .to has a format:");
-        return Err(settings.invalid(why));
+        let reason = format_args!("records are written as JSON lines, not as {name}, unless their .to has a format:");
+        return Err(settings.invalid(reason));
     }
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     Ok(Destination::new(topic.into()))
@@ -295,7 +295,7 @@ pub(super) fn open_text(
     hooks: SourceHooks,
 ) -> Result<TextSource, OpenError> {
     let format = format.or_else(|| LineFormat::of_path(&path));
-    let mut reader = PieceReader::open(&path, position).map_err(|error| ReadError { path: path.clone(), error })?;
+    let mut reader = BlockReader::open(&path, position).map_err(|error| ReadError { path: path.clone(), error })?;
     let is_live = reader.is_pipe();
     let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
     let mut text = TextSource::start(TextUnit::Bytes(format), hooks, read).map_err(OpenError::Spawn)?;
@@ -350,7 +350,7 @@ struct AppendedLines {
 
 impl LineWriter for AppendedLines {
     fn write(&mut self, output: &Output) -> io::Result<Outcome> {
-        let Some(before) = self.header.before(&self.path, output)? else { return Ok(other_header(output)) };
+        let Some(before) = self.header.before(&self.path, output)? else { return Ok(header_mismatch(output)) };
         for part in &[before, &output.payload, output.terminator()] {
             self.file.write(part)?;
         }

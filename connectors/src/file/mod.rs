@@ -14,9 +14,9 @@ mod sink;
 
 pub use durable::{create_folder, private_file, sync_name};
 pub use journal::FileRecovery;
-pub(crate) use kind::{FORMAT, LineSink, LineWriter, WRITTEN, line_format, lines_destination};
+pub(crate) use kind::{FORMAT, LINE_SINK_GUARANTEES, LineSink, LineWriter, line_format, lines_destination};
 pub use kind::{FileKind, StdinKind};
-pub use reader::{NextPiece, PieceReader, TextPiece};
+pub use reader::{BlockReader, ByteBlock, NextBlock};
 pub use set::FileSet;
 pub use sink::FileSink;
 

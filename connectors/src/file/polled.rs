@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// The default poll interval, and the maximum debounce time.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct TableFile {
@@ -42,8 +42,8 @@ impl PollSetup for TableFile {
     ) -> Result<Box<dyn PolledSource>, OpenError> {
         let seen = stamp(&self.path).and_then(|stamp| File::open(&self.path).map(|_| stamp));
         let seen = seen.map_err(|error| ReadError { path: self.path.clone(), error })?;
-        let refresh = refresh.unwrap_or(LOOK_PAUSE);
-        let watched = WatchedFile { file: *self, rest: refresh.min(LOOK_PAUSE), seen, given: None };
+        let refresh = refresh.unwrap_or(POLL_INTERVAL);
+        let watched = WatchedFile { file: *self, debounce: refresh.min(POLL_INTERVAL), seen, delivered: None };
         repeat::start(watched, refresh, FETCH_TIMEOUT, hooks)
     }
 }
@@ -60,26 +60,26 @@ struct FileStamp {
 struct WatchedFile {
     file: TableFile,
     /// How long the file must be unchanged before it is read.
-    rest: Duration,
+    debounce: Duration,
     /// The stamp at the last poll.
     seen: FileStamp,
-    given: Option<FileStamp>,
+    delivered: Option<FileStamp>,
 }
 
 impl TableOrigin for WatchedFile {
     async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
         loop {
             let now = self.on_disk(stamp).await?;
-            if self.given == Some(now) {
+            if self.delivered == Some(now) {
                 return Ok(None);
             }
             if std::mem::replace(&mut self.seen, now) == now
                 && let Some(bytes) = self.on_disk(move |path| read_unchanged(path, now)).await?
             {
-                self.given = Some(now);
+                self.delivered = Some(now);
                 return Ok(Some(PolledText { bytes: bytes.into(), format: self.file.format }));
             }
-            tokio::time::sleep(self.rest).await;
+            tokio::time::sleep(self.debounce).await;
         }
     }
 }

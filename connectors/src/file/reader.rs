@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use super::CHUNK_TARGET_BYTES;
 
 /// Buffered data is returned after this long without input.
-const QUIET: Duration = Duration::from_millis(2);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(2);
 /// The maximum time that data is buffered while input keeps arriving.
-const LONGEST_WAIT: Duration = Duration::from_millis(10);
+const MAX_DELAY: Duration = Duration::from_millis(10);
 /// Bytes per read of a pipe.
 const PIPE_READ_BYTES: usize = 64 * 1024;
 /// The maximum number of queued pipe reads.
@@ -23,27 +23,27 @@ const PIPE_QUEUE: usize = 4;
 
 /// A block of bytes read from a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TextPiece {
+pub struct ByteBlock {
     /// The offset of the first byte in the source.
     pub offset: u64,
     pub bytes: Vec<u8>,
 }
 
-/// The result of [`PieceReader::next`].
+/// The result of [`BlockReader::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NextPiece {
-    Piece(TextPiece),
+pub enum NextBlock {
+    Block(ByteBlock),
     /// No data arrived before the timeout (pipes only).
-    Quiet,
+    Idle,
     End,
 }
 
 /// Reads a file or pipe in blocks.
 #[derive(Debug)]
-pub struct PieceReader {
+pub struct BlockReader {
     input: FileInput,
     /// Data received from a pipe but not yet returned.
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
     /// The offset of the next byte.
     offset: u64,
     ended: bool,
@@ -55,7 +55,7 @@ enum FileInput {
     Pipe(Receiver<io::Result<Vec<u8>>>),
 }
 
-impl PieceReader {
+impl BlockReader {
     /// Opens a file, or standard input for `-`, and seeks to `offset`. Fails for a pipe unless `offset` is 0.
     pub fn open(path: &Path, offset: u64) -> io::Result<Self> {
         let is_stdin = path.as_os_str() == "-";
@@ -87,7 +87,7 @@ impl PieceReader {
     }
 
     fn new(input: FileInput, offset: u64) -> Self {
-        Self { input, gathered: Vec::new(), offset, ended: false }
+        Self { input, buffer: Vec::new(), offset, ended: false }
     }
 
     /// Returns whether the input is a pipe, terminal or socket rather than a regular file.
@@ -96,7 +96,7 @@ impl PieceReader {
     }
 
     /// Returns the next block. Waits up to `wait` for a pipe, or indefinitely if it is `None`.
-    pub fn next(&mut self, wait: Option<Duration>) -> io::Result<NextPiece> {
+    pub fn next(&mut self, wait: Option<Duration>) -> io::Result<NextBlock> {
         let deadline = wait.map(|wait| Instant::now() + wait);
         let bytes = match &mut self.input {
             FileInput::File(file) => {
@@ -106,29 +106,29 @@ impl PieceReader {
                 bytes
             }
             FileInput::Pipe(_) => {
-                if self.gather(deadline)? {
-                    std::mem::take(&mut self.gathered)
+                if self.fill_buffer(deadline)? {
+                    std::mem::take(&mut self.buffer)
                 } else {
-                    return Ok(NextPiece::Quiet);
+                    return Ok(NextBlock::Idle);
                 }
             }
         };
         if bytes.is_empty() {
-            return Ok(NextPiece::End);
+            return Ok(NextBlock::End);
         }
-        let piece = TextPiece { offset: self.offset, bytes };
-        self.offset += piece.bytes.len() as u64;
-        Ok(NextPiece::Piece(piece))
+        let block = ByteBlock { offset: self.offset, bytes };
+        self.offset += block.bytes.len() as u64;
+        Ok(NextBlock::Block(block))
     }
 
     /// Buffers pipe input until a block is ready or the pipe ends. Returns `false` if nothing arrived by the deadline.
-    fn gather(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
+    fn fill_buffer(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
         let FileInput::Pipe(receiver) = &self.input else { return Ok(true) };
         let mut oldest: Option<Instant> = None;
-        while !self.ended && self.gathered.len() < CHUNK_TARGET_BYTES {
+        while !self.ended && self.buffer.len() < CHUNK_TARGET_BYTES {
             let now = Instant::now();
             let until = match oldest {
-                Some(oldest) => Some((now + QUIET).min(oldest + LONGEST_WAIT)),
+                Some(oldest) => Some((now + IDLE_TIMEOUT).min(oldest + MAX_DELAY)),
                 None => deadline,
             };
             let received = match until {
@@ -136,9 +136,9 @@ impl PieceReader {
                 None => receiver.recv().map_err(|_| RecvTimeoutError::Disconnected),
             };
             match received {
-                Ok(bytes) => self.gathered.extend(bytes?),
+                Ok(bytes) => self.buffer.extend(bytes?),
                 Err(RecvTimeoutError::Disconnected) => self.ended = true,
-                Err(RecvTimeoutError::Timeout) => return Ok(!self.gathered.is_empty()),
+                Err(RecvTimeoutError::Timeout) => return Ok(!self.buffer.is_empty()),
             }
             oldest.get_or_insert_with(Instant::now);
         }
@@ -196,11 +196,11 @@ mod tests {
         }
     }
 
-    fn all(reader: &mut PieceReader) -> Vec<TextPiece> {
+    fn all(reader: &mut BlockReader) -> Vec<ByteBlock> {
         let next = || match reader.next(None).expect("it can be read") {
-            NextPiece::Piece(piece) => Some(piece),
-            NextPiece::End => None,
-            NextPiece::Quiet => panic!("a file is never quiet"),
+            NextBlock::Block(block) => Some(block),
+            NextBlock::End => None,
+            NextBlock::Idle => panic!("a file is never quiet"),
         };
         std::iter::from_fn(next).collect()
     }
@@ -210,11 +210,11 @@ mod tests {
         let text: String = (0..100_000).map(|n| format!("line {n}\n")).collect();
         let file = TestFile::with("pieces", text.as_bytes());
         for from in [0, 7, text.len() - 1, text.len()] {
-            let pieces = all(&mut PieceReader::open(&file.0, from as u64).expect("it opens"));
+            let blocks = all(&mut BlockReader::open(&file.0, from as u64).expect("it opens"));
             let mut joined = Vec::new();
-            for piece in &pieces {
-                assert_eq!(piece.offset, (from + joined.len()) as u64);
-                joined.extend_from_slice(&piece.bytes);
+            for block in &blocks {
+                assert_eq!(block.offset, (from + joined.len()) as u64);
+                joined.extend_from_slice(&block.bytes);
             }
             assert_eq!(joined, &text.as_bytes()[from..]);
         }
@@ -223,23 +223,23 @@ mod tests {
     #[test]
     fn empty_and_missing_files() {
         let file = TestFile::with("empty", b"");
-        assert_eq!(all(&mut PieceReader::open(&file.0, 0).expect("it opens")), []);
-        assert!(PieceReader::open(Path::new("/nonexistent/x"), 0).is_err());
-        assert!(PieceReader::open(&std::env::temp_dir(), 0).is_err());
+        assert_eq!(all(&mut BlockReader::open(&file.0, 0).expect("it opens")), []);
+        assert!(BlockReader::open(Path::new("/nonexistent/x"), 0).is_err());
+        assert!(BlockReader::open(&std::env::temp_dir(), 0).is_err());
     }
 
     #[test]
     fn idle_pipe_returns_buffered_data() {
         let (input, mut output) = io::pipe().expect("a pipe");
-        let mut reader = PieceReader::pipe(input, 0).expect("a thread");
-        assert_eq!(reader.next(Some(Duration::ZERO)).ok(), Some(NextPiece::Quiet));
+        let mut reader = BlockReader::pipe(input, 0).expect("a thread");
+        assert_eq!(reader.next(Some(Duration::ZERO)).ok(), Some(NextBlock::Idle));
         output.write_all(b"a\nhalf").expect("the reader lives");
-        let piece = TextPiece { offset: 0, bytes: b"a\nhalf".to_vec() };
-        assert_eq!(reader.next(None).ok(), Some(NextPiece::Piece(piece)));
+        let block = ByteBlock { offset: 0, bytes: b"a\nhalf".to_vec() };
+        assert_eq!(reader.next(None).ok(), Some(NextBlock::Block(block)));
         output.write_all(b"rest").expect("the reader lives");
         drop(output);
-        let rest = TextPiece { offset: 6, bytes: b"rest".to_vec() };
-        assert_eq!(reader.next(None).ok(), Some(NextPiece::Piece(rest)));
-        assert_eq!(reader.next(None).ok(), Some(NextPiece::End));
+        let rest = ByteBlock { offset: 6, bytes: b"rest".to_vec() };
+        assert_eq!(reader.next(None).ok(), Some(NextBlock::Block(rest)));
+        assert_eq!(reader.next(None).ok(), Some(NextBlock::End));
     }
 }

@@ -3,7 +3,7 @@
 //! A thread groups the queued outputs by file and writes one file at a time, so it has a single file open however many
 //! there are. An output is confirmed when the operating system has it; checkpoints sync the files.
 
-use super::header::{FileHeader, confirmed, other_header, refused};
+use super::header::{FileHeader, confirmed, header_mismatch, refused};
 use super::journal::{FileRecovery, Journal};
 use super::sync_name;
 use crate::access::{AccessPolicy, Resource};
@@ -221,7 +221,7 @@ impl RoutedWriter {
         let mut outcomes = Vec::with_capacity(outputs.len());
         by_file.retain(|path, outputs| {
             let refusal = self.policy.check(Resource::File(Path::new(&***path))).err();
-            outcomes.extend(refusal.iter().flat_map(|why| outputs.iter().map(|of| refused(of, why.to_string()))));
+            outcomes.extend(refusal.iter().flat_map(|reason| outputs.iter().map(|of| refused(of, reason.to_string()))));
             refusal.is_none()
         });
         if let Some(journal) = &mut self.journal {
@@ -254,7 +254,7 @@ impl RoutedWriter {
         let mut header = FileHeader::default();
         for output in outputs {
             let Some(before) = header.before(path, output)? else {
-                outcomes.push(other_header(output));
+                outcomes.push(header_mismatch(output));
                 continue;
             };
             for part in &[before, &output.payload, output.terminator()] {

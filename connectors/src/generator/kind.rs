@@ -6,7 +6,7 @@ use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, Warnings};
 use crate::declaration::{KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, OpenError};
-use crate::file::{NextPiece, TextPiece, WRITTEN};
+use crate::file::{ByteBlock, LINE_SINK_GUARANTEES, NextBlock};
 use crate::settings::ConnectorSettings;
 use crate::text::{TextSource, TextUnit};
 
@@ -25,19 +25,19 @@ static GENERATOR: KindDeclaration = KindDeclaration {
         },
         Parameter {
             name: "count",
-            takes: SettingType::Integer { least: 1, most: i64::MAX },
+            takes: SettingType::Integer { min: 1, max: i64::MAX },
             default: "unlimited",
             description: "Total number of readings.",
         },
         Parameter {
             name: "keys",
-            takes: SettingType::Integer { least: 1, most: i64::MAX },
+            takes: SettingType::Integer { min: 1, max: i64::MAX },
             default: "100",
             description: "Number of sensors.",
         },
         Parameter {
             name: "seed",
-            takes: SettingType::Integer { least: 0, most: i64::MAX },
+            takes: SettingType::Integer { min: 0, max: i64::MAX },
             default: "0",
             description: "Random seed. The same seed produces the same readings.",
         },
@@ -54,7 +54,7 @@ static GENERATOR: KindDeclaration = KindDeclaration {
     topic: None,
     topic_syntax: TopicSyntax::Path,
     source: &[],
-    sink: WRITTEN,
+    sink: LINE_SINK_GUARANTEES,
 };
 
 impl ConnectorKind for GeneratorKind {
@@ -105,8 +105,8 @@ impl SourceSetup for GeneratedReadings {
         let mut generator = Generator::starting_at(self.0, position);
         let read = move || {
             let readings = generator.next_chunk();
-            let piece = readings.map(|readings| TextPiece { offset: readings.first, bytes: readings.bytes });
-            Ok(piece.map_or(NextPiece::End, NextPiece::Piece))
+            let block = readings.map(|readings| ByteBlock { offset: readings.first, bytes: readings.bytes });
+            Ok(block.map_or(NextBlock::End, NextBlock::Block))
         };
         let text = TextSource::start(TextUnit::Lines, hooks, read);
         Ok(OpenConnectorSource::Text(text.map_err(OpenError::Spawn)?))

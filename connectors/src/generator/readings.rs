@@ -18,7 +18,7 @@ const FIRST_TS_MS: u64 = 1_700_000_000_000;
 /// The maximum number of readings per chunk.
 const CHUNK_READINGS: u64 = 4096;
 /// Readings that become due within this interval are batched into one chunk.
-const GATHER: Duration = Duration::from_millis(2);
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct GeneratorConfig {
@@ -98,7 +98,7 @@ impl Generator {
         let due = Duration::from_nanos(u64::try_from(due_nanos).unwrap_or(u64::MAX));
         let ahead = due.saturating_sub(began.elapsed());
         if !ahead.is_zero() {
-            thread::sleep(ahead.max(GATHER.min(period * 64)));
+            thread::sleep(ahead.max(BATCH_INTERVAL.min(period * 64)));
         }
         let late = began.elapsed().saturating_sub(due);
         u64::try_from(late.as_nanos() / period_nanos).unwrap_or(u64::MAX).saturating_add(1)

@@ -24,21 +24,23 @@ pub(crate) enum BodyError {
     /// An object is over the limit.
     TooLarge,
     /// The decompressed body exceeds the size limit.
-    Unpacked,
+    DecompressedTooLarge,
 }
 
 impl fmt::Display for BodyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BodyError::Bad(why) => f.write_str(why),
-            BodyError::Unpacked => write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes after decompression"),
+            BodyError::DecompressedTooLarge => {
+                write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes after decompression")
+            }
             BodyError::TooLarge => write!(f, "an object is larger than {MESSAGE_LIMIT_BYTES} bytes (message_bytes)"),
         }
     }
 }
 
 /// Converts a URL-encoded form such as `tempf=70.1&station=a+b` to JSON. Other bodies are returned unchanged.
-pub(crate) fn of_form(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
+pub(crate) fn form_to_json(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
     let is_form =
         content_type.is_some_and(|of| of.to_ascii_lowercase().starts_with(b"application/x-www-form-urlencoded"));
     let first = body.iter().find(|byte| !byte.is_ascii_whitespace());
@@ -47,8 +49,9 @@ pub(crate) fn of_form(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
     {
         return body;
     }
-    let text =
-        |part: &[u8]| decoded(&part.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect::<Vec<u8>>());
+    let text = |part: &[u8]| {
+        percent_decode(&part.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect::<Vec<u8>>())
+    };
     let pairs = body.trim_ascii().split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
     let fields = pairs.map(|pair| {
         let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
@@ -58,7 +61,7 @@ pub(crate) fn of_form(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
 }
 
 /// Converts UTF-16 with a BOM to UTF-8, and strips trailing NULs.
-pub(crate) fn plain(body: Bytes) -> Bytes {
+pub(crate) fn to_utf8(body: Bytes) -> Bytes {
     let units =
         |unit: fn([u8; 2]) -> u16| body[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect::<Vec<u16>>();
     let of_wide = match &body[..] {
@@ -72,21 +75,21 @@ pub(crate) fn plain(body: Bytes) -> Bytes {
 }
 
 /// Decodes `%XX` escapes.
-pub(crate) fn decoded(value: &[u8]) -> String {
+pub(crate) fn percent_decode(value: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(value.len());
     let mut rest = value;
-    while let Some((&first, behind)) = rest.split_first() {
-        let digits = behind.get(..2).filter(|_| first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
+    while let Some((&first, tail)) = rest.split_first() {
+        let digits = tail.get(..2).filter(|_| first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
         let escaped =
             digits.filter(|digits| !digits.starts_with('+')).and_then(|digits| u8::from_str_radix(digits, 16).ok());
         bytes.push(escaped.unwrap_or(first));
-        rest = if escaped.is_some() { &behind[2..] } else { behind };
+        rest = if escaped.is_some() { &tail[2..] } else { tail };
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Decompresses gzip or deflate, regardless of the headers. No JSON starts with their magic bytes.
-pub(crate) fn unpacked(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyError> {
+pub(crate) fn decompress(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyError> {
     let mut text = Vec::new();
     let limit = limit_bytes as u64 + 1;
     let read = match body[..] {
@@ -98,7 +101,7 @@ pub(crate) fn unpacked(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyErr
         _ => return Ok(body),
     };
     match read {
-        Ok(length) if length > limit_bytes => Err(BodyError::Unpacked),
+        Ok(length) if length > limit_bytes => Err(BodyError::DecompressedTooLarge),
         Ok(_) => Ok(text.into()),
         Err(error) => Err(BodyError::Bad(format!("cannot decompress the body: {error}"))),
     }
@@ -160,13 +163,14 @@ mod tests {
     #[test]
     fn normalizes_utf16_nuls_and_forms() {
         let utf16 = "\u{feff}{\"é\":1}".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        assert_eq!(plain(utf16.into()), "{\"é\":1}");
-        assert_eq!(plain("{}\0\0".into()), "{}");
-        let form = |body: &'static str| of_form(body.into(), Some(b"Application/x-www-form-urlencoded; charset=utf-8"));
+        assert_eq!(to_utf8(utf16.into()), "{\"é\":1}");
+        assert_eq!(to_utf8("{}\0\0".into()), "{}");
+        let form =
+            |body: &'static str| form_to_json(body.into(), Some(b"Application/x-www-form-urlencoded; charset=utf-8"));
         assert_eq!(form("tempf=70.1&at=a+b%2B&x\n"), r#"{"at":"a b+","tempf":"70.1","x":""}"#);
         assert_eq!(form(" {\"a\":\"b=c\"}"), " {\"a\":\"b=c\"}");
-        assert_eq!(of_form("a=1".into(), None), "a=1");
-        assert_eq!(unpacked("x=1".into(), BODY_LIMIT_BYTES), Ok("x=1".into()));
+        assert_eq!(form_to_json("a=1".into(), None), "a=1");
+        assert_eq!(decompress("x=1".into(), BODY_LIMIT_BYTES), Ok("x=1".into()));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum response size to read. After a larger response the connection is dropped.
-const ANSWER_LIMIT_BYTES: usize = 64 * 1024;
+const RESPONSE_LIMIT_BYTES: usize = 64 * 1024;
 /// The number of response characters quoted in messages.
 const SHOWN_CHARS: usize = 200;
 /// The header that carries an output's id.
@@ -102,7 +102,7 @@ impl TargetConnection {
         };
         let status = response.status().as_u16();
         let retry_after = retry_after(response.headers());
-        let text = match Limited::new(response.into_body(), ANSWER_LIMIT_BYTES).collect().await {
+        let text = match Limited::new(response.into_body(), RESPONSE_LIMIT_BYTES).collect().await {
             Ok(answer) => {
                 self.connection = Some(connection);
                 String::from_utf8_lossy(&answer.to_bytes()).chars().take(SHOWN_CHARS).collect()
@@ -155,13 +155,13 @@ pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, Trans
     let (host, port) = target.url.address();
     let stream = dial(host, port, &target.limit).await?;
     if !target.url.is_secure() {
-        return begin(TokioIo::new(stream)).await;
+        return http_handshake(TokioIo::new(stream)).await;
     }
-    begin(TokioIo::new(tls::connect(host, stream).await?)).await
+    http_handshake(TokioIo::new(tls::connect(host, stream).await?)).await
 }
 
 /// Performs the HTTP handshake on an established stream.
-pub(super) async fn begin(
+pub(super) async fn http_handshake(
     stream: impl Read + Write + Unpin + Send + 'static,
 ) -> Result<HttpConnection, TransportError> {
     let (sender, connection) = handshake(stream).await?;

@@ -6,7 +6,7 @@
 //! {"celsius":66}
 //! ```
 
-use super::body::decoded;
+use super::body::percent_decode;
 use bytes::Bytes;
 use hyper::header::HeaderMap;
 use serde_json::value::RawValue;
@@ -20,7 +20,7 @@ pub(crate) fn enveloped(headers: &HeaderMap, objects: Vec<Bytes>) -> Vec<Bytes> 
     if !headers.contains_key("ce-type") {
         return objects;
     }
-    let attribute = |name: &str, value: &[u8]| Some((name.strip_prefix(PREFIX)?.to_string(), decoded(value)));
+    let attribute = |name: &str, value: &[u8]| Some((name.strip_prefix(PREFIX)?.to_string(), percent_decode(value)));
     let attributes: BTreeMap<String, String> =
         headers.iter().filter_map(|(name, value)| attribute(name.as_str(), value.as_bytes())).collect();
     objects.into_iter().map(|data| with_data(&attributes, &data).unwrap_or(data)).collect()

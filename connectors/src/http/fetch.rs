@@ -3,8 +3,8 @@
 //! Invariant: messages show only the server of a URL and the status of an error response. Paths and queries can contain
 //! secrets, and error pages echo them.
 
-use super::body::{BodyError, unpacked};
-use super::client::{HttpConnection, begin, connect, request_to, retry_after};
+use super::body::{BodyError, decompress};
+use super::client::{HttpConnection, connect, http_handshake, request_to, retry_after};
 use super::pages::{append_page, next_page};
 use super::{HttpTarget, Url, tls};
 use crate::access::Resource;
@@ -16,7 +16,7 @@ use crate::io_threads::may_block;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
+use crate::request::{RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::text::LineFormat;
 use crate::tls::{TlsFiles, TlsSettingNames};
 use bytes::Bytes;
@@ -73,16 +73,16 @@ impl KeyServer for HttpTarget {
         connect(self).await
     }
 
-    async fn ask(&self, connection: &mut HttpConnection, key: &str) -> Result<KeyAnswer, TransportError> {
+    async fn look_up(&self, connection: &mut HttpConnection, key: &str) -> Result<KeyAnswer, TransportError> {
         let own = self.url.target();
         let joint = if own.contains('?') { '&' } else { '?' };
         let uri = format!("{own}{joint}key={}", utf8_percent_encode(key, ESCAPED));
         let response = send(self, connection, Request::builder().uri(uri).header(ACCEPT, "application/json")).await?;
         let (Parts { status, headers, .. }, body) = response.into_parts();
-        let body = whole(body, ANSWER_LIMIT_BYTES).await?;
+        let body = read_body(body, RESPONSE_LIMIT_BYTES).await?;
         Ok(match status {
             StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Err(RequestError::NotFound),
-            _ if status.is_success() => json_object(&decompressed(&headers, body, ANSWER_LIMIT_BYTES)?),
+            _ if status.is_success() => json_object(&decompressed(&headers, body, RESPONSE_LIMIT_BYTES)?),
             _ => Err(RequestError::Failed(format!("the server answered {status}"))),
         })
     }
@@ -101,15 +101,15 @@ pub(crate) async fn exchange(
     let mut connection = if target.url.is_secure() {
         let config = files.client()?.into();
         let names = TlsSettingNames { ca, ..tls::NAMES };
-        begin(TokioIo::new(tls::connect_with(config, names, host, stream).await?)).await?
+        http_handshake(TokioIo::new(tls::connect_with(config, names, host, stream).await?)).await?
     } else {
-        begin(TokioIo::new(stream)).await?
+        http_handshake(TokioIo::new(stream)).await?
     };
     let target = HttpTarget { method: if json.is_some() { "POST" } else { "GET" }.into(), ..target.clone() };
     let request =
         Request::builder().uri(uri).header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
     let response = connection.send_request(request_to(&target, request, json.unwrap_or_default())?).await?;
-    Ok((response.status(), whole(response.into_body(), TEXT_LIMIT_BYTES).await?))
+    Ok((response.status(), read_body(response.into_body(), TEXT_LIMIT_BYTES).await?))
 }
 
 /// A table fetched from a URL.
@@ -181,7 +181,7 @@ impl HttpTable {
             (_, Some(after)) => return Err(TransportError::Throttled { status, after }),
             (_, None) => return Err(TransportError::Rejected(format!("the server answered {status}"))),
         }
-        let bytes = whole(body, TEXT_LIMIT_BYTES).await?;
+        let bytes = read_body(body, TEXT_LIMIT_BYTES).await?;
         if may_be_truncated(&headers, &bytes) {
             return Err(TransportError::Rejected(
                 "the response may be truncated: the server must send Content-Length or end the last line".into(),
@@ -197,8 +197,8 @@ impl HttpTable {
         append_page(&mut text, &first);
         while let Some(url) = next {
             if !seen.insert(url.clone()) || seen.len() > PAGE_LIMIT {
-                let why = format!("the links to further pages form a cycle or lead to more than {PAGE_LIMIT} pages");
-                return Err(TransportError::Rejected(why));
+                let reason = format!("the links to further pages form a cycle or lead to more than {PAGE_LIMIT} pages");
+                return Err(TransportError::Rejected(reason));
             }
             let (headers, bytes) = self.page(&url, None).await?.unwrap_or_default();
             append_page(&mut text, &bytes.unwrap_or_default());
@@ -230,9 +230,9 @@ fn decompressed(headers: &HeaderMap, body: Bytes, limit_bytes: usize) -> Result<
     if !is_compressed(headers, &body) {
         return Ok(body);
     }
-    unpacked(body, limit_bytes).map_err(|error| match error {
-        BodyError::Bad(why) => TransportError::Rejected(why),
-        BodyError::TooLarge | BodyError::Unpacked => TransportError::TooLarge { limit_bytes },
+    decompress(body, limit_bytes).map_err(|error| match error {
+        BodyError::Bad(reason) => TransportError::Rejected(reason),
+        BodyError::TooLarge | BodyError::DecompressedTooLarge => TransportError::TooLarge { limit_bytes },
     })
 }
 
@@ -256,7 +256,7 @@ async fn send(
     Ok(connection.send_request(request).await?)
 }
 
-async fn whole(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, TransportError> {
+async fn read_body(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, TransportError> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let data = frame?.into_data().unwrap_or_default();

@@ -69,7 +69,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
         ),
         Parameter {
             name: "port",
-            takes: SettingType::Integer { least: 1, most: u16::MAX as i64 },
+            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
             default: "",
             description: "`.from`: the port to listen on. Sources with the same port share a server.",
         },
@@ -145,7 +145,7 @@ impl ConnectorKind for HttpKind {
     fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
         let target = fetched_target(settings, None)?;
         Ok(Box::new(ConnectProbe {
-            steps: ProbeStep::those([target.url.is_secure(), false, false, false]),
+            steps: ProbeStep::applicable([target.url.is_secure(), false, false, false]),
             target,
             resources: HttpTarget::resources,
             attempt: |target| Box::pin(async { Ok(super::client::connect(target).await.map(drop)?) }),
@@ -219,7 +219,7 @@ fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigEr
     if let Some(method) = settings.text("method")? {
         target.set_method(&method).map_err(|why| settings.invalid(why))?;
     }
-    completed(settings, target)
+    with_request_options(settings, target)
 }
 
 /// Builds the target for key lookups and table fetches.
@@ -232,7 +232,7 @@ fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Resul
     if !matches!(&*method, "GET" | "POST") {
         return Err(settings.invalid(format_args!("method {method} cannot fetch; use GET or POST")));
     }
-    completed(settings, HttpTarget { method, timeout: FETCH_TIMEOUT, ..HttpTarget::new(url) })
+    with_request_options(settings, HttpTarget { method, timeout: FETCH_TIMEOUT, ..HttpTarget::new(url) })
 }
 
 fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError> {
@@ -242,22 +242,22 @@ fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError
 }
 
 /// Joins the connector's URL with the path of this use. `describe` formats URL errors.
-fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Url, ConfigError> {
+fn url(settings: &ConnectorSettings, describe: fn(UrlError) -> String) -> Result<Url, ConfigError> {
     let url = match settings.text("url")? {
         Some(url) => Some(url),
         None => settings.text("base_url")?,
     };
     let url = url.ok_or_else(|| settings.invalid("specify the server as url: \"http://host/path\""))?;
-    let mut url = Url::parse(&url).map_err(|error| settings.invalid(shown(error)))?;
+    let mut url = Url::parse(&url).map_err(|error| settings.invalid(describe(error)))?;
     // The connector's own `path` applies only to listening.
     if let Some(path) = settings.text_of_use("path")? {
-        url = url.join(&path).map_err(|error| settings.invalid(shown(error)))?;
+        url = url.join(&path).map_err(|error| settings.invalid(describe(error)))?;
     }
     Ok(url)
 }
 
 /// Adds the configured token, headers and timeout to a target.
-fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
+fn with_request_options(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
     if let Some(token) = settings.text("token")? {
         target.set_token(&token).map_err(|why| settings.invalid(why))?;
     }
@@ -404,13 +404,13 @@ impl SinkSetup for HttpRequests {
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         let SinkHooks { outcomes, trouble, .. } = hooks;
         let failing: Arc<Mutex<Option<String>>> = Arc::default();
-        let told = failing.clone();
+        let last_failure = failing.clone();
         let on_trouble = move |report: TroubleReport<'_>| {
             let reason = match &report {
                 TroubleReport::Failing { reason, .. } => Some((*reason).to_owned()),
                 TroubleReport::Over => None,
             };
-            *told.lock() = reason;
+            *last_failure.lock() = reason;
             trouble(report);
         };
         let sink = HttpSink::start(self.0, move |all| outcomes(all), Box::new(on_trouble))?;
@@ -426,7 +426,7 @@ struct OpenHttpSink {
 
 impl Sink for OpenHttpSink {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
-        self.sink.send_over(outputs);
+        self.sink.enqueue(outputs);
         Ok(())
     }
 

@@ -69,7 +69,9 @@ mod tests {
         let current = Url::parse("http://h/api/rows?page=1").expect("it is a URL");
         let next = |links: &'static str| {
             let headers = HeaderMap::from_iter([(LINK, links.parse().expect("it is a header"))]);
-            next_page(&current, &headers).map(|next| next.map(|url| url.to_string())).map_err(|why| why.to_string())
+            next_page(&current, &headers)
+                .map(|next| next.map(|url| url.to_string()))
+                .map_err(|reason| reason.to_string())
         };
         for (links, url) in [
             (r#"<http://h/a?p=0>; rel="prev", <http://h:80/a?p=2,3>; rel="next""#, "http://h/a?p=2,3"),
@@ -81,7 +83,7 @@ mod tests {
             assert_eq!(next(links), Ok(Some(url.into())), "{links}");
         }
         assert_eq!(next(r#"</a>; rel="next-archive", </b>; title=next"#), Ok(None));
-        assert!(next("<https://h/2>; rel=next").is_err_and(|why| why.contains("another server")));
+        assert!(next("<https://h/2>; rel=next").is_err_and(|reason| reason.contains("another server")));
     }
 
     #[test]

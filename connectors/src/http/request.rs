@@ -3,7 +3,7 @@
 //! Invariant: the client receives the error response. Closing a socket with unread data resets the connection and can
 //! lose the response, so the rest of a rejected body is drained.
 
-use super::body::{BodyError, of_form, plain, split, unpacked, whole};
+use super::body::{BodyError, decompress, form_to_json, split, to_utf8, whole};
 use super::cloud_event;
 use super::source::HttpSourceConfig;
 use bytes::Bytes;
@@ -70,15 +70,15 @@ pub(super) async fn objects(
     let objects = if is_whole {
         whole(bytes)
     } else {
-        unpacked(bytes, BODY_LIMIT_BYTES)
-            .map(|bytes| of_form(plain(bytes), head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)))
+        decompress(bytes, BODY_LIMIT_BYTES)
+            .map(|bytes| form_to_json(to_utf8(bytes), head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)))
             .and_then(|bytes| split(&bytes))
             .map(|objects| cloud_event::enveloped(&head.headers, objects))
     };
     objects.map_err(|error| {
         let status = match &error {
             BodyError::Bad(_) => StatusCode::BAD_REQUEST,
-            BodyError::TooLarge | BodyError::Unpacked => StatusCode::PAYLOAD_TOO_LARGE,
+            BodyError::TooLarge | BodyError::DecompressedTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         };
         RequestRefusal::new(status, error.to_string())
     })
@@ -120,10 +120,10 @@ fn check(config: &HttpSourceConfig, head: &Parts, body: &Incoming, path: &str) -
 }
 
 fn check_encoding(headers: &HeaderMap) -> Result<(), RequestRefusal> {
-    let taken = ["identity", "gzip", "x-gzip", "deflate"];
+    let supported = ["identity", "gzip", "x-gzip", "deflate"];
     let given = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     let mut given = given.map(|name| String::from_utf8_lossy(name.trim_ascii())).filter(|name| !name.is_empty());
-    let Some(other) = given.find(|name| !taken.iter().any(|taken| name.eq_ignore_ascii_case(taken))) else {
+    let Some(other) = given.find(|name| !supported.iter().any(|supported| name.eq_ignore_ascii_case(supported))) else {
         return Ok(());
     };
     let text = format!("Content-Encoding: {other} is not supported; send the body uncompressed or with gzip");

@@ -14,7 +14,7 @@ use super::tls;
 use crate::backoff::Backoff;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::{FailureLog, TroubleHook};
-use crate::io_threads::{ConnectionTask, TaskGuard, latest, may_block};
+use crate::io_threads::{ConnectionTask, TaskGuard, clamp_deadline, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 use crate::random::SplitMix64;
 use parking_lot::{Condvar, Mutex};
@@ -26,10 +26,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
 /// The initial and maximum retry delays.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The maximum `Retry-After` delay that is honoured.
-const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(30);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The per-output overhead counted against the byte limit.
 const OUTPUT_OVERHEAD_BYTES: usize = 256;
 
@@ -72,7 +72,7 @@ impl HttpSink {
             config,
             open: Mutex::default(),
             ready,
-            moved: Condvar::new(),
+            changed: Condvar::new(),
             ended: AtomicBool::new(false),
             on_outcomes: Mutex::new(Box::new(on_outcomes)),
             trouble: FailureLog::new(on_trouble),
@@ -84,7 +84,7 @@ impl HttpSink {
 
     /// Queues outputs, even beyond the limit; the caller applies backpressure through [`HttpSink::has_room`]. Outputs
     /// sent to a closed sink remain unconfirmed.
-    pub fn send_over(&self, outputs: &[Output]) {
+    pub fn enqueue(&self, outputs: &[Output]) {
         if self.is_closed.load(Ordering::Acquire) {
             return;
         }
@@ -115,14 +115,14 @@ impl HttpSink {
     /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
     /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
-        let deadline = latest(Instant::now() + timeout);
+        let deadline = clamp_deadline(Instant::now() + timeout);
         let mut open = self.shared.open.lock();
         while open.count > 0 {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() || self.shared.ended.load(Ordering::Acquire) {
                 return false;
             }
-            self.shared.moved.wait_for(&mut open, left);
+            self.shared.changed.wait_for(&mut open, left);
         }
         true
     }
@@ -132,7 +132,7 @@ impl HttpSink {
     pub fn close(&self, timeout: Duration) -> usize {
         self.is_closed.store(true, Ordering::Release);
         self.flush(timeout);
-        self.task.cut();
+        self.task.abort();
         self.shared.open.lock().count
     }
 }
@@ -164,7 +164,7 @@ struct SharedRequests {
     /// The keys that have outputs and no request in flight.
     ready: UnboundedSender<u64>,
     /// Signalled when outputs complete or the sink ends.
-    moved: Condvar,
+    changed: Condvar,
     ended: AtomicBool,
     on_outcomes: Mutex<HttpOutcomeHook>,
     trouble: FailureLog,
@@ -193,7 +193,7 @@ impl SharedRequests {
         open.bytes -= bytes;
         *(if confirmed { &mut open.counters.confirmed } else { &mut open.counters.failed }) += count as u64;
         drop(open);
-        self.moved.notify_all();
+        self.changed.notify_all();
         if count > 1 {
             // Call the hook again so that the caller rechecks `has_room`. No further outcomes may follow this batch.
             (self.on_outcomes.lock())(&[]);
@@ -202,20 +202,20 @@ impl SharedRequests {
 }
 
 /// Marks the sink as ended on drop, including on cancellation or panic.
-struct EndNotice(Arc<SharedRequests>);
+struct EndGuard(Arc<SharedRequests>);
 
-impl Drop for EndNotice {
+impl Drop for EndGuard {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::Release);
         // Take the lock to avoid a lost wakeup.
         drop(self.0.open.lock());
-        self.0.moved.notify_all();
+        self.0.changed.notify_all();
     }
 }
 
 /// Runs the lanes until the sink is closed.
 async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, guard: TaskGuard) {
-    let _ending = EndNotice(shared.clone());
+    let _ending = EndGuard(shared.clone());
     let keys = Arc::new(AsyncMutex::new(keys));
     let target = Arc::new(shared.config.target.clone());
     let mut lanes = JoinSet::new();
@@ -261,7 +261,7 @@ async fn lane(
 #[derive(Debug, thiserror::Error)]
 enum DeliveryError {
     /// The status is not one that is retried.
-    #[error("{}", answer(*status, text))]
+    #[error("{}", describe_response(*status, text))]
     Rejected { status: u16, text: String },
     #[error("{last}, after {attempts} attempts")]
     RetriesExhausted { last: TransportError, attempts: u32 },
@@ -290,17 +290,17 @@ async fn deliver(
         let reply = client.send(&request).await;
         let (reason, asked) = match reply {
             PostOutcome::Answered { status: 200..=299, .. } => {
-                shared.trouble.over();
+                shared.trouble.record_success();
                 return Ok(());
             }
             PostOutcome::Answered { status: status @ (408 | 429 | 500..=599), retry_after, text } => {
-                (TransportError::Rejected(answer(status, &text)), retry_after)
+                (TransportError::Rejected(describe_response(status, &text)), retry_after)
             }
             PostOutcome::Answered { status, text, .. } => return Err(DeliveryError::Rejected { status, text }),
             PostOutcome::Unreachable(reason) if shared.config.wait_for_server => {
-                shared.trouble.met(&reason.to_string());
+                shared.trouble.record_failure(&reason.to_string());
                 let pause = waiting.next_delay(random.next_u64());
-                again(shared, pause).await;
+                wait_before_retry(shared, pause).await;
                 continue;
             }
             PostOutcome::Unreachable(reason) | PostOutcome::Broken(reason) => (reason, None),
@@ -309,24 +309,24 @@ async fn deliver(
         if attempts >= shared.config.attempts {
             return Err(DeliveryError::RetriesExhausted { last: reason, attempts });
         }
-        shared.trouble.met(&reason.to_string());
-        let own = pause(attempts, random.next_u64());
-        again(shared, asked.map_or(own, |asked| asked.min(LONGEST_RETRY_AFTER).max(own))).await;
+        shared.trouble.record_failure(&reason.to_string());
+        let own = retry_delay(attempts, random.next_u64());
+        wait_before_retry(shared, asked.map_or(own, |asked| asked.min(MAX_RETRY_AFTER).max(own))).await;
     }
 }
 
-async fn again(shared: &SharedRequests, pause: Duration) {
+async fn wait_before_retry(shared: &SharedRequests, pause: Duration) {
     tokio::time::sleep(pause).await;
     shared.open.lock().counters.repeated += 1;
 }
 
 /// Returns the exponential backoff after `attempts` attempts, with jitter in its upper half.
-fn pause(attempts: u32, random: u64) -> Duration {
-    let most = FIRST_PAUSE.saturating_mul(1 << (attempts - 1).min(10)).min(LONGEST_PAUSE);
+fn retry_delay(attempts: u32, random: u64) -> Duration {
+    let most = INITIAL_RETRY_DELAY.saturating_mul(1 << (attempts - 1).min(10)).min(MAX_RETRY_DELAY);
     most / 2 + Duration::from_micros(random % (most.as_micros() as u64 / 2 + 1))
 }
 
-fn answer(status: u16, text: &str) -> String {
+fn describe_response(status: u16, text: &str) -> String {
     let text = text.trim();
     let shown = if text.is_empty() { String::new() } else { format!(": {text}") };
     format!("the server answered {status}{shown}")
@@ -340,8 +340,8 @@ mod tests {
     fn retry_delay_doubles_up_to_limit() {
         for (attempts, most) in [(1, 100), (2, 200), (4, 800), (8, 10_000), (100, 10_000)] {
             let most = Duration::from_millis(most);
-            assert_eq!(pause(attempts, 0), most / 2);
-            assert!((most / 2..=most).contains(&pause(attempts, u64::MAX)));
+            assert_eq!(retry_delay(attempts, 0), most / 2);
+            assert!((most / 2..=most).contains(&retry_delay(attempts, u64::MAX)));
         }
     }
 }

@@ -31,13 +31,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 /// How long a request waits for its objects to be acknowledged.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of concurrent connections. Further ones wait in the accept queue.
 const CONNECTION_LIMIT: usize = 1024;
 /// The per-message overhead counted against the byte limit.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 /// The grace period for sending the final responses.
-const FAREWELL: Duration = Duration::from_millis(200);
+const CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// The delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -94,7 +94,7 @@ pub struct HttpSourceCounters {
     /// Requests rejected with 4xx.
     pub refused: u64,
     /// Requests rejected with 503: the buffer was full, the source was stopping, or processing timed out.
-    pub turned_away: u64,
+    pub unavailable: u64,
 }
 
 /// A running HTTP source. Dropping it closes its connections.
@@ -156,7 +156,7 @@ impl HttpSource {
         let mut inner = self.shared.inner.lock();
         inner.intake = false;
         for message in std::mem::take(&mut inner.inbox) {
-            inner.turn_away(message.receipt);
+            inner.reject(message.receipt);
         }
         inner.inbox_bytes = 0;
     }
@@ -173,9 +173,9 @@ impl HttpSource {
         if !self.task.wait(timeout) {
             self.shared.inner.lock().waiting.clear();
             // The deadline has passed. Wait only briefly for the remaining responses.
-            self.task.wait(FAREWELL);
+            self.task.wait(CLOSE_GRACE);
         }
-        self.task.cut();
+        self.task.abort();
     }
 }
 
@@ -209,7 +209,7 @@ struct RequestInbox {
 
 impl RequestInbox {
     /// Fails the request that contains this object with 503.
-    fn turn_away(&mut self, receipt: Receipt) {
+    fn reject(&mut self, receipt: Receipt) {
         let first = self.waiting.range(..=receipt.0).next_back().map(|(first, _)| *first);
         if let Some(first) = first.filter(|first| receipt.0 < first + self.waiting[first].count) {
             self.waiting.remove(&first);
@@ -243,7 +243,7 @@ struct SharedRequestInbox {
 
 impl SharedRequestInbox {
     /// Queues all objects of a request, or none. The receiver completes when all are acknowledged.
-    fn take_in(&self, path: &str, objects: Vec<Bytes>) -> Result<oneshot::Receiver<()>, RequestRefusal> {
+    fn enqueue(&self, path: &str, objects: Vec<Bytes>) -> Result<oneshot::Receiver<()>, RequestRefusal> {
         let mut inner = self.inner.lock();
         if !inner.intake {
             return Err(RequestRefusal::unavailable("this run is stopping"));
@@ -253,7 +253,7 @@ impl SharedRequestInbox {
         if inner.inbox_bytes + bytes > self.config.inbox_limit_bytes && !inner.inbox.is_empty() {
             return Err(RequestRefusal::unavailable("the pipeline is overloaded; retry later"));
         }
-        let (answer, told) = oneshot::channel();
+        let (answer, acked) = oneshot::channel();
         let first = inner.last_receipt + 1;
         let empty = inner.inbox.is_empty();
         let count = objects.len() as u64;
@@ -270,7 +270,7 @@ impl SharedRequestInbox {
         if empty {
             (self.wake)();
         }
-        Ok(told)
+        Ok(acked)
     }
 }
 
@@ -339,12 +339,12 @@ async fn serve(shared: Arc<SharedRequestInbox>, stream: TcpStream) {
 }
 
 async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let answer = answer(shared, request).await;
+    let answer = handle_request(shared, request).await;
     {
         let counters = &mut shared.inner.lock().counters;
         *match &answer {
             Ok(_) => &mut counters.answered,
-            Err(refusal) if refusal.status == StatusCode::SERVICE_UNAVAILABLE => &mut counters.turned_away,
+            Err(refusal) if refusal.status == StatusCode::SERVICE_UNAVAILABLE => &mut counters.unavailable,
             Err(_) => &mut counters.refused,
         } += 1;
     }
@@ -362,12 +362,12 @@ async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Res
 }
 
 /// Queues a request's objects, waits until they are acknowledged, and returns their count.
-async fn answer(shared: &SharedRequestInbox, request: Request<Incoming>) -> Result<usize, RequestRefusal> {
+async fn handle_request(shared: &SharedRequestInbox, request: Request<Incoming>) -> Result<usize, RequestRefusal> {
     let path = request.uri().path().to_owned();
     let objects = request::objects(&shared.config, request, &path, &shared.closing).await?;
     let count = objects.len();
-    let told = shared.take_in(&path, objects)?;
-    match tokio::time::timeout(ANSWER_TIMEOUT, told).await {
+    let acked = shared.enqueue(&path, objects)?;
+    match tokio::time::timeout(ACK_TIMEOUT, acked).await {
         Ok(Ok(())) => Ok(count),
         _ => Err(RequestRefusal::unavailable(
             "the request was accepted, but its effects are not durable yet; it can be retried",

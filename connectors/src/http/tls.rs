@@ -44,5 +44,5 @@ pub(super) async fn connect_with(
     let name = ServerName::try_from(host.to_owned())
         .map_err(|error| TransportError::Handshake(format!("host {host}: {error}")))?;
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(|error| TransportError::of_io(error, names))
+    connected.map_err(|error| TransportError::from_io(error, names))
 }

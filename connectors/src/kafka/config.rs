@@ -83,7 +83,7 @@ impl KafkaConfig {
         let password = settings.text("sasl_password")?.or(settings.text("password")?);
         let password = password.or_else(|| of_url(|url| url.password.clone()));
         let has_login = username.is_some();
-        let files = TlsFiles::of_settings(settings)?;
+        let files = TlsFiles::from_settings(settings)?;
         let needs_tls = files != TlsFiles::default() || urls.iter().any(|url| url.scheme == "kafkas");
         let protocol = protocol(settings, needs_tls, has_login)?;
         let mut common =
@@ -116,7 +116,7 @@ impl KafkaConfig {
     pub fn check(&self, settings: &ConnectorSettings, own: &[(String, String)]) -> Result<(), ConfigError> {
         self.client(own).create_native_config().map(drop).map_err(|error| match error {
             // The full error would repeat the value.
-            KafkaError::ClientConfig(_, why, ..) => settings.invalid(why),
+            KafkaError::ClientConfig(_, reason, ..) => settings.invalid(reason),
             _ => settings.invalid("a parameter contains a NUL character"),
         })
     }
@@ -151,7 +151,7 @@ fn protocol(settings: &ConnectorSettings, needs_tls: bool, has_login: bool) -> R
         (false, false) => "PLAINTEXT",
     };
     let protocol = settings.text("security_protocol")?.map_or(implied.into(), |given| given.to_ascii_uppercase());
-    let why = match &*protocol {
+    let reason = match &*protocol {
         "PLAINTEXT" | "SASL_PLAINTEXT" if needs_tls => {
             "has no TLS, but certificates or kafkas:// are given; use SSL or SASL_SSL"
         }
@@ -160,7 +160,7 @@ fn protocol(settings: &ConnectorSettings, needs_tls: bool, has_login: bool) -> R
         "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL" => return Ok(protocol),
         _ => "is unknown; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
     };
-    Err(settings.invalid(format_args!("security_protocol {protocol} {why}")))
+    Err(settings.invalid(format_args!("security_protocol {protocol} {reason}")))
 }
 
 fn login_settings(

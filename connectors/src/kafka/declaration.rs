@@ -13,7 +13,7 @@ const fn parameter(
     Parameter { name, takes, default, description }
 }
 
-const COUNT: SettingType = SettingType::Integer { least: 0, most: i64::MAX };
+const COUNT: SettingType = SettingType::Integer { min: 0, max: i64::MAX };
 const EXACTLY_ONCE: &str =
     "exactly once for consumers with read_committed: outputs are written in transactions after their checkpoint";
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 pub struct KafkaKind;
 
 /// The parameters of `.from` and `.to` that only other kinds have.
-const OF_OTHER_KINDS: [&str; 4] = ["qos", "retain", "path", "method"];
+const UNUSED_PARAMETERS: [&str; 4] = ["qos", "retain", "path", "method"];
 
 impl ConnectorKind for KafkaKind {
     fn declaration(&self) -> &'static KindDeclaration {
@@ -60,7 +60,7 @@ impl ConnectorKind for KafkaKind {
     ) -> Result<Vec<PlannedSource>, ConfigError> {
         let mut filters = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            settings.warn_of_unused(&UNUSED_PARAMETERS, warnings);
             let topic = settings.text("topic")?.or(KafkaConfig::new(settings, "")?.topic);
             let topic = topic.ok_or_else(|| settings.invalid("specify the topic to read"))?;
             if let Err(error) = check_kafka_topic(&topic.replace('*', "_")) {
@@ -79,7 +79,7 @@ impl ConnectorKind for KafkaKind {
     ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(&ConnectorSettings, KafkaSinkSetup, Vec<_>)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            settings.warn_of_unused(&UNUSED_PARAMETERS, warnings);
             let is_once = is_transactional(settings)?;
             let is_same = |(first, setup, _): &(&ConnectorSettings, KafkaSinkSetup, _)| {
                 first.connector == settings.connector && setup.transactions.is_some() == is_once
@@ -139,7 +139,7 @@ impl Probe for KafkaProbe {
     fn steps(&self) -> Vec<ProbeStep> {
         let config = &self.server.config;
         let has_topic = !self.reader.filters.is_empty();
-        ProbeStep::those([config.tls.is_some(), config.has_login, has_topic, has_topic])
+        ProbeStep::applicable([config.tls.is_some(), config.has_login, has_topic, has_topic])
     }
 
     fn attempt(&self) -> ProbeRun<'_> {

@@ -10,8 +10,8 @@ use crate::settings::ConnectorSettings;
 pub struct LeftOutKafka;
 
 fn refuse<T>(uses: &[ConnectorSettings]) -> Result<Vec<T>, ConfigError> {
-    let why = "this build has no Kafka client; build with the feature kafka, or run on a file with --input FILE";
-    uses.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(why)))
+    let reason = "this build has no Kafka client; build with the feature kafka, or run on a file with --input FILE";
+    uses.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(reason)))
 }
 
 impl ConnectorKind for LeftOutKafka {

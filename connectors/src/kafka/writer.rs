@@ -242,7 +242,7 @@ impl TopicWriter {
                 session.producer.role().begin_transaction()?;
             }
             // The next producer aborts it otherwise, after a wait for brokers that may be gone.
-            if undelivered.iter().any(|(_, code)| is_of_record(*code) || is_of_topic(*code)) {
+            if undelivered.iter().any(|(_, code)| is_record_error(*code) || is_topic_error(*code)) {
                 let abort = session.producer.call_raw(|producer| producer.abort_transaction(TRANSACTION_LIMIT));
                 session.end_transaction(abort, queue).await?;
             }
@@ -287,14 +287,14 @@ impl TopicWriter {
         let mut trouble = None;
         let mut is_explained = false;
         for (output, code) in std::mem::take(batch).into_iter().zip(codes) {
-            let is_of_own_topic = code.is_some_and(is_of_topic) && !fixed.contains(&*output.topic);
-            is_explained |= is_of_own_topic || code.is_some_and(is_of_record);
+            let is_of_own_topic = code.is_some_and(is_topic_error) && !fixed.contains(&*output.topic);
+            is_explained |= is_of_own_topic || code.is_some_and(is_record_error);
             match code {
                 None if session.group.is_none() => confirmed.push(output),
-                Some(code) if is_of_own_topic || is_alone && is_of_record(code) => {
+                Some(code) if is_of_own_topic || is_alone && is_record_error(code) => {
                     queue.refuse(output, code.to_string())
                 }
-                Some(code) if !is_of_record(code) => {
+                Some(code) if !is_record_error(code) => {
                     // The others are purged from a transaction once one has failed.
                     if trouble.as_ref().is_none_or(|(_, first)| is_purge(*first)) {
                         trouble = Some((output.topic.clone(), code));
@@ -331,7 +331,7 @@ impl TopicWriter {
 }
 
 /// Returns whether an error is caused by a record of the batch that was sent.
-fn is_of_record(code: Code) -> bool {
+fn is_record_error(code: Code) -> bool {
     matches!(
         code,
         Code::MessageSizeTooLarge
@@ -343,7 +343,7 @@ fn is_of_record(code: Code) -> bool {
     )
 }
 
-fn is_of_topic(code: Code) -> bool {
+fn is_topic_error(code: Code) -> bool {
     matches!(
         code,
         Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::InvalidTopic | Code::TopicAuthorizationFailed

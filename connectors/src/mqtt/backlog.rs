@@ -21,7 +21,7 @@ const BURST_DIVISOR: u32 = 10;
 /// A broker whose window has been full for this long may have queued messages.
 const STALL: Duration = Duration::from_secs(2);
 /// No broker has a smaller window.
-pub(super) const LEAST_WINDOW: usize = 8;
+pub(super) const MIN_WINDOW: usize = 8;
 
 /// The backlog of one connection.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl BacklogWatch {
 
     /// Begins another backlog if the window may have been full throughout a long `silence`. Returns whether it has.
     pub(super) fn begin_if_stalled(&mut self, silence: impl FnOnce() -> Duration) -> bool {
-        let is_full = self.unacknowledged == self.peak && self.peak as usize >= LEAST_WINDOW;
+        let is_full = self.unacknowledged == self.peak && self.peak as usize >= MIN_WINDOW;
         let begins = self.end.is_some() && is_full && silence() >= STALL;
         if begins {
             self.end = None;

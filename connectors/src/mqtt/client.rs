@@ -147,7 +147,7 @@ impl Connection {
     fn parse(&mut self) -> Result<(), ConnectionLoss> {
         self.awaits_pong = false;
         while let Some(event) = self.codec.parse(&mut self.input)? {
-            if let LinkEvent::Answered { packet_id, .. } = event
+            if let LinkEvent::PubAck { packet_id, .. } = event
                 && !self.in_flight.remove(&packet_id)
             {
                 return Err(ConnectionLoss::other(format!("the broker answered the unknown packet {packet_id}")));
@@ -163,8 +163,9 @@ impl Connection {
         while let Some(request) = next {
             let is_last = matches!(request, Request::Disconnect);
             self.failure = self.serialize(request).err();
-            let goes_on = !is_last && self.failure.is_none() && self.has_room() && self.output.len() < WRITE_BYTES;
-            next = if goes_on { self.requests.try_recv().ok() } else { None };
+            let can_batch_more =
+                !is_last && self.failure.is_none() && self.has_room() && self.output.len() < WRITE_BYTES;
+            next = if can_batch_more { self.requests.try_recv().ok() } else { None };
         }
         if !self.write().await {
             self.events.clear();

@@ -24,15 +24,15 @@ use std::time::{Duration, Instant};
 /// The pause before the last trial. A client that competes for the client id reconnects much sooner.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long similar outputs are rejected without a trial.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const REJECTION_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of topics with cached rejections.
 const TOPIC_LIMIT: usize = 1000;
 /// The minimum number of trials per output. A single close could be a coincidence.
-const FEWEST_TRIALS: u32 = 2;
+const MIN_TRIALS: u32 = 2;
 
 /// The range of unacknowledged outputs when the broker closed the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlightRange {
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
 }
@@ -58,7 +58,7 @@ pub(crate) struct CloseWatch {
     trials: u32,
     suspect: Option<Suspect>,
     /// The newest output in flight at a close. Cleared once it is acknowledged.
-    last_accused: Option<u64>,
+    last_suspect: Option<u64>,
     /// The maximum number of outputs in flight.
     limit: usize,
     /// The end of the pause before the last trial.
@@ -69,9 +69,9 @@ pub(crate) struct CloseWatch {
 impl CloseWatch {
     pub(crate) fn new(trials: u32) -> Self {
         Self {
-            trials: trials.max(FEWEST_TRIALS),
+            trials: trials.max(MIN_TRIALS),
             suspect: None,
-            last_accused: None,
+            last_suspect: None,
             limit: usize::MAX,
             quiet_until: None,
             refused: HashMap::new(),
@@ -79,10 +79,10 @@ impl CloseWatch {
     }
 
     /// Records a close with these outputs in flight. Returns `true` if a single output is now confirmed as the cause.
-    pub(crate) fn closed(&mut self, under_way: Option<UnderWay>) -> bool {
-        let Some(UnderWay { oldest, newest }) = under_way else {
+    pub(crate) fn closed(&mut self, in_flight: Option<InFlightRange>) -> bool {
+        let Some(InFlightRange { oldest, newest }) = in_flight else {
             // Nothing was in flight, so no output caused the close.
-            self.other_cause();
+            self.reset();
             return false;
         };
         let before = self.suspect.take_if(|suspect| suspect.ticket == oldest).map_or(0, |suspect| suspect.closes);
@@ -92,15 +92,15 @@ impl CloseWatch {
         }
         self.suspect = Some(Suspect { ticket: oldest, closes });
         // Throttle only from the second close on, because the first may be a coincidence.
-        if self.last_accused.replace(newest.max(self.last_accused.unwrap_or(0))).is_some() {
+        if self.last_suspect.replace(newest.max(self.last_suspect.unwrap_or(0))).is_some() {
             self.limit = 1;
         }
         false
     }
 
     /// Resets the search after a connection failure that no output caused.
-    pub(crate) fn other_cause(&mut self) {
-        (self.suspect, self.last_accused, self.limit) = (None, None, usize::MAX);
+    pub(crate) fn reset(&mut self) {
+        (self.suspect, self.last_suspect, self.limit) = (None, None, usize::MAX);
     }
 
     /// Records a new connection.
@@ -113,8 +113,8 @@ impl CloseWatch {
     pub(crate) fn finished(&mut self, ticket: u64) {
         self.suspect.take_if(|suspect| suspect.ticket == ticket);
         self.limit = self.limit.saturating_add(1);
-        if self.last_accused.is_some_and(|last| last <= ticket) {
-            self.other_cause();
+        if self.last_suspect.is_some_and(|last| last <= ticket) {
+            self.reset();
         }
     }
 
@@ -124,8 +124,8 @@ impl CloseWatch {
     }
 
     /// Returns whether another output may be sent, given the number in flight.
-    pub(crate) fn has_room(&self, under_way: usize) -> bool {
-        under_way < self.limit
+    pub(crate) fn has_room(&self, in_flight: usize) -> bool {
+        in_flight < self.limit
     }
 
     /// Returns the end of the current pause, if any.
@@ -137,7 +137,7 @@ impl CloseWatch {
     pub(crate) fn remember(&mut self, topic: Arc<str>, bytes: usize, now: Instant) {
         self.refused.retain(|_, refused| refused.until > now);
         if self.refused.len() < TOPIC_LIMIT || self.refused.contains_key(&topic) {
-            let until = now + REMEMBERED;
+            let until = now + REJECTION_TTL;
             let refused = self.refused.entry(topic).or_insert(RefusedSize { bytes, until });
             *refused = RefusedSize { bytes: refused.bytes.min(bytes), until };
         }
@@ -153,25 +153,25 @@ impl CloseWatch {
 mod tests {
     use super::*;
 
-    fn under_way(oldest: u64, newest: u64) -> Option<UnderWay> {
-        Some(UnderWay { oldest, newest })
+    fn in_flight(oldest: u64, newest: u64) -> Option<InFlightRange> {
+        Some(InFlightRange { oldest, newest })
     }
 
     #[test]
     fn repeated_closes_identify_poison_output() {
         let mut watch = CloseWatch::new(3);
         let now = Instant::now();
-        assert!(!watch.closed(under_way(7, 9)) && !watch.is_limited());
-        assert!(!watch.closed(under_way(7, 9)) && watch.is_limited());
+        assert!(!watch.closed(in_flight(7, 9)) && !watch.is_limited());
+        assert!(!watch.closed(in_flight(7, 9)) && watch.is_limited());
         for _ in 0..2 {
             watch.connected(now);
             assert!(watch.quiet_until(now).is_none() && watch.has_room(0) && !watch.has_room(1));
-            assert!(!watch.closed(under_way(7, 7)));
+            assert!(!watch.closed(in_flight(7, 7)));
         }
         watch.connected(now);
         assert_eq!(watch.quiet_until(now), Some(now + PAUSE));
         assert_eq!(watch.quiet_until(now + PAUSE), None);
-        assert!(watch.closed(under_way(7, 7)));
+        assert!(watch.closed(in_flight(7, 7)));
     }
 
     #[test]
@@ -192,7 +192,7 @@ mod tests {
                 continue;
             }
             closes += 1;
-            if watch.closed(under_way(oldest, newest)) {
+            if watch.closed(in_flight(oldest, newest)) {
                 break;
             }
         }
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn limit_lifts_when_suspects_are_acked() {
         let mut watch = CloseWatch::new(3);
-        watch.closed(under_way(7, 9));
-        watch.closed(under_way(7, 9));
+        watch.closed(in_flight(7, 9));
+        watch.closed(in_flight(7, 9));
         watch.finished(7);
         assert!(watch.has_room(1) && !watch.has_room(2));
         watch.finished(8);
@@ -216,12 +216,12 @@ mod tests {
     fn unrelated_closes_reject_nothing() {
         let mut watch = CloseWatch::new(3);
         for _ in 0..3 {
-            assert!(!watch.closed(under_way(7, 7)));
-            assert!(!watch.closed(under_way(7, 7)));
+            assert!(!watch.closed(in_flight(7, 7)));
+            assert!(!watch.closed(in_flight(7, 7)));
             assert!(!watch.closed(None));
             assert!(!watch.is_limited());
         }
-        assert!(!CloseWatch::new(1).closed(under_way(7, 7)), "never at the first close");
+        assert!(!CloseWatch::new(1).closed(in_flight(7, 7)), "never at the first close");
     }
 
     #[test]
@@ -232,6 +232,6 @@ mod tests {
         watch.remember("t".into(), 90, now);
         assert!(watch.is_refused("t", 90, now) && watch.is_refused("t", 1000, now));
         assert!(!watch.is_refused("t", 89, now) && !watch.is_refused("u", 100, now));
-        assert!(!watch.is_refused("t", 90, now + REMEMBERED));
+        assert!(!watch.is_refused("t", 90, now + REJECTION_TTL));
     }
 }

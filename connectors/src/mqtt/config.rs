@@ -219,7 +219,7 @@ pub struct SourceConfig {
     pub are_markers_optional: bool,
     /// The topic of the start marker. A new session counts as being after it, because the broker has lost everything
     /// earlier.
-    pub begins_behind: Option<String>,
+    pub starts_after: Option<String>,
     /// The marker to publish after subscribing, while waiting for other replicas or for a marker.
     pub marks: Option<Marking>,
     pub edit: FilterEdit,
@@ -248,7 +248,7 @@ impl SourceConfig {
             seen: Vec::new(),
             markers: Vec::new(),
             are_markers_optional: true,
-            begins_behind: None,
+            starts_after: None,
             marks: None,
             edit: FilterEdit::default(),
             filter_folder: None,

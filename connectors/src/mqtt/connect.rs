@@ -21,15 +21,15 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The DNS timeout per attempt.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for CONNACK before probing whether the broker is reachable.
-const SILENCE: Duration = Duration::from_secs(3);
+const PROBE_DELAY: Duration = Duration::from_secs(3);
 /// The probe delay if the host name has several addresses.
-const SILENCE_OF_ONE: Duration = Duration::from_secs(1);
+const MULTI_ADDRESS_PROBE_DELAY: Duration = Duration::from_secs(1);
 /// The TCP connect timeout of a probe.
-const REACH_LIMIT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The CONNACK timeout for a reachable broker, which may be waiting for an external authentication service.
-const CONNACK_LIMIT: Duration = Duration::from_secs(60);
+const CONNACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection that the broker has accepted.
 type Connected = (Requests, Connection, Accepted);
@@ -38,12 +38,12 @@ type Connected = (Requests, Connection, Accepted);
 /// packets.
 pub(crate) async fn connect(options: ClientOptions, queue: usize) -> Result<Connected, ConnectionLoss> {
     let host = options.address.host.as_str();
-    match timeout(LOOKUP_LIMIT, name_lookup::addresses(host, options.address.port)).await {
+    match timeout(LOOKUP_TIMEOUT, name_lookup::addresses(host, options.address.port)).await {
         Ok(Ok(addresses)) => {
             let addresses = options
                 .address
                 .limit
-                .among(host, addresses)
+                .filter(host, addresses)
                 .map_err(|error| ConnectionLoss::other(error.to_string()))?;
             connect_to_any(&options, &addresses, queue).await
         }
@@ -62,31 +62,33 @@ async fn connect_to_any(
     };
     let others = addresses.len() > 1;
     let mut attempt = Box::pin(open(options, *first, queue));
-    let (waiting, loss) = match timeout(if others { SILENCE_OF_ONE } else { SILENCE }, &mut attempt).await {
-        Ok(Err(loss)) if others && loss.kind == EndKind::Other => (false, loss),
-        Ok(ended) => return ended,
-        Err(_) => (true, ConnectionLoss::other("no answer")),
-    };
+    let (waiting, loss) =
+        match timeout(if others { MULTI_ADDRESS_PROBE_DELAY } else { PROBE_DELAY }, &mut attempt).await {
+            Ok(Err(loss)) if others && loss.kind == EndKind::Other => (false, loss),
+            Ok(ended) => return ended,
+            Err(_) => (true, ConnectionLoss::other("no answer")),
+        };
     let answering = tokio::select! {
         ended = &mut attempt, if waiting => return ended,
-        answering = first_that_answers(addresses) => answering,
+        answering = first_reachable(addresses) => answering,
     };
     let ended = match answering {
         None => return Err(loss),
-        Some(address) if waiting && address == *first => timeout(CONNACK_LIMIT, attempt).await,
+        Some(address) if waiting && address == *first => timeout(CONNACK_TIMEOUT, attempt).await,
         Some(address) => {
             drop(attempt);
-            timeout(CONNACK_LIMIT, open(options, address, queue)).await
+            timeout(CONNACK_TIMEOUT, open(options, address, queue)).await
         }
     };
-    let silent = || format!("it accepts connections, but did not answer CONNECT within {} s", CONNACK_LIMIT.as_secs());
+    let silent =
+        || format!("it accepts connections, but did not answer CONNECT within {} s", CONNACK_TIMEOUT.as_secs());
     ended.unwrap_or_else(|_| Err(ConnectionLoss::other(silent())))
 }
 
 /// Probes all addresses concurrently, and returns the first in list order that accepts a TCP connection. Probe
 /// connections are closed immediately.
-async fn first_that_answers(addresses: &[SocketAddr]) -> Option<SocketAddr> {
-    let ask = |address: &SocketAddr| tokio::spawn(timeout(REACH_LIMIT, TcpStream::connect(*address)));
+async fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    let ask = |address: &SocketAddr| tokio::spawn(timeout(PROBE_TIMEOUT, TcpStream::connect(*address)));
     let asked: Vec<_> = addresses.iter().map(ask).collect();
     for (address, answer) in addresses.iter().zip(asked) {
         if matches!(answer.await, Ok(Ok(Ok(_)))) {

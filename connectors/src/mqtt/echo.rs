@@ -86,7 +86,7 @@ pub(super) fn options(of_publisher: &ClientOptions, config: &EchoConfig) -> Clie
         receive_maximum: u16::MAX,
         in_flight: PACKET_IDS,
     };
-    of_publisher.of_client(&config.client_id, terms)
+    of_publisher.for_client(&config.client_id, terms)
 }
 
 /// Connects the echo client. The publisher must already be connected.
@@ -99,13 +99,13 @@ pub(super) async fn open(
     status: &LinkWatch,
 ) -> Result<(EchoRequests, Subscribing, EchoConnection), SessionEnd> {
     let (client, connection, accepted) = connect(options, REQUEST_QUEUE).await.map_err(SessionEnd::Lost)?;
-    if let Some(end) = gate.bars().await {
+    if let Some(end) = gate.recheck().await {
         return Err(end);
     }
     if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < config.session_expiry) {
         let kept = kept.as_secs();
         let asked = config.session_expiry.as_secs();
-        status.note(format!(
+        status.report_once(format!(
             "the broker keeps the session {} for {kept} s instead of the requested {asked} s (session_expiry): \
              outputs may be duplicated if the pipeline is disconnected for longer",
             config.client_id
@@ -125,7 +125,7 @@ pub(super) async fn open(
     let unwanted = config.unwanted.iter().filter(is_unwanted).cloned().collect();
     let subscriptions = Subscriptions::new(&filters, Retained::Unwanted);
     let signals = Arc::new(EchoSignals::default());
-    let subscribing = Box::pin(subscriptions.ask(client.clone(), unwanted));
+    let subscribing = Box::pin(subscriptions.send(client.clone(), unwanted));
     shared.inner.lock().restart_echoes();
     Ok((
         EchoRequests { client, marker: marker.clone(), signals: signals.clone(), session_present },
@@ -186,7 +186,7 @@ impl EchoRequests {
             if !missing.is_empty() {
                 send_marker(&self.client, &self.marker, &self.signals).await;
                 if shared.inner.lock().give_up_echoes(&missing) > 0 {
-                    status.note(
+                    status.report_once(
                         "the broker does not echo all outputs, so they may be duplicated after a failure. The \
                          pipeline needs permission to read the topics that it writes, and the broker must be able \
                          to queue 20 000 messages"
@@ -209,7 +209,7 @@ impl EchoRequests {
 /// Confirms outputs as their echoes arrive before the marker, so that the echoes can be acknowledged. Never returns.
 pub(super) async fn confirm_early(shared: &SharedOutputQueue, status: &LinkWatch) {
     let mut last_echo = Instant::now();
-    let mut patience = STALL_LIMIT;
+    let mut stall_limit = STALL_LIMIT;
     loop {
         tokio::time::sleep(CATCH_UP_STEP).await;
         let confirmed = shared.inner.lock().confirm_new_echoes();
@@ -217,10 +217,10 @@ pub(super) async fn confirm_early(shared: &SharedOutputQueue, status: &LinkWatch
             last_echo = Instant::now();
             shared.report(&mut confirmed);
         }
-        if last_echo.elapsed() >= patience && shared.inner.lock().release_final_echoes() {
-            patience = Duration::ZERO;
+        if last_echo.elapsed() >= stall_limit && shared.inner.lock().release_final_echoes() {
+            stall_limit = Duration::ZERO;
             shared.echoes_settled.notify_one();
-            status.note(
+            status.report_once(
                 "warning: the broker limits unacknowledged messages and the input has ended, so outputs may be \
                  duplicated if this run is interrupted: raise the limit to 20000 (RabbitMQ: mqtt.prefetch)"
                     .into(),
@@ -238,16 +238,16 @@ async fn send_marker(client: &Requests, marker: &Output, signals: &EchoSignals) 
 
 impl EchoConnection {
     /// Processes incoming packets until the connection is lost.
-    pub(super) async fn hold(mut self, shared: &SharedOutputQueue) -> ConnectionLoss {
+    pub(super) async fn run(mut self, shared: &SharedOutputQueue) -> ConnectionLoss {
         loop {
             let refusal = match self.connection.poll().await {
                 Ok(LinkEvent::Arrived(message)) => {
-                    self.take(message, shared);
+                    self.handle_message(message, shared);
                     None
                 }
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&granted),
                 Ok(LinkEvent::Subscribed(Err(refusal))) => Some(refusal.to_string()),
-                Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => Some(refusal),
+                Ok(LinkEvent::PubAck { refusal: Some(refusal), .. }) => Some(refusal),
                 Ok(LinkEvent::Unsubscribed) => {
                     self.subscriptions.removed();
                     None
@@ -280,7 +280,7 @@ impl EchoConnection {
         less.first().map(|filter| format!("the broker grants QoS 0 for {filter} instead of QoS 1"))
     }
 
-    fn take(&self, message: ReceivedMessage, shared: &SharedOutputQueue) {
+    fn handle_message(&self, message: ReceivedMessage, shared: &SharedOutputQueue) {
         let ReceivedMessage { topic, payload, packet_id, user_properties, .. } = message;
         if packet_id > 0 {
             let mark = user_properties.iter().find(|(name, _)| name == ECHO_PROPERTY);

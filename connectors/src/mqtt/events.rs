@@ -60,7 +60,7 @@ pub(crate) enum LinkEvent {
     /// An UNSUBACK.
     Unsubscribed,
     /// A PUBACK, with the reason if the publish was rejected.
-    Answered {
+    PubAck {
         packet_id: u16,
         refusal: Option<String>,
     },
@@ -90,11 +90,14 @@ pub(crate) fn event5(packet: wire5::Packet, established: bool) -> Result<LinkEve
             packet_id: publish.pkid,
             dup: publish.dup,
             retain: publish.retain,
-            qos: of_5(publish.qos),
-            is_tagged: publish.properties.as_ref().is_some_and(|said| !said.subscription_identifiers.is_empty()),
-            user_properties: publish.properties.map(|said| said.user_properties).unwrap_or_default(),
+            qos: qos_from_v5(publish.qos),
+            is_tagged: publish
+                .properties
+                .as_ref()
+                .is_some_and(|properties| !properties.subscription_identifiers.is_empty()),
+            user_properties: publish.properties.map(|properties| properties.user_properties).unwrap_or_default(),
         }),
-        Packet::PubAck(answer) => LinkEvent::Answered {
+        Packet::PubAck(answer) => LinkEvent::PubAck {
             packet_id: answer.pkid,
             refusal: match answer.reason {
                 PubAckReason::Success | PubAckReason::NoMatchingSubscribers => None,
@@ -103,7 +106,7 @@ pub(crate) fn event5(packet: wire5::Packet, established: bool) -> Result<LinkEve
         },
         Packet::SubAck(answer) => {
             let granted = answer.return_codes.iter().map(|code| match code {
-                SubscribeReasonCode::Success(qos) => Ok(of_5(*qos)),
+                SubscribeReasonCode::Success(qos) => Ok(qos_from_v5(*qos)),
                 refusal => Err(refused(refusal)),
             });
             LinkEvent::Subscribed(granted.collect())
@@ -126,14 +129,14 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
             packet_id: publish.pkid,
             dup: publish.dup,
             retain: publish.retain,
-            qos: of_311(publish.qos),
+            qos: qos_from_v311(publish.qos),
             is_tagged: false,
             user_properties: Vec::new(),
         }),
-        Packet::PubAck(answer) => LinkEvent::Answered { packet_id: answer.pkid, refusal: None },
+        Packet::PubAck(answer) => LinkEvent::PubAck { packet_id: answer.pkid, refusal: None },
         Packet::SubAck(answer) => {
             let granted = answer.return_codes.iter().map(|code| match code {
-                SubscribeReasonCode::Success(qos) => Ok(of_311(*qos)),
+                SubscribeReasonCode::Success(qos) => Ok(qos_from_v311(*qos)),
                 refusal => Err(refused(refusal)),
             });
             LinkEvent::Subscribed(granted.collect())
@@ -158,7 +161,7 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
 
 fn accepted5(answer: wire5::ConnAck) -> Accepted {
     let session_present = answer.session_present;
-    let Some(said) = answer.properties else {
+    let Some(properties) = answer.properties else {
         return Accepted {
             session_present,
             session_expiry: None,
@@ -171,16 +174,16 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
     };
     Accepted {
         session_present,
-        session_expiry: said.session_expiry_interval.map(|seconds| Duration::from_secs(seconds.into())),
-        keep_alive: said.server_keep_alive.map(|seconds| Duration::from_secs(seconds.into())),
+        session_expiry: properties.session_expiry_interval.map(|seconds| Duration::from_secs(seconds.into())),
+        keep_alive: properties.server_keep_alive.map(|seconds| Duration::from_secs(seconds.into())),
         limits: PublishLimits {
-            packet_bytes: said.max_packet_size,
-            only_qos_0: said.max_qos == Some(0),
-            no_retain: said.retain_available == Some(0),
+            packet_bytes: properties.max_packet_size,
+            only_qos_0: properties.max_qos == Some(0),
+            no_retain: properties.retain_available == Some(0),
         },
-        receive_maximum: said.receive_max,
-        shared_subscriptions: Some(said.shared_subscription_available != Some(0)),
-        has_subscription_ids: said.subscription_identifiers_available != Some(0),
+        receive_maximum: properties.receive_max,
+        shared_subscriptions: Some(properties.shared_subscription_available != Some(0)),
+        has_subscription_ids: properties.subscription_identifiers_available != Some(0),
     }
 }
 
@@ -193,10 +196,10 @@ fn refused(code: &impl std::fmt::Debug) -> SubscriptionRefused {
     SubscriptionRefused(format!("{code:?}"))
 }
 
-fn of_5(qos: v5::mqttbytes::QoS) -> Qos {
+fn qos_from_v5(qos: v5::mqttbytes::QoS) -> Qos {
     if qos == v5::mqttbytes::QoS::AtMostOnce { Qos::AtMostOnce } else { Qos::AtLeastOnce }
 }
 
-fn of_311(qos: rumqttc::QoS) -> Qos {
+fn qos_from_v311(qos: rumqttc::QoS) -> Qos {
     if qos == rumqttc::QoS::AtMostOnce { Qos::AtMostOnce } else { Qos::AtLeastOnce }
 }

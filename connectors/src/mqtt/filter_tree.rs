@@ -3,7 +3,7 @@
 //! It is a trie over topic levels, so a search visits only filters with a compatible prefix. The search branches at
 //! wildcards in the stored filters and in the query. It is iterative, because a filter may have thousands of levels.
 
-use super::topic::{SHARED, plain};
+use super::topic::{SHARED, strip_share};
 use std::collections::BTreeMap;
 
 /// A trie of filters, identified by the numbers passed to `insert`.
@@ -17,7 +17,7 @@ pub struct FilterTree<'f> {
 #[derive(Debug, Default)]
 struct FilterNode<'f> {
     /// The child nodes by topic level.
-    below: BTreeMap<&'f str, usize>,
+    children: BTreeMap<&'f str, usize>,
     /// Filters that end here, and whether each is shared.
     ends: Vec<(usize, bool)>,
 }
@@ -32,9 +32,9 @@ impl<'f> FilterTree<'f> {
     /// Adds a filter.
     pub fn insert(&mut self, number: usize, filter: &'f str) {
         let mut at = 0;
-        for level in plain(filter).split('/') {
+        for level in strip_share(filter).split('/') {
             let next = self.nodes.len();
-            let known = *self.nodes[at].below.entry(level).or_insert(next);
+            let known = *self.nodes[at].children.entry(level).or_insert(next);
             if known == next {
                 self.nodes.push(FilterNode::default());
             }
@@ -53,15 +53,15 @@ impl<'f> FilterTree<'f> {
         let mut found = Vec::new();
         let mut open = vec![(0, 0)];
         while let Some((node, depth)) = open.pop() {
-            let FilterNode { below, ends } = &self.nodes[node];
+            let FilterNode { children, ends } = &self.nodes[node];
             // Leading wildcards do not match topics that begin with `$`.
-            let wildcard = |level| below.get(level).filter(|_| depth > 0 || !narrow.starts_with('$'));
+            let wildcard = |level| children.get(level).filter(|_| depth > 0 || !narrow.starts_with('$'));
             found.extend(wildcard("#").into_iter().flat_map(|rest| &self.nodes[*rest].ends));
             match levels.get(depth) {
                 None => found.extend(ends),
                 Some(&"#") => {}
                 Some(level) => {
-                    let same = below.get(level).filter(|_| *level != "+");
+                    let same = children.get(level).filter(|_| *level != "+");
                     open.extend(wildcard("+").into_iter().chain(same).map(|next| (*next, depth + 1)));
                 }
             }
@@ -72,31 +72,31 @@ impl<'f> FilterTree<'f> {
     /// Returns the sorted numbers of the filters that overlap `filter`. Each visited node decrements `visits`, and the
     /// search stops at zero.
     pub fn overlapping(&self, filter: &str, visits: &mut usize) -> Vec<usize> {
-        let filter = plain(filter);
+        let filter = strip_share(filter);
         let levels: Vec<&str> = filter.split('/').collect();
         let mut found = Vec::new();
         // After `#` the depth is `None`, and the whole subtree matches.
         let mut open = vec![(0, Some(0))];
         while let Some((node, depth)) = open.pop().filter(|_| *visits > 0) {
             *visits -= 1;
-            let FilterNode { below, ends } = &self.nodes[node];
+            let FilterNode { children, ends } = &self.nodes[node];
             let Some(depth) = depth else {
                 found.extend(ends);
-                open.extend(below.values().map(|next| (*next, None)));
+                open.extend(children.values().map(|next| (*next, None)));
                 continue;
             };
             let is_apart = |a: &str, b: &str| depth == 0 && a.starts_with('$') && ["+", "#"].contains(&b);
             let fits = |level: &str| levels.get(depth).is_none_or(|own| !is_apart(own, level) && !is_apart(level, own));
-            let next = |level: &str| below.get(level).filter(|_| fits(level));
+            let next = |level: &str| children.get(level).filter(|_| fits(level));
             match levels.get(depth) {
                 None => found.extend(ends),
                 Some(&"#") => {
                     found.extend(ends);
-                    open.extend(below.iter().filter(|(level, _)| fits(level)).map(|(_, next)| (*next, None)));
+                    open.extend(children.iter().filter(|(level, _)| fits(level)).map(|(_, next)| (*next, None)));
                     continue;
                 }
                 Some(&"+") => {
-                    let others = below.iter().filter(|(level, _)| **level != "#" && fits(level));
+                    let others = children.iter().filter(|(level, _)| **level != "#" && fits(level));
                     open.extend(others.map(|(_, next)| (*next, Some(depth + 1))));
                 }
                 Some(level) => {

@@ -37,7 +37,7 @@ async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), MqttErr
     let mut reason = "no answer".to_owned();
     for address in config.addresses.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, visit(config, address)).await {
+        match tokio::time::timeout(left, connect_clean(config, address)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(loss)) => reason = format!("{address}: {}", loss.reason),
             Err(_) => break,
@@ -56,7 +56,7 @@ pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
     for address in &config.addresses {
         let at = |failure: StepFailure| failure.step.fails(format_args!("{address}: {}", failure.reason));
         dial(&address.host, address.port, &address.limit).await.map_err(|error| at(error.into()))?;
-        let Err(ConnectionLoss { reason, .. }) = visit(config, address).await else { continue };
+        let Err(ConnectionLoss { reason, .. }) = connect_clean(config, address).await else { continue };
         let step = if reason.starts_with(REFUSED) {
             ProbeStep::Login
         } else if address.secure {
@@ -70,7 +70,7 @@ pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
 }
 
 /// Connects with a clean session and disconnects.
-async fn visit(config: &MqttConfig, address: &Address) -> Result<(), ConnectionLoss> {
+async fn connect_clean(config: &MqttConfig, address: &Address) -> Result<(), ConnectionLoss> {
     let terms = SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, in_flight: 1 };
     let (client, mut connection, _) = connect(ClientOptions::new(config, address, terms)?, 1).await?;
     // CONNACK means that the session is gone, so later failures do not matter.

@@ -11,7 +11,7 @@
 use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
 use super::marking::Marking;
-use super::session::{MqttSinkEnd, MqttSourceEnd};
+use super::session::{MqttSinkSetup, MqttSourceSetup};
 use super::split::{self, SessionPlan, SessionUse};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use super::{filter_edit, handover};
@@ -35,7 +35,7 @@ pub struct MqttKind;
 const DEFAULT_TOPIC: &str = "varpulis/events/#";
 
 /// The maximum number of overlap warnings per connection.
-const OVERLAPS: usize = 100;
+const MAX_OVERLAP_WARNINGS: usize = 100;
 
 /// The step limit of the overlap search. It suffices for any 1 MiB program whose filters have no wildcards.
 const OVERLAP_VISITS: usize = 4 << 20;
@@ -63,7 +63,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
         Parameter { name: "servers", takes: SettingType::Texts, default: "", description: "Alias of `brokers`." },
         Parameter {
             name: "port",
-            takes: SettingType::Integer { least: 1, most: u16::MAX as i64 },
+            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
             default: "1883, with TLS 8883",
             description: "Port for addresses without one.",
         },
@@ -73,7 +73,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
         text("password_file", "", "File that contains the password, instead of `password`."),
         Parameter {
             name: "qos",
-            takes: SettingType::Integer { least: 0, most: 2 },
+            takes: SettingType::Integer { min: 0, max: 2 },
             default: "1",
             description: "0: at most once, faster. 1: at least once. 2 is treated as 1.",
         },
@@ -200,7 +200,7 @@ impl ConnectorKind for MqttKind {
     ) -> Result<Vec<PlannedSource>, ConfigError> {
         let planned = |SubscribedConnection { settings, config, routes }: SubscribedConnection<'_>| PlannedSource {
             connector: settings.connector.clone(),
-            setup: Box::new(MqttSourceEnd(config)),
+            setup: Box::new(MqttSourceSetup(config)),
             routes,
         };
         Ok(subscribed_connections(subscriptions, client, warnings)?.into_iter().map(planned).collect())
@@ -241,7 +241,7 @@ impl ConnectorKind for MqttKind {
             if let Some(echo) = &mut config.echo {
                 echo.filters = uncovered(std::mem::take(&mut echo.filters));
             }
-            PlannedSink { connector, setup: Box::new(MqttSinkEnd(config)), destinations }
+            PlannedSink { connector, setup: Box::new(MqttSinkSetup(config)), destinations }
         };
         Ok(connections.into_iter().map(planned).collect())
     }
@@ -249,7 +249,7 @@ impl ConnectorKind for MqttKind {
     fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
         let target = connection(&ClientIdentity::of_observer(), settings, ConnectionEnd::Source)?;
         Ok(Box::new(ConnectProbe {
-            steps: ProbeStep::those([target.addresses.iter().any(|address| address.secure), true, false, false]),
+            steps: ProbeStep::applicable([target.addresses.iter().any(|address| address.secure), true, false, false]),
             target,
             resources: MqttConfig::resources,
             attempt: |config| Box::pin(super::forget::probe(config)),
@@ -341,7 +341,7 @@ fn subscribed_connections<'s>(
         routes.push(route);
     }
     for SubscribedConnection { config, routes, .. } in &mut connections {
-        leave_out_covered(config, routes, warnings);
+        remove_covered(config, routes, warnings);
         mark_tables(config, routes, subscriptions, warnings);
     }
     continue_sessions(&mut connections, &plans, client);
@@ -354,7 +354,7 @@ pub(super) fn position_name(client_id: &str, filter: &str) -> Option<String> {
 
 /// Adds what is needed to take over from earlier runs and from other replicas.
 fn continue_sessions(connections: &mut Vec<SubscribedConnection<'_>>, plans: &[SessionPlan], client: &ClientIdentity) {
-    let MarkerTopics { begins_behind, ends_at, stands_by, marks } = &client.markers;
+    let MarkerTopics { starts_after, ends_at, stands_by, marks } = &client.markers;
     // A run stops at only one marker. Otherwise, sessions that have stopped could hold back those that have not.
     let mut has_marker = *stands_by || ends_at.is_some();
     for plan in plans {
@@ -364,10 +364,10 @@ fn continue_sessions(connections: &mut Vec<SubscribedConnection<'_>>, plans: &[S
             has_marker = true;
         }
     }
-    let marked = begins_behind.as_ref().filter(|_| *stands_by);
+    let marked = starts_after.as_ref().filter(|_| *stands_by);
     let mut marking = marked.map(|topic| Marking::of_connections(topic, connections.len(), *marks));
     for SubscribedConnection { config, .. } in connections {
-        config.markers.extend(begins_behind.iter().chain(ends_at).cloned());
+        config.markers.extend(starts_after.iter().chain(ends_at).cloned());
         // The old replicas end at a marker that this one would not get.
         config.are_markers_optional = !stands_by;
         config.marks = marking.as_mut().and_then(Iterator::next);
@@ -416,8 +416,8 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
 fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, ConfigError> {
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     if !is_filter(&topic) || topic.contains(['+', '#']) {
-        let why = if topic.is_empty() { "it is empty" } else { "wildcards are allowed only in subscriptions" };
-        return Err(settings.invalid(format_args!("records cannot be sent to topic `{topic}`: {why}")));
+        let reason = if topic.is_empty() { "it is empty" } else { "wildcards are allowed only in subscriptions" };
+        return Err(settings.invalid(format_args!("records cannot be sent to topic `{topic}`: {reason}")));
     }
     let options = PublishOptions { qos, retain: settings.flag("retain")? };
     Ok(Destination { topic: topic.into(), options: options.into() })
@@ -437,7 +437,7 @@ fn echo(
             return Err(settings.invalid(known));
         }
     }
-    let wrong = |why: &str| Err(settings.invalid(format_args!("delivery {EXACTLY_ONCE} {why}")));
+    let wrong = |reason: &str| Err(settings.invalid(format_args!("delivery {EXACTLY_ONCE} {reason}")));
     if PublishOptions::from(*options).qos == Qos::AtMostOnce {
         return wrong("needs qos 1: remove the qos parameter");
     }
@@ -468,7 +468,7 @@ pub(super) fn uncovered(mut filters: Vec<String>) -> Vec<String> {
 }
 
 /// Removes filters that another one covers, because a broker may deliver a message once per matching filter.
-fn leave_out_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut Warnings) {
+fn remove_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut Warnings) {
     let mut tree = FilterTree::default();
     for (number, route) in routes.iter().enumerate() {
         tree.insert(number, &route.filter);
@@ -490,17 +490,17 @@ fn leave_out_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut
 fn warn_of_overlaps(topics: &[(String, Qos)], warnings: &mut Warnings) {
     let mut earlier = FilterTree::default();
     let mut visits = OVERLAP_VISITS;
-    let mut said = 0;
+    let mut reported = 0;
     for (number, (filter, _)) in topics.iter().enumerate() {
         for other in earlier.overlapping(filter, &mut visits) {
-            if said == OVERLAPS {
-                return warnings.add(format!("more than {OVERLAPS} pairs of topics overlap"));
+            if reported == MAX_OVERLAP_WARNINGS {
+                return warnings.add(format!("more than {MAX_OVERLAP_WARNINGS} pairs of topics overlap"));
             }
             let other = &topics[other].0;
             warnings.add(format!(
                 "topics {other} and {filter} overlap: brokers may deliver a message that matches both twice"
             ));
-            said += 1;
+            reported += 1;
         }
         earlier.insert(number, filter);
     }
@@ -537,7 +537,7 @@ fn connection(
     let mut config = MqttConfig::new(first, (client.client_id)(&prefix, &settings.connector, end));
     config.addresses = addresses;
     config.protocol = protocol(settings)?;
-    config.tls = TlsFiles::of_settings(settings)?.into();
+    config.tls = TlsFiles::from_settings(settings)?.into();
     config.username = settings.text("username")?;
     config.password = settings.text("password")?;
     config.keep_alive = settings.duration("keep_alive")?.unwrap_or(config.keep_alive);
@@ -560,11 +560,11 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> 
         .flatten()
         .next()
         .ok_or_else(|| settings.invalid("specify the broker with host, url, brokers or servers"))?;
-    let said = settings.get("tls").is_some().then(|| settings.flag("tls")).transpose()?;
+    let explicit_tls = settings.get("tls").is_some().then(|| settings.flag("tls")).transpose()?;
     let certified = ["ca_file", "cert_file", "key_file"].into_iter().find(|name| settings.get(name).is_some());
-    let addresses = Address::parse_list(&given, port, said.unwrap_or(certified.is_some()));
+    let addresses = Address::parse_list(&given, port, explicit_tls.unwrap_or(certified.is_some()));
     let addresses = addresses.map_err(|error| settings.invalid(error))?;
-    if said == Some(false) {
+    if explicit_tls == Some(false) {
         let secure = addresses.iter().find(|address| address.secure).map(|address| format!("mqtts:// of {address}"));
         if let Some(contrary) = secure.or(certified.map(str::to_owned)) {
             return Err(settings.invalid(format_args!("tls is false, but {contrary} requires TLS; remove one of them")));
@@ -671,14 +671,18 @@ mod tests {
 
     #[test]
     fn invalid_exactly_once_settings_are_rejected() {
-        for (more, why) in [
+        for (more, reason) in [
             (("qos", "0"), "needs qos 1"),
             (("protocol", "3.1.1"), "needs protocol 5"),
             (("topic", "{path...}"), "start the topic with a fixed prefix"),
             (("topic", "{path...}/x"), "start the topic with a fixed prefix"),
         ] {
-            let refused = sinks(&[settings(BROKER, &[("delivery", EXACTLY_ONCE), more])]).expect_err(why).to_string();
-            assert!(refused.contains("connector broker: delivery exactly_once") && refused.contains(why), "{refused}");
+            let refused =
+                sinks(&[settings(BROKER, &[("delivery", EXACTLY_ONCE), more])]).expect_err(reason).to_string();
+            assert!(
+                refused.contains("connector broker: delivery exactly_once") && refused.contains(reason),
+                "{refused}"
+            );
         }
         let refused =
             sinks(&[settings(BROKER, &[("delivery", "twice")])]).expect_err("unknown delivery mode").to_string();
@@ -740,6 +744,6 @@ mod tests {
         assert_eq!((all[0].config.topics.len(), warnings.len()), (many.len(), 0));
         let crossing = uses(&|n| if n % 2 == 0 { format!("+/{n}") } else { format!("{n}/+") }, 100);
         let (_, warnings) = connections(&crossing);
-        assert_eq!(warnings.len(), OVERLAPS + 1, "includes the truncation notice");
+        assert_eq!(warnings.len(), MAX_OVERLAP_WARNINGS + 1, "includes the truncation notice");
     }
 }

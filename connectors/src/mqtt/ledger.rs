@@ -60,7 +60,7 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Creates a ledger that recognises the messages an earlier process consumed ([`Ledger::seen`]).
-    pub(crate) fn recognising(seen: Vec<DeliveryFingerprint>) -> Ledger {
+    pub(crate) fn with_seen(seen: Vec<DeliveryFingerprint>) -> Ledger {
         let last_receipt = seen.len() as u64;
         Ledger { last_receipt, history: (1..).map(Receipt).zip(seen).collect(), ..Ledger::default() }
     }
@@ -358,14 +358,14 @@ mod tests {
         ledger.begin(true);
         redeliver(&mut ledger, 2);
         let seen = ledger.seen(receipts[3]);
-        let mut later = Ledger::recognising(seen.clone());
+        let mut later = Ledger::with_seen(seen.clone());
         later.begin(true);
         for id in 1..=4 {
             redeliver(&mut later, id);
         }
         assert_eq!(due(&mut later), [1, 2, 3, 4], "they are in the state, so they are acknowledged immediately");
         assert!(later.receive(5, true, 5 * 31).is_some(), "received after the checkpoint");
-        let mut other = Ledger::recognising(seen);
+        let mut other = Ledger::with_seen(seen);
         other.begin(false);
         assert!(other.receive(1, true, 31).is_some(), "another session");
     }
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!(redeliver(&mut ledger, &[3, 4, 5, 6, 7]), 1, "the connection was cut during the redelivery");
         ledger.acknowledge(receipts[3]);
         assert_eq!(due(&mut ledger), [1, 2], "PUBACKs carry the new ids");
-        let mut later = Ledger::recognising(ledger.seen(receipts[4]));
+        let mut later = Ledger::with_seen(ledger.seen(receipts[4]));
         assert_eq!(redeliver(&mut later, &[4, 5, 6, 7]), 2, "the checkpoint ends with message 5");
         assert_eq!(due(&mut later), [1, 2]);
     }

@@ -19,7 +19,7 @@ use crate::io_threads::{ConnectionTask, may_block};
 use crate::random::SplitMix64;
 
 /// A connection that lasts this long resets the backoff.
-const HELD: Duration = Duration::from_secs(2);
+const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// The minimum interval between CONNECTs after a rejection. AWS IoT Core allows one per second per client id.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(1100);
@@ -39,7 +39,7 @@ pub(crate) enum SessionEnd {
     /// Closed on request.
     Closed,
     /// A deliberate disconnect, to be followed by an immediate reconnect.
-    Again,
+    Reconnect,
     /// The permit was denied after CONNACK.
     Superseded,
     /// Ownership could not be confirmed after CONNACK.
@@ -96,7 +96,7 @@ impl Link {
     /// Waits until `deadline` for a graceful close, then aborts the task and waits for it to end.
     pub(crate) fn finish(&self, deadline: Instant) -> LinkState {
         self.status.wait(deadline, LinkState::is_final);
-        self.task.cut();
+        self.task.abort();
         self.status.set(LinkState::Closed);
         self.status.get()
     }
@@ -150,7 +150,7 @@ impl<S: Session> ConnectionLoop<S> {
             };
             let loss = match end {
                 SessionEnd::Closed => return LinkState::Closed,
-                SessionEnd::Again => continue,
+                SessionEnd::Reconnect => continue,
                 SessionEnd::Failed(error) => return LinkState::Failed(error),
                 SessionEnd::Superseded => return self.superseded(),
                 SessionEnd::Unconfirmed => {
@@ -164,7 +164,7 @@ impl<S: Session> ConnectionLoop<S> {
                 let client_id = self.config.client_id.clone();
                 return LinkState::Failed(MqttError::TakenOver { client_id, evidence });
             }
-            if lasted >= HELD {
+            if lasted >= STABLE_AFTER {
                 self.backoff.reset();
                 self.is_paced = false;
             }
@@ -191,11 +191,11 @@ impl<S: Session> ConnectionLoop<S> {
         if self.gate.has_permit() {
             return None;
         }
-        let is_told = self.watch.ended(kind, lasted, Instant::now());
+        let is_reported = self.watch.ended(kind, lasted, Instant::now());
         let is_closed = matches!(kind, EndKind::TakenOver | EndKind::Silent | EndKind::Objection);
         let successor = self.config.successor.as_ref().filter(|_| is_closed);
         let seen = successor.and_then(|successor| may_block(|| successor(&self.config.client_id)));
-        seen.map(TakeoverEvidence::Seen).or(is_told.then_some(TakeoverEvidence::Told))
+        seen.map(TakeoverEvidence::LocalProcess).or(is_reported.then_some(TakeoverEvidence::Reported))
     }
 
     /// Returns advice for connections that the broker closes without a reason.
@@ -260,7 +260,7 @@ impl<S: Session> Drop for ConnectionLoop<S> {
 
 /// Drives a connection and its `requests` in one task, so that callbacks never run concurrently or after the connection
 /// ends.
-pub(crate) async fn hold_with(
+pub(crate) async fn drive_with(
     hold: impl Future<Output = SessionEnd>,
     requests: impl Future<Output = ()>,
 ) -> SessionEnd {

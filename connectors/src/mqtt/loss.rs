@@ -26,7 +26,7 @@ impl ConnectionLoss {
 
     /// Classifies a socket error, or EOF if `error` is `None`. `established` is whether the broker had accepted the
     /// connection.
-    pub(crate) fn of_socket(error: Option<&io::Error>, protocol: Protocol, established: bool) -> Self {
+    pub(crate) fn from_socket(error: Option<&io::Error>, protocol: Protocol, established: bool) -> Self {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         if let Some(reason) = error.and_then(|error| tls::failure(error, NAMES)) {
             return Self::other(reason);
@@ -34,27 +34,28 @@ impl ConnectionLoss {
         // A reset, or a TLS EOF without close_notify, also counts as a close by the peer.
         match error.filter(|error| !matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)) {
             Some(error) => Self::other(format!("I/O: {error}")),
-            None => Self::closed(established).may_be_version(protocol == Protocol::V5 && !established),
+            None => Self::closed(established).with_version_hint(protocol == Protocol::V5 && !established),
         }
     }
 
     pub(crate) fn malformed(error: &dyn Error, protocol: Protocol, established: bool) -> Self {
         // The CONNACK of MQTT 3.1.1 is too short to be parsed as version 5.
         Self::other(format!("cannot parse the broker's packet: {error}"))
-            .may_be_version(protocol == Protocol::V5 && !established)
+            .with_version_hint(protocol == Protocol::V5 && !established)
     }
 
     pub(crate) fn disconnected(packet: &Disconnect, established: bool) -> Self {
-        let text = packet.properties.as_ref().and_then(|said| said.reason_string.as_deref()).unwrap_or_default();
+        let text =
+            packet.properties.as_ref().and_then(|properties| properties.reason_string.as_deref()).unwrap_or_default();
         let reason = format!("{CLOSED}: {:?} {text}", packet.reason_code).trim_end().to_owned();
         Self { reason, kind: if established { kind_of(packet.reason_code) } else { EndKind::Refused } }
     }
 
     pub(crate) fn refused_5(code: ConnectReturnCode) -> Self {
-        Self::refused(&code).may_be_version(code == ConnectReturnCode::UnsupportedProtocolVersion)
+        Self::refused(&code).with_version_hint(code == ConnectReturnCode::UnsupportedProtocolVersion)
     }
 
-    fn may_be_version(self, may_be: bool) -> Self {
+    fn with_version_hint(self, may_be: bool) -> Self {
         if may_be { Self { reason: format!("{}; {USE_311}", self.reason), ..self } } else { self }
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// Time between two markers.
-const MARKED_AGAIN: Duration = Duration::from_secs(5);
+const MARKER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The marker that a connection of a standby pipeline publishes once all its connections have subscribed.
 #[derive(Debug, Clone)]
@@ -61,7 +61,7 @@ impl Marking {
     }
 
     /// Creates the marking of a started replica's single connection, used if its session lacks the marker.
-    pub fn of_begun(topic: &str) -> Marking {
+    pub fn for_started_replica(topic: &str) -> Marking {
         let state = MarkingState { marks: true, is_own: true, ..MarkingState::default() };
         Marking { topic: topic.to_owned(), connection: 0, all: 1, state: Arc::new(watch::Sender::new(state)) }
     }
@@ -79,7 +79,7 @@ impl Marking {
     }
 
     /// Records that this connection started a new session.
-    pub(super) fn has_new_session(&self) {
+    pub(super) fn on_new_session(&self) {
         self.state.send_if_modified(|state| {
             let is_lost = state.subscribed.remove(&self.connection);
             state.is_lost |= is_lost;
@@ -90,7 +90,7 @@ impl Marking {
 
     /// Waits until a marker should be published. The first is due immediately. Later ones (`before` is true) are
     /// delayed so that all replicas can resubscribe.
-    pub(super) async fn is_due(&self, before: bool) {
+    pub(super) async fn wait_until_due(&self, before: bool) {
         loop {
             let mut state = self.state.subscribe();
             // This cannot fail, because `self` holds the sender.
@@ -98,7 +98,7 @@ impl Marking {
             if due.is_ok_and(|state| !state.is_lost || state.is_own) && !before {
                 return;
             }
-            sleep(MARKED_AGAIN).await;
+            sleep(MARKER_INTERVAL).await;
             if self.state.borrow().is_due(self.all) {
                 return;
             }
@@ -117,12 +117,13 @@ mod tests {
     async fn marker_waits_for_all_subscriptions() {
         let [first, second]: [Marking; 2] =
             Marking::of_connections("m", 2, true).collect::<Vec<_>>().try_into().expect("there are two");
-        let is_due = |before| pin!(second.is_due(before)).poll(&mut Context::from_waker(Waker::noop())).is_ready();
+        let is_due =
+            |before| pin!(second.wait_until_due(before)).poll(&mut Context::from_waker(Waker::noop())).is_ready();
         first.subscribed();
         assert!(!is_due(false));
         second.subscribed();
         assert!(is_due(false) && !is_due(true));
-        first.has_new_session();
+        first.on_new_session();
         assert!(!is_due(false), "the new session has not subscribed yet");
         first.subscribed();
         assert!(!is_due(false), "others get the time to subscribe again");
@@ -131,24 +132,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn session_loss_triggers_republish() {
         let only = Marking::of_connections("m", 1, false).next().expect("it is there");
-        let is_due = async || timeout(MARKED_AGAIN * 3, only.is_due(false)).await.is_ok();
+        let is_due = async || timeout(MARKER_INTERVAL * 3, only.wait_until_due(false)).await.is_ok();
         for _ in 0..2 {
-            only.has_new_session();
+            only.on_new_session();
             only.subscribed();
             assert!(!is_due().await, "the first replica does, when all have subscribed");
         }
         only.arrived(b"other");
         only.arrived(b"m");
         assert!(!is_due().await);
-        only.has_new_session();
+        only.on_new_session();
         only.subscribed();
         assert!(is_due().await, "the first one may have begun, and publishes no other marker");
     }
 
     #[tokio::test(start_paused = true)]
     async fn started_replica_publishes_until_marker_arrives() {
-        let begun = Marking::of_begun("m");
-        let is_due = async |before| timeout(MARKED_AGAIN * 3, begun.is_due(before)).await.is_ok();
+        let begun = Marking::for_started_replica("m");
+        let is_due = async |before| timeout(MARKER_INTERVAL * 3, begun.wait_until_due(before)).await.is_ok();
         begun.subscribed();
         assert!(is_due(false).await && is_due(true).await);
         begun.arrived(b"m");

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
 /// The minimum keep-alive. With less, a busy host would be mistaken for a dead broker.
-const SHORTEST_KEEP_ALIVE: Duration = Duration::from_secs(5);
+const MIN_KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The maximum keep-alive that the protocol can encode.
-const LONGEST_KEEP_ALIVE: Duration = Duration::from_secs(u16::MAX as u64);
+const MAX_KEEP_ALIVE: Duration = Duration::from_secs(u16::MAX as u64);
 
 /// The options for connecting to one broker.
 pub(crate) struct ClientOptions {
@@ -38,13 +38,13 @@ impl ClientOptions {
     }
 
     /// Returns a copy for another client of the same broker.
-    pub(super) fn of_client(&self, client_id: &str, terms: SessionTerms) -> ClientOptions {
+    pub(super) fn for_client(&self, client_id: &str, terms: SessionTerms) -> ClientOptions {
         let config = MqttConfig { client_id: client_id.to_owned(), ..self.config.clone() };
         ClientOptions { config, address: self.address.clone(), terms, tls: self.tls.clone() }
     }
 
     /// Returns the keep-alive interval to request.
     pub(super) fn keep_alive(&self) -> Duration {
-        self.config.keep_alive.clamp(SHORTEST_KEEP_ALIVE, LONGEST_KEEP_ALIVE)
+        self.config.keep_alive.clamp(MIN_KEEP_ALIVE, MAX_KEEP_ALIVE)
     }
 }

@@ -61,7 +61,7 @@ impl PacketCodec {
 
     /// Classifies a socket error or EOF.
     pub(super) fn loss(&self, error: Option<&io::Error>) -> ConnectionLoss {
-        ConnectionLoss::of_socket(error, self.protocol, self.is_accepted)
+        ConnectionLoss::from_socket(error, self.protocol, self.is_accepted)
     }
 
     /// Takes the first packet of the input, if it is complete.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of a permit request. The connection is not read meanwhile, so this is far below the minimum keep-alive.
-const ASK_LIMIT_MS: u64 = 1500;
+const PERMIT_TIMEOUT_MS: u64 = 1500;
 
 /// The reason reported for a connection that is waiting for its permit.
 pub const WAITING_FOR_OWNER: &str = "waiting for owner confirmation";
@@ -53,7 +53,7 @@ impl PermitCheck {
     }
 
     /// Rechecks the permit after CONNACK. Returns how the session ends if it is not granted.
-    pub(crate) async fn bars(&self) -> Option<SessionEnd> {
+    pub(crate) async fn recheck(&self) -> Option<SessionEnd> {
         match self.ask().await {
             Permission::Granted => None,
             Permission::Denied => Some(SessionEnd::Superseded),
@@ -64,7 +64,7 @@ impl PermitCheck {
     /// Returns whether the connection may be opened or used.
     pub(crate) async fn ask(&self) -> Permission {
         let Some(permit) = &self.0 else { return Permission::Granted };
-        let answer = tokio::time::timeout(Duration::from_millis(ASK_LIMIT_MS), permit.ask());
+        let answer = tokio::time::timeout(Duration::from_millis(PERMIT_TIMEOUT_MS), permit.ask());
         answer.await.unwrap_or(Permission::Unknown)
     }
 }

@@ -20,15 +20,15 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 /// How long to wait for a pipeline to reclaim its session.
-const CLAIM: Duration = Duration::from_secs(3);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A planned source.
 #[derive(Debug)]
-pub(super) struct MqttSourceEnd(pub(super) SourceConfig);
+pub(super) struct MqttSourceSetup(pub(super) SourceConfig);
 
 /// A planned sink.
 #[derive(Debug)]
-pub(super) struct MqttSinkEnd(pub(super) SinkConfig);
+pub(super) struct MqttSinkSetup(pub(super) SinkConfig);
 
 impl From<&LinkState> for ConnectionState {
     fn from(state: &LinkState) -> ConnectionState {
@@ -61,7 +61,7 @@ impl From<MqttError> for ConnectionError {
     }
 }
 
-fn told(state: StateHook) -> super::StatusHook {
+fn status_hook(state: StateHook) -> super::StatusHook {
     Box::new(move |link: &LinkState| state(&link.into()))
 }
 
@@ -79,7 +79,7 @@ fn addresses(config: &MqttConfig) -> String {
     config.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-impl SourceSetup for MqttSourceEnd {
+impl SourceSetup for MqttSourceSetup {
     fn describe(&self) -> String {
         addresses(&self.0.mqtt)
     }
@@ -124,9 +124,9 @@ impl SourceSetup for MqttSourceEnd {
         self.0.table_filters.remove(filter);
     }
 
-    fn begin_behind(&mut self, marker: &str) {
+    fn start_after(&mut self, marker: &str) {
         let config = &mut self.0;
-        (config.begins_behind, config.marks) = (Some(marker.to_owned()), Some(Marking::of_begun(marker)));
+        (config.starts_after, config.marks) = (Some(marker.to_owned()), Some(Marking::for_started_replica(marker)));
         config.unwanted.retain(|topic| *topic != *marker);
         if config.markers.iter().all(|topic| *topic != *marker) {
             config.markers.push(marker.to_owned());
@@ -146,7 +146,7 @@ impl SourceSetup for MqttSourceEnd {
         let SourceHooks { wake, state, lost, notice, .. } = hooks;
         let mut config = self.0;
         config.mqtt.notice = Some(notice);
-        let source = MqttSource::start(config, move || wake(), Some(told(state)));
+        let source = MqttSource::start(config, move || wake(), Some(status_hook(state)));
         let source = source.map_err(ConnectionError::from)?;
         source.on_loss(move |count| lost(lost_messages(count)));
         Ok(OpenConnectorSource::Messages(Arc::new(source)))
@@ -224,7 +224,7 @@ impl MessageSource for MqttSource {
     }
 }
 
-impl SinkSetup for MqttSinkEnd {
+impl SinkSetup for MqttSinkSetup {
     fn sends_messages(&self) -> bool {
         true
     }
@@ -265,7 +265,7 @@ impl SinkSetup for MqttSinkEnd {
         let outcomes = hooks.outcomes.clone();
         let mut config = self.0;
         config.mqtt.notice = Some(hooks.notice);
-        let sink = MqttSink::start(config, move |all| outcomes(all), Some(told(hooks.state)));
+        let sink = MqttSink::start(config, move |all| outcomes(all), Some(status_hook(hooks.state)));
         let sink = sink.map_err(ConnectionError::from)?;
         Ok(Box::new(OpenMqttSink { sink, outcomes: hooks.outcomes }))
     }
@@ -279,7 +279,7 @@ struct OpenMqttSink {
 
 impl Sink for OpenMqttSink {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
-        for (output, error) in self.sink.send_over(outputs) {
+        for (output, error) in self.sink.enqueue(outputs) {
             match error {
                 // The pipeline is stopping. Its successor replays the inputs that caused these outputs.
                 SendError::Closed | SendError::Ended(_) => {}
@@ -336,7 +336,7 @@ pub(super) fn remove(config: &MqttConfig, session: &LeftSession<'_>) -> Result<b
     if !session.moved.is_empty() && is_claimed(config, session)? {
         return Ok(false);
     }
-    forget(config, session.patience).map(|()| true)
+    forget(config, session.timeout).map(|()| true)
 }
 
 /// Takes over a session and returns whether another client reclaims it. Its messages stay queued.
@@ -346,12 +346,12 @@ fn is_claimed(config: &MqttConfig, session: &LeftSession<'_>) -> Result<bool, Mq
     let mut source = SourceConfig::new(config.clone(), session.moved.iter().cloned());
     (source.session_expiry, source.receive_maximum) = (session.expiry, 1);
     let source = MqttSource::start(source, || {}, Some(Box::new(hook)))?;
-    match source.wait_connected(session.patience) {
+    match source.wait_connected(session.timeout) {
         // The pipeline could not run on this broker.
         Err(MqttError::NoSharedSubscriptions { .. }) => return Ok(false),
         connected => connected?,
     }
-    let deadline = Instant::now() + CLAIM;
+    let deadline = Instant::now() + RECLAIM_TIMEOUT;
     let is_lost = |state: &LinkState| !matches!(state, LinkState::Connecting | LinkState::Connected { .. });
     let connected = states.iter().find(|state| matches!(state, LinkState::Connected { .. }));
     let mut next = || states.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();

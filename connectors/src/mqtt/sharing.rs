@@ -39,7 +39,7 @@ impl SharingProbe {
             in_flight: REQUEST_QUEUE as u16,
         };
         let client_id = format!("{client_id}-probe");
-        SharingProbe { options: source.of_client(&client_id, terms), topic: format!("rarog/marker/{client_id}") }
+        SharingProbe { options: source.for_client(&client_id, terms), topic: format!("rarog/marker/{client_id}") }
     }
 
     /// Returns whether shared subscriptions work, or `None` if the broker rejects or ignores the probe.

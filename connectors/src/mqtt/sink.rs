@@ -25,14 +25,14 @@ use super::echo;
 use super::echo_ledger::{EchoLedger, mark};
 use super::encoding::{PublishOptions, Qos};
 use super::events::{Accepted, LinkEvent, PublishLimits, SentPacket};
-use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
+use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, drive_with};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
 use super::permit::PermitCheck;
 use super::status::{LinkState, LinkWatch, MqttError, SinkCounters, StatusHook};
 use super::takeover::EndKind;
 use super::window::{NothingSent, OutputWindow, SendError};
-use crate::io_threads::{is_current, latest, may_block};
+use crate::io_threads::{clamp_deadline, is_current, may_block};
 use crate::message::{Outcome, Output, Ticket};
 
 /// The capacity of the request queue. A larger queue would only add waiting.
@@ -87,7 +87,7 @@ impl MqttSink {
         }
         let shared = Arc::new(SharedOutputQueue {
             inner: Mutex::new(queue),
-            moved: Condvar::new(),
+            changed: Condvar::new(),
             feed: Notify::new(),
             echoes_settled: Notify::new(),
             confirmed: Notify::new(),
@@ -110,7 +110,7 @@ impl MqttSink {
         loop {
             match self.take(&mut inner, output) {
                 Err(SendError::Full) if !is_current() => {
-                    self.shared.moved.wait(&mut inner);
+                    self.shared.changed.wait(&mut inner);
                 }
                 taken => {
                     drop(inner);
@@ -123,14 +123,14 @@ impl MqttSink {
 
     /// Queues outputs, even beyond the limit; the caller applies backpressure through [`MqttSink::has_room`]. Returns
     /// the outputs that cannot be published, each with the reason.
-    pub fn send_over<'o>(&self, outputs: &'o [Output]) -> Vec<(&'o Output, SendError)> {
+    pub fn enqueue<'o>(&self, outputs: &'o [Output]) -> Vec<(&'o Output, SendError)> {
         let mut inner = self.shared.inner.lock();
         if let Err(error) = self.usable(&inner) {
             return outputs.iter().map(|output| (output, error.clone())).collect();
         }
-        let refused = outputs.iter().filter_map(|output| match inner.window.push_over(output) {
+        let refused = outputs.iter().filter_map(|output| match inner.window.force_push(output) {
             Ok(_) => {
-                inner.taken(output);
+                inner.record_accepted(output);
                 None
             }
             Err(error) => Some((output, error)),
@@ -149,7 +149,7 @@ impl MqttSink {
     fn take(&self, inner: &mut OutputQueue, output: &Output) -> Result<Ticket, SendError> {
         self.usable(inner)?;
         let ticket = inner.window.push(output)?;
-        inner.taken(output);
+        inner.record_accepted(output);
         Ok(ticket)
     }
 
@@ -167,14 +167,14 @@ impl MqttSink {
     /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
     /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
-        let deadline = latest(Instant::now() + timeout);
+        let deadline = clamp_deadline(Instant::now() + timeout);
         let mut inner = self.shared.inner.lock();
         while inner.counters.taken > inner.counters.confirmed + inner.counters.failed {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() || self.link.status.get().is_final() {
                 return false;
             }
-            self.shared.moved.wait_for(&mut inner, left);
+            self.shared.changed.wait_for(&mut inner, left);
         }
         true
     }
@@ -211,7 +211,7 @@ impl MqttSink {
     pub fn close(&self, timeout: Duration) -> CloseReport {
         let deadline = Instant::now() + timeout;
         self.shared.inner.lock().closing = true;
-        self.shared.moved.notify_all();
+        self.shared.changed.notify_all();
         self.flush(timeout);
         self.shared.inner.lock().disconnect = true;
         self.shared.feed.notify_one();
@@ -226,7 +226,7 @@ impl MqttSink {
 pub(super) struct SharedOutputQueue {
     pub(super) inner: Mutex<OutputQueue>,
     /// Signalled when outputs complete or the sink ends.
-    moved: Condvar,
+    changed: Condvar,
     /// Notified when outputs are ready to publish, or on disconnect.
     feed: Notify,
     /// Notified when echoes may be ready to acknowledge, or on disconnect.
@@ -249,12 +249,12 @@ pub(super) struct OutputQueue {
 
 impl OutputQueue {
     fn take_over(&mut self, output: Output, maybe_sent: bool) {
-        self.taken(&output);
+        self.record_accepted(&output);
         self.window.take_over(output, maybe_sent);
     }
 
     /// Records an accepted output.
-    fn taken(&mut self, output: &Output) {
+    fn record_accepted(&mut self, output: &Output) {
         self.counters.taken += 1;
         if let Some(echoes) = &mut self.echoes {
             echoes.sent(output.tag);
@@ -342,21 +342,21 @@ impl SharedOutputQueue {
         inner.counters.failed += (outcomes.len() - confirmed) as u64;
         drop(inner);
         outcomes.clear();
-        self.moved.notify_all();
+        self.changed.notify_all();
     }
 
     /// Applies a connection event to the window, and returns the resulting outcome, if any.
     fn outcome_of(&self, event: &mut LinkEvent) -> Option<Outcome> {
         match event {
             LinkEvent::Written(SentPacket::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
-            LinkEvent::Answered { packet_id, refusal } => {
+            LinkEvent::PubAck { packet_id, refusal } => {
                 let refusal = refusal.take();
                 let mut inner = self.inner.lock();
                 if refusal.is_some() || inner.window.is_limited() {
                     // Wake the feed task so that it recomputes when the next output is due.
                     self.feed.notify_one();
                 }
-                let outcome = inner.window.answered(*packet_id, refusal, Instant::now());
+                let outcome = inner.window.handle_puback(*packet_id, refusal, Instant::now());
                 if let (Some(Outcome::Confirmed { tag, .. }), Some(echoes)) = (&outcome, &mut inner.echoes) {
                     echoes.confirmed(*tag);
                     self.confirmed.notify_one();
@@ -393,12 +393,12 @@ impl Session for SinkSession {
             Ok(connected) => connected,
             Err(loss) => {
                 if loss.kind != EndKind::Refused {
-                    self.shared.inner.lock().window.other_cause();
+                    self.shared.inner.lock().window.clear_suspects();
                 }
                 return SessionEnd::Lost(loss);
             }
         };
-        if let Some(end) = gate.bars().await {
+        if let Some(end) = gate.recheck().await {
             return end;
         }
         let mut outcomes = Vec::new();
@@ -416,13 +416,13 @@ impl Session for SinkSession {
             None => {
                 self.shared.inner.lock().window.restart(accepted.limits.packet_bytes, Instant::now());
                 self.status.set(LinkState::Connected { session_present: accepted.session_present });
-                let packet = |output| (permitted(output, accepted.limits, &self.status), None);
+                let packet = |output| (downgrade(output, accepted.limits, &self.status), None);
                 let requests = async {
                     feed(&self.shared, &client, packet).await;
                     // This fails only if the connection is already closed.
                     drop(client.disconnect().await);
                 };
-                hold_with(self.hold(&mut connection, &mut outcomes), requests).await
+                drive_with(self.drive(&mut connection, &mut outcomes), requests).await
             }
         };
         self.shared.report(&mut outcomes);
@@ -432,15 +432,15 @@ impl Session for SinkSession {
     fn ended(&mut self) {
         // Take the lock to avoid a lost wakeup.
         drop(self.shared.inner.lock());
-        self.shared.moved.notify_all();
+        self.shared.changed.notify_all();
     }
 }
 
 impl SinkSession {
     /// Checks whether an output caused the broker to close the connection.
-    fn explained(&self, loss: ConnectionLoss, outcomes: &mut Vec<Outcome>) -> ConnectionLoss {
+    fn diagnose_loss(&self, loss: ConnectionLoss, outcomes: &mut Vec<Outcome>) -> ConnectionLoss {
         if !matches!(loss.kind, EndKind::Silent | EndKind::Objection) {
-            self.shared.inner.lock().window.other_cause();
+            self.shared.inner.lock().window.clear_suspects();
             return loss;
         }
         match self.shared.inner.lock().window.closed(&loss.reason, Instant::now()) {
@@ -473,13 +473,13 @@ impl SinkSession {
             Err(end) => return end,
         };
         let hold_echo = async {
-            let loss = echo_connection.hold(shared).await;
-            shared.inner.lock().window.other_cause();
+            let loss = echo_connection.run(shared).await;
+            shared.inner.lock().window.clear_suspects();
             SessionEnd::Lost(loss)
         };
         let mut held = pin!(async {
             tokio::select! {
-                end = self.hold(connection, outcomes) => end,
+                end = self.drive(connection, outcomes) => end,
                 end = hold_echo => end,
             }
         });
@@ -501,7 +501,7 @@ impl SinkSession {
             (inner.caught_up(echo.session_present, limit), inner.counters.maybe_repeated - before)
         };
         if maybe_repeated > 0 {
-            self.status.say(&format!(
+            self.status.report(&format!(
                 "the broker has lost the session {}: {maybe_repeated} outputs may arrive twice, with the same rarog-id",
                 config.client_id
             ));
@@ -510,7 +510,7 @@ impl SinkSession {
         self.status.set(LinkState::Connected { session_present: echo.session_present });
         let packet = |output: Output| {
             let mark = mark(&self.client_id, output.tag);
-            (permitted(output, accepted.limits, &self.status), Some(mark))
+            (downgrade(output, accepted.limits, &self.status), Some(mark))
         };
         let requests = async {
             let work = async { tokio::join!(feed(shared, &client, packet), acknowledging) };
@@ -522,16 +522,16 @@ impl SinkSession {
             // This fails only if the connection is already closed.
             drop(client.disconnect().await);
         };
-        hold_with(held, requests).await
+        drive_with(held, requests).await
     }
 
     /// Drives the publisher's connection. `outcomes` buffers unreported outcomes.
-    async fn hold(&self, connection: &mut Connection, outcomes: &mut Vec<Outcome>) -> SessionEnd {
+    async fn drive(&self, connection: &mut Connection, outcomes: &mut Vec<Outcome>) -> SessionEnd {
         loop {
             let mut event = match connection.poll().await {
                 Ok(LinkEvent::Written(SentPacket::Disconnect)) => return SessionEnd::Closed,
                 Ok(event) => event,
-                Err(loss) => return SessionEnd::Lost(self.explained(loss, outcomes)),
+                Err(loss) => return SessionEnd::Lost(self.diagnose_loss(loss, outcomes)),
             };
             outcomes.extend(self.shared.outcome_of(&mut event));
             if connection.is_drained() || outcomes.len() >= OUTCOME_BATCH {
@@ -542,15 +542,19 @@ impl SinkSession {
 }
 
 /// Downgrades an output to the broker's limits. A broker without QoS 1 or retained messages would otherwise disconnect.
-fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Output {
+fn downgrade(output: Output, limits: PublishLimits, status: &LinkWatch) -> Output {
     let mut options = PublishOptions::from(output.options);
     if limits.only_qos_0 && options.qos != Qos::AtMostOnce {
         options.qos = Qos::AtMostOnce;
-        status.note("the broker supports only QoS 0: in-flight outputs are lost when the connection breaks".into());
+        status.report_once(
+            "the broker supports only QoS 0: in-flight outputs are lost when the connection breaks".into(),
+        );
     }
     if limits.no_retain && options.retain {
         options.retain = false;
-        status.note("the broker does not support retained messages: outputs reach only current subscribers".into());
+        status.report_once(
+            "the broker does not support retained messages: outputs reach only current subscribers".into(),
+        );
     }
     Output { options: options.into(), ..output }
 }

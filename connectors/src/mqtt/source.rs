@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rumqttc::valid_filter;
 use tokio::sync::Notify;
 
-use super::backlog::{BacklogWatch, LEAST_WINDOW, SAMPLE_INTERVAL};
+use super::backlog::{BacklogWatch, MIN_WINDOW, SAMPLE_INTERVAL};
 use super::client::{Connection, Requests};
 use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
@@ -29,7 +29,7 @@ use super::events::{LinkEvent, ReceivedMessage, SentPacket};
 use super::filter_edit::{self, DeliveryPairs, FilterFile};
 use super::handover::{HandoverMarker, HandoverStage};
 use super::ledger::{Ledger, fingerprint};
-use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
+use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, drive_with};
 use super::loss::ConnectionLoss;
 use super::marking::Marking;
 use super::options::ClientOptions;
@@ -41,7 +41,7 @@ use super::status::{LinkState, LinkWatch, MqttError, SourceCounters, StatusHook}
 use super::subscriptions::Subscriptions;
 use super::tables::{self, QUEUE_ADVICE};
 use super::topic::{self, SHARED};
-use crate::io_threads::{latest, may_block};
+use crate::io_threads::{clamp_deadline, may_block};
 
 /// The capacity of the request queue, which mostly holds acknowledgements.
 const REQUEST_QUEUE: usize = 256;
@@ -52,7 +52,7 @@ const RESERVE_DIVISOR: usize = 4;
 /// The shortest time between two reports of lost messages.
 const LOSS_REPORT_PAUSE: Duration = Duration::from_secs(10);
 /// A broker that is idle for this long may be waiting for acknowledgements.
-const STILL: Duration = Duration::from_millis(100);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(100);
 /// The number of disconnects during marker requests after which the source disables markers.
 const MARKER_LOSSES: u32 = 3;
 /// Replies that may wait for a connection. Older ones are dropped.
@@ -91,9 +91,9 @@ impl MqttSource {
         if let Some(file) = &mut filter_file {
             let former = file.filters.clone();
             filter_edit::remove_former(&mut config, &former);
-            file.store(&config, &former).unwrap_or_else(|warning| status.note(warning));
+            file.store(&config, &former).unwrap_or_else(|warning| status.report_once(warning));
         }
-        let ledger = Ledger::recognising(std::mem::take(&mut config.seen));
+        let ledger = Ledger::with_seen(std::mem::take(&mut config.seen));
         let shared = Arc::new(SharedInbox {
             inner: Mutex::new(Inbox { intake: true, ledger, ..Inbox::default() }),
             arrived: Condvar::new(),
@@ -141,7 +141,7 @@ impl MqttSource {
     /// Takes up to `limit` messages, waiting up to `timeout` for the first (not within a callback). An error means that
     /// no more messages will arrive.
     pub fn receive(&self, limit: usize, timeout: Duration) -> Result<Vec<Message>, MqttError> {
-        let deadline = latest(Instant::now() + timeout);
+        let deadline = clamp_deadline(Instant::now() + timeout);
         let mut inner = self.shared.inner.lock();
         while inner.inbox.is_empty() {
             match self.link.status.get() {
@@ -158,7 +158,7 @@ impl MqttSource {
         let count = limit.min(inner.inbox.len());
         let messages: Vec<_> = inner.inbox.drain(..count).collect();
         inner.inbox_bytes -= messages.iter().map(cost).sum::<usize>();
-        let fetch = inner.passed_over && !inner.fetching && inner.inbox_bytes <= self.shared.inbox_limit_bytes / 2;
+        let fetch = inner.is_skipping && !inner.fetching && inner.inbox_bytes <= self.shared.inbox_limit_bytes / 2;
         inner.fetching |= fetch;
         drop(inner);
         self.shared.room.notify_one();
@@ -171,7 +171,7 @@ impl MqttSource {
     /// Acknowledges messages whose effects are durable. PUBACKs are sent in arrival order; stale receipts are ignored.
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
         let mut inner = self.shared.inner.lock();
-        inner.look_at_window();
+        inner.estimate_window();
         self.shared.detect_stall(&mut inner);
         for receipt in receipts {
             inner.ledger.acknowledge(receipt);
@@ -201,7 +201,7 @@ impl MqttSource {
         match inner.window {
             _ if inner.stage != HandoverStage::Reading => open > 0,
             Some(window) => open >= window,
-            None => open >= self.shared.receive_maximum / 2 || inner.is_still(),
+            None => open >= self.shared.receive_maximum / 2 || inner.is_broker_stalled(),
         }
     }
 
@@ -297,10 +297,10 @@ struct Inbox {
     closing: bool,
     /// Whether a message was skipped because the inbox was full. All later ones on this connection are then skipped
     /// too.
-    passed_over: bool,
+    is_skipping: bool,
     /// Whether to reconnect in order to fetch the skipped messages.
     fetching: bool,
-    loss_said: Option<Instant>,
+    last_loss_report: Option<Instant>,
     /// The number of acknowledgements queued on the current connection but not yet written.
     taken: u64,
     /// The estimated size of the broker's in-flight window.
@@ -314,15 +314,15 @@ struct Inbox {
 
 impl Inbox {
     /// Updates the window estimate before acknowledging. An idle broker has probably filled its window.
-    fn look_at_window(&mut self) {
-        if self.is_still() {
+    fn estimate_window(&mut self) {
+        if self.is_broker_stalled() {
             self.window = Some(self.ledger.open());
         }
     }
 
     /// Returns whether the broker is idle with enough unacknowledged messages to have filled its window.
-    fn is_still(&self) -> bool {
-        self.ledger.open() >= LEAST_WINDOW && self.last_arrival.is_some_and(|at| at.elapsed() >= STILL)
+    fn is_broker_stalled(&self) -> bool {
+        self.ledger.open() >= MIN_WINDOW && self.last_arrival.is_some_and(|at| at.elapsed() >= IDLE_THRESHOLD)
     }
 
     /// Records an arrival, and discards the window estimate if the broker has exceeded it.
@@ -357,7 +357,7 @@ impl SharedInbox {
     }
 
     /// Handles an incoming message. Returns whether reading may continue.
-    fn take_in(&self, arrival: ReceivedMessage, topic: Arc<str>, config: &SourceConfig) -> bool {
+    fn ingest(&self, arrival: ReceivedMessage, topic: Arc<str>, config: &SourceConfig) -> bool {
         let mut inner = self.inner.lock();
         let ReceivedMessage { packet_id, dup, retain, qos, payload, is_tagged, topic: _, user_properties: _ } = arrival;
         let acknowledged = qos != Qos::AtMostOnce;
@@ -377,12 +377,12 @@ impl SharedInbox {
         if !inner.intake || inner.stage != HandoverStage::Reading {
             return true;
         }
-        if acknowledged && inner.passed_over {
+        if acknowledged && inner.is_skipping {
             inner.counters.passed_over += 1;
             return true;
         }
         if inner.inbox_bytes >= self.inbox_limit_bytes + self.inbox_limit_bytes / RESERVE_DIVISOR {
-            self.leave(inner, acknowledged);
+            self.overflow(inner, acknowledged);
             return false;
         }
         if self.handover.as_ref().is_some_and(|marker| *marker.marking.topic == *topic) {
@@ -422,19 +422,19 @@ impl SharedInbox {
 
 impl SharedInbox {
     /// Handles a message when the reserve is full: QoS 1 is left at the broker, and QoS 0 is dropped.
-    fn leave(&self, mut inner: MutexGuard<'_, Inbox>, acknowledged: bool) {
+    fn overflow(&self, mut inner: MutexGuard<'_, Inbox>, acknowledged: bool) {
         if acknowledged {
-            inner.passed_over = true;
+            inner.is_skipping = true;
             inner.counters.passed_over += 1;
             return;
         }
         inner.counters.lost += 1;
         let lost = inner.counters.lost;
         let now = Instant::now();
-        if inner.loss_said.is_some_and(|said| now.duration_since(said) < LOSS_REPORT_PAUSE) {
+        if inner.last_loss_report.is_some_and(|reported| now.duration_since(reported) < LOSS_REPORT_PAUSE) {
             return;
         }
-        inner.loss_said = Some(now);
+        inner.last_loss_report = Some(now);
         drop(inner);
         if let Some(hook) = self.on_loss.get() {
             may_block(|| hook(lost));
@@ -448,7 +448,7 @@ impl SharedInbox {
     }
 
     /// Returns how many messages of average size fit into the inbox.
-    fn fitting(&self) -> u16 {
+    fn estimated_capacity(&self) -> u16 {
         let counters = self.inner.lock().counters;
         let average = counters.received_bytes / counters.received.max(1) + MESSAGE_OVERHEAD_BYTES as u64;
         u16::try_from(self.inbox_limit_bytes as u64 / average).unwrap_or(u16::MAX).max(1)
@@ -505,10 +505,10 @@ impl Session for SourceSession {
             if accepted.shared_subscriptions == Some(false) {
                 inner.ledger.expect_renumbering();
             }
-            (inner.taken, inner.passed_over, inner.fetching) = (0, false, false);
+            (inner.taken, inner.is_skipping, inner.fetching) = (0, false, false);
         }
         self.report_lost_session(session_present);
-        if let Some(end) = gate.bars().await {
+        if let Some(end) = gate.recheck().await {
             return end;
         }
         if let Err(error) = self.check_sharing(accepted.shared_subscriptions, probe).await {
@@ -516,7 +516,7 @@ impl Session for SourceSession {
         }
         self.subscribed &= session_present;
         if !session_present {
-            self.begin_behind_marker();
+            self.inject_start_marker();
         }
         // With 3.1.1, resubscribing redelivers all retained messages.
         let is_subscribed = self.subscribed && self.config.mqtt.protocol == Protocol::V311;
@@ -525,7 +525,7 @@ impl Session for SourceSession {
         }
         if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < self.config.session_expiry) {
             let asked = self.config.session_expiry.as_secs();
-            self.status.note(format!(
+            self.status.report_once(format!(
                 "the broker keeps the session for {} s instead of the requested {asked} s (session_expiry): \
                  messages are lost if the pipeline is disconnected for longer",
                 kept.as_secs()
@@ -540,7 +540,7 @@ impl Session for SourceSession {
         if session_present && !self.subscribed && !self.config.edit.old.is_empty() {
             wanted.replace(&self.config, accepted.has_subscription_ids);
         }
-        let asking = wanted.ask(client.clone(), unwanted);
+        let asking = wanted.send(client.clone(), unwanted);
         let sending = self.send_requests(client);
         let backlog = watch_backlog(self.shared.clone(), self.status.clone(), session_present);
         let requests = async move {
@@ -552,7 +552,7 @@ impl Session for SourceSession {
         let tasks = async {
             tokio::join!(backlog, requests);
         };
-        let end = hold_with(self.hold(&mut connection, session_present, wanted), tasks).await;
+        let end = drive_with(self.drive(&mut connection, session_present, wanted), tasks).await;
         self.shared.inner.lock().backlog = BacklogWatch::default();
         (self.shared.wake)();
         if self.config.is_retiring() && self.shared.inner.lock().stage == HandoverStage::Drained {
@@ -608,18 +608,18 @@ impl SourceSession {
         };
         match is_supported {
             Some(false) => return Err(MqttError::NoSharedSubscriptions { filter: filter.clone() }),
-            None => self.status.note(UNKNOWN_SUPPORT.into()),
+            None => self.status.report_once(UNKNOWN_SUPPORT.into()),
             Some(true) => {}
         }
         Ok(())
     }
 
     /// Handles a new session. The start marker was lost with the old session, so a synthetic one is injected.
-    fn begin_behind_marker(&mut self) {
+    fn inject_start_marker(&mut self) {
         for marking in self.config.marks.iter().chain(self.handover_marking()) {
-            marking.has_new_session();
+            marking.on_new_session();
         }
-        if let Some(topic) = self.config.begins_behind.clone() {
+        if let Some(topic) = self.config.starts_after.clone() {
             let Output { payload, options, .. } = marker(topic.clone());
             let PublishOptions { retain, .. } = options.into();
             let topic = Bytes::from(topic);
@@ -627,7 +627,7 @@ impl SourceSession {
             let packet_id = 0;
             let dup = false;
             let user_properties = Vec::new();
-            self.take_in(ReceivedMessage {
+            self.ingest(ReceivedMessage {
                 topic,
                 payload,
                 packet_id,
@@ -645,7 +645,7 @@ impl SourceSession {
         let was_expected = std::mem::take(&mut self.config.expects_session) || self.subscribed;
         if was_expected && !session_present && !self.config.clean_start {
             self.shared.inner.lock().counters.sessions_lost += 1;
-            self.status.say(&format!(
+            self.status.report(&format!(
                 "warning: the broker has lost the session {}: the messages that waited in it, and those published until \
                  now, are missing; turn on the broker's persistence, and keep session_expiry longer than an outage",
                 self.config.mqtt.client_id
@@ -656,7 +656,7 @@ impl SourceSession {
     /// Handles a SUBACK.
     fn granted(&mut self, wanted: &mut Subscriptions, granted: &[Qos], session_present: bool) {
         for filter in wanted.granted(granted) {
-            self.status.note(format!(
+            self.status.report_once(format!(
                 "the broker grants QoS 0 for {filter} instead of the requested QoS 1: messages are lost when the \
                  connection breaks, and while the pipeline is disconnected"
             ));
@@ -687,7 +687,7 @@ impl SourceSession {
             marking.subscribed();
         }
         if let Some(mut file) = self.filter_file.take().filter(|file| file.filters.len() > self.config.topics.len()) {
-            may_block(|| file.store(&self.config, &[])).unwrap_or_else(|warning| self.status.note(warning));
+            may_block(|| file.store(&self.config, &[])).unwrap_or_else(|warning| self.status.report_once(warning));
         }
         self.status.set(LinkState::Connected { session_present });
     }
@@ -698,16 +698,16 @@ impl SourceSession {
             Some(_) => "warning: topics cannot move between sessions, which their order may need,",
             None => "replicas cannot take over from others",
         };
-        self.status.note(format!("{effect} without {missing}: {why}"));
+        self.status.report_once(format!("{effect} without {missing}: {why}"));
     }
 
     /// Disables markers after the broker rejects their topics. A replica that waits for one keeps waiting.
-    fn do_without_markers(&mut self, why: &str) {
+    fn disable_markers(&mut self, why: &str) {
         let markers = std::mem::take(&mut self.config.markers).join(" and ");
         self.note_missing_markers(&format!("reading {markers}"), why);
     }
 
-    async fn hold(
+    async fn drive(
         &mut self,
         connection: &mut Connection,
         session_present: bool,
@@ -725,12 +725,12 @@ impl SourceSession {
             }
             match connection.poll().await {
                 Ok(LinkEvent::Arrived(arrival)) => {
-                    if !self.take_in(arrival) && !self.stalled && !self.wait_for_room().await {
+                    if !self.ingest(arrival) && !self.stalled && !self.wait_for_room().await {
                         connection.ping().await;
                     }
                 }
                 Ok(LinkEvent::Subscribed(Err(refusal))) if wanted.is_optional() && self.config.are_markers_optional => {
-                    self.do_without_markers(&refusal.to_string());
+                    self.disable_markers(&refusal.to_string());
                     self.granted(&mut wanted, &[], session_present);
                 }
                 Ok(LinkEvent::Subscribed(Err(refusal))) => {
@@ -738,18 +738,18 @@ impl SourceSession {
                 }
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&mut wanted, &granted, session_present),
                 Ok(LinkEvent::Unsubscribed) => self.removed(&mut wanted, session_present),
-                Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => {
+                Ok(LinkEvent::PubAck { refusal: Some(refusal), .. }) => {
                     let marking = self.handover_marking().or(self.config.marks.as_ref());
                     let topic = marking.map(|marking| &*marking.topic).unwrap_or_default();
                     self.note_missing_markers(&format!("a message on {topic}"), &refusal);
                     is_marking = false;
                 }
-                Ok(LinkEvent::Answered { .. }) => is_marking = false,
+                Ok(LinkEvent::PubAck { .. }) => is_marking = false,
                 Ok(LinkEvent::Written(SentPacket::Publish(1..))) => is_marking = self.shared.handover.is_some(),
                 Ok(LinkEvent::Written(SentPacket::Ping)) => {
                     // mosquitto also drops SUBACKs while its queue is full.
                     if !wanted.are_complete() && !self.stalled {
-                        self.doubt_rows("the broker has not confirmed all subscriptions");
+                        self.warn_of_missing_rows("the broker has not confirmed all subscriptions");
                     }
                     self.ping_due = Instant::now() + connection.keep_alive();
                     self.stalled = false;
@@ -762,8 +762,8 @@ impl SourceSession {
                 Ok(LinkEvent::Written(SentPacket::Disconnect)) => disconnecting = true,
                 Ok(_) => {}
                 Err(_) if disconnecting && self.shared.is_fetching() => {
-                    self.receive_maximum = self.shared.fitting().min(self.config.receive_maximum);
-                    return SessionEnd::Again;
+                    self.receive_maximum = self.shared.estimated_capacity().min(self.config.receive_maximum);
+                    return SessionEnd::Reconnect;
                 }
                 Err(_) if disconnecting => return SessionEnd::Closed,
                 Err(loss) if (wanted.is_optional() || is_marking) && self.config.are_markers_optional => {
@@ -771,7 +771,7 @@ impl SourceSession {
                     // outage.
                     self.marker_losses += 1;
                     if self.marker_losses >= MARKER_LOSSES {
-                        self.do_without_markers("the connection closed on every attempt");
+                        self.disable_markers("the connection closed on every attempt");
                     }
                     return SessionEnd::Lost(loss);
                 }
@@ -781,9 +781,9 @@ impl SourceSession {
     }
 
     /// Warns that the broker may have silently dropped retained messages.
-    fn doubt_rows(&self, sign: &str) {
+    fn warn_of_missing_rows(&self, sign: &str) {
         if !self.config.table_filters.is_empty() {
-            self.status.note(format!("{sign}: {QUEUE_ADVICE}"));
+            self.status.report_once(format!("{sign}: {QUEUE_ADVICE}"));
         }
     }
 
@@ -799,21 +799,21 @@ impl SourceSession {
         !self.stalled
     }
 
-    fn take_in(&mut self, arrival: ReceivedMessage) -> bool {
+    fn ingest(&mut self, arrival: ReceivedMessage) -> bool {
         if let Some(marking) = &self.config.marks {
             marking.arrived(&arrival.topic);
         }
         if arrival.retain {
             self.retained += 1;
             if self.retained == u64::from(self.receive_maximum) {
-                self.doubt_rows("there are more retained messages than the broker may send at once");
+                self.warn_of_missing_rows("there are more retained messages than the broker may send at once");
             }
         }
         let topic = self.topic(&arrival.topic);
         let is_redelivered = arrival.dup;
-        let has_room = self.shared.take_in(arrival, topic, &self.config);
+        let has_room = self.shared.ingest(arrival, topic, &self.config);
         if let Some(fault) = is_redelivered.then(|| self.shared.inner.lock().ledger.take_fault()).flatten() {
-            self.status.note(format!("warning: {fault}"));
+            self.status.report_once(format!("warning: {fault}"));
         }
         has_room
     }
@@ -830,7 +830,7 @@ async fn send_markers(marking: Option<Marking>, client: &Requests) {
     let Some(marking) = marking else { return std::future::pending().await };
     let mut before = false;
     loop {
-        marking.is_due(before).await;
+        marking.wait_until_due(before).await;
         // Fails only if the connection is gone, which ends this task as well.
         drop(client.publish(marker(marking.topic.clone()), None).await);
         before = true;
@@ -888,7 +888,7 @@ async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatch>, session
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let is_subscribed = matches!(status.get(), LinkState::Connected { .. });
         let mut inner = shared.inner.lock();
-        if is_subscribed && !inner.passed_over && inner.inbox_bytes < shared.inbox_limit_bytes {
+        if is_subscribed && !inner.is_skipping && inner.inbox_bytes < shared.inbox_limit_bytes {
             let received = inner.counters.received;
             inner.backlog.sample(received);
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::takeover::TakeoverEvidence;
-use crate::io_threads::{latest, may_block};
+use crate::io_threads::{clamp_deadline, may_block};
 
 /// A permanent failure of an MQTT connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,8 +20,8 @@ pub enum MqttError {
         "client id `{client_id}` is used by another client{}, which took the session over; \
          stop the other one or choose another name",
         match evidence {
-            TakeoverEvidence::Told => String::new(),
-            TakeoverEvidence::Seen(process) => format!(" (process {process} on this machine)"),
+            TakeoverEvidence::Reported => String::new(),
+            TakeoverEvidence::LocalProcess(process) => format!(" (process {process} on this machine)"),
         }
     )]
     TakenOver { client_id: String, evidence: TakeoverEvidence },
@@ -149,15 +149,15 @@ impl LinkWatch {
     }
 
     /// Reports a notice, unless the same text was already reported.
-    pub(crate) fn note(&self, text: String) {
+    pub(crate) fn report_once(&self, text: String) {
         let is_new = self.noted.lock().insert(text.clone());
         if is_new {
-            self.say(&text);
+            self.report(&text);
         }
     }
 
     /// Reports a notice.
-    pub(crate) fn say(&self, text: &str) {
+    pub(crate) fn report(&self, text: &str) {
         if let Some(notice) = &self.notice {
             may_block(|| notice(text));
         }
@@ -191,7 +191,7 @@ impl LinkWatch {
     /// Waits until `done` accepts the state or the deadline passes, and returns the state. Does not wait within a
     /// callback.
     pub(crate) fn wait(&self, deadline: Instant, done: impl Fn(&LinkState) -> bool) -> LinkState {
-        let deadline = latest(deadline);
+        let deadline = clamp_deadline(deadline);
         let mut inner = self.state.lock();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

@@ -81,11 +81,11 @@ impl Subscriptions {
     }
 
     /// Sends all requests and unsubscribes from `unwanted`. The connection must be polled concurrently.
-    pub(crate) fn ask(&self, client: Requests, unwanted: Vec<String>) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn send(&self, client: Requests, unwanted: Vec<String>) -> impl Future<Output = ()> + Send + use<> {
         let wanted = self.clone();
         async move {
             // This fails only if the connection is already closed.
-            drop(ask_all(&client, &unwanted, wanted).await);
+            drop(send_all(&client, &unwanted, wanted).await);
         }
     }
 
@@ -114,18 +114,18 @@ fn requests(wanted: &[WantedTopic], retained: Retained, is_tagged: bool) -> impl
     wanted.chunks(FILTERS).map(move |filters| SubscribeRequest { filters: filters.to_vec(), retained, is_tagged })
 }
 
-async fn ask_all(client: &Requests, unwanted: &[String], wanted: Subscriptions) -> Result<(), ConnectionClosed> {
+async fn send_all(client: &Requests, unwanted: &[String], wanted: Subscriptions) -> Result<(), ConnectionClosed> {
     let Subscriptions { unanswered: mut first, replaced, room, .. } = wanted;
-    let under_way = || async { room.acquire().await.map(|permit| permit.forget()).map_err(|_| ConnectionClosed) };
+    let acquire_slot = || async { room.acquire().await.map(|permit| permit.forget()).map_err(|_| ConnectionClosed) };
     let tagged = first.iter().filter(|request| request.is_tagged).count();
     let last = first.split_off(if tagged > 0 { tagged } else { first.len() });
     for (removed, added) in [(unwanted, first), (&replaced[..], last)] {
         for filter in removed {
-            under_way().await?;
+            acquire_slot().await?;
             client.unsubscribe(filter).await?;
         }
         for request in added {
-            under_way().await?;
+            acquire_slot().await?;
             client.subscribe(request).await?;
         }
     }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// The sliding window in which disconnects are counted.
 const SPAN: Duration = Duration::from_secs(5);
 /// The number of reported takeovers within [`SPAN`] that is fatal.
-const TOLD_LIMIT: usize = 2;
+const REPORTED_LIMIT: usize = 2;
 /// The number of silent closes within [`SPAN`], without a failed attempt between them, that starts the backoff.
 const SILENT_LIMIT: usize = 4;
 /// The initial and maximum backoff.
@@ -25,9 +25,9 @@ const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(16)];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TakeoverEvidence {
     /// The broker sent DISCONNECT with reason 0x8E.
-    Told,
+    Reported,
     /// The broker closed the connection, and the local process with this id uses the client id.
-    Seen(u32),
+    LocalProcess(u32),
 }
 
 /// How a connection or connection attempt ended.
@@ -48,7 +48,7 @@ pub(crate) enum EndKind {
 /// Counts recent disconnects.
 #[derive(Debug, Default)]
 pub(crate) struct TakeoverWatch {
-    told: VecDeque<Instant>,
+    reported: VecDeque<Instant>,
     silent: VecDeque<Instant>,
     /// The next backoff during repeated silent closes.
     pause: Option<Duration>,
@@ -68,7 +68,7 @@ impl TakeoverWatch {
             list.len()
         };
         match kind {
-            EndKind::TakenOver => return count(&mut self.told) >= TOLD_LIMIT,
+            EndKind::TakenOver => return count(&mut self.reported) >= REPORTED_LIMIT,
             EndKind::Silent => {
                 let often = count(&mut self.silent) >= SILENT_LIMIT;
                 self.pause = match self.pause {

@@ -11,7 +11,7 @@ pub(super) const SHARED: &str = "$share/";
 /// `+` matches one level; `#` matches the remaining levels and their parent. A leading wildcard does not match topics
 /// that start with `$`. The `$share/GROUP/` prefix of a filter is ignored.
 pub fn matches(filter: &str, topic: &str) -> bool {
-    let filter = plain(filter);
+    let filter = strip_share(filter);
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
@@ -56,8 +56,8 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
 
 /// Returns whether any topic matches both filters. The filter tree implements the same rule.
 pub fn overlap(a: &str, b: &str) -> bool {
-    let a = plain(a);
-    let b = plain(b);
+    let a = strip_share(a);
+    let b = strip_share(b);
     let reaches = |wild: &str, other: &str| !(other.starts_with('$') && wild.starts_with(['+', '#']));
     if !reaches(a, b) || !reaches(b, a) {
         return false;
@@ -88,7 +88,7 @@ pub(super) fn covering(template: &str) -> String {
 }
 
 /// Strips the `$share/GROUP/` prefix.
-pub(super) fn plain(filter: &str) -> &str {
+pub(super) fn strip_share(filter: &str) -> &str {
     let shared = filter.strip_prefix(SHARED).and_then(|rest| rest.split_once('/'));
     shared.map_or(filter, |(_, filter)| filter)
 }

@@ -15,7 +15,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::closes::{CloseWatch, UnderWay};
+use super::closes::{CloseWatch, InFlightRange};
 use super::{ID_PROPERTY, MAX_PACKET_BYTES};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 
@@ -166,11 +166,11 @@ impl OutputWindow {
         if full && !self.slots.is_empty() {
             return Err(SendError::Full);
         }
-        self.push_over(output)
+        self.force_push(output)
     }
 
     /// Appends an output, ignoring the limits.
-    pub(crate) fn push_over(&mut self, output: &Output) -> Result<Ticket, SendError> {
+    pub(crate) fn force_push(&mut self, output: &Output) -> Result<Ticket, SendError> {
         output.check()?;
         Ok(self.append(output.clone(), false))
     }
@@ -230,9 +230,9 @@ impl OutputWindow {
             self.closes.remember(topic, bytes, now);
         }
         let tickets = || self.requested.iter().chain(self.in_flight.values()).copied();
-        let under_way = tickets().min().zip(tickets().max()).map(|(oldest, newest)| UnderWay { oldest, newest });
-        let is_cause = self.closes.closed(under_way);
-        let Some(UnderWay { oldest: ticket, .. }) = under_way else {
+        let in_flight = tickets().min().zip(tickets().max()).map(|(oldest, newest)| InFlightRange { oldest, newest });
+        let is_cause = self.closes.closed(in_flight);
+        let Some(InFlightRange { oldest: ticket, .. }) = in_flight else {
             return if self.has_sent { Ok(None) } else { Err(NothingSent) };
         };
         if !is_cause {
@@ -245,14 +245,14 @@ impl OutputWindow {
     }
 
     /// Records a connection failure that no output caused.
-    pub(crate) fn other_cause(&mut self) {
-        self.closes.other_cause();
+    pub(crate) fn clear_suspects(&mut self) {
+        self.closes.reset();
     }
 
     /// Returns the next output to publish, or an error if the broker cannot accept it.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Result<Output, RefusedOutput>> {
-        let under_way = self.requested.len() + self.in_flight.len();
-        if !self.closes.has_room(under_way) || self.closes.quiet_until(now).is_some() {
+        let in_flight = self.requested.len() + self.in_flight.len();
+        if !self.closes.has_room(in_flight) || self.closes.quiet_until(now).is_some() {
             return None;
         }
         let ticket = self.next_ticket(now)?;
@@ -297,7 +297,7 @@ impl OutputWindow {
     }
 
     /// Handles a PUBACK. `refusal` is the reason if it is negative.
-    pub(crate) fn answered(&mut self, pkid: u16, refusal: Option<String>, now: Instant) -> Option<Outcome> {
+    pub(crate) fn handle_puback(&mut self, pkid: u16, refusal: Option<String>, now: Instant) -> Option<Outcome> {
         let ticket = self.in_flight.remove(&pkid)?;
         self.last_refusal = None;
         let Some(reason) = refusal else {
@@ -402,10 +402,10 @@ mod tests {
         for pkid in 1..=3 {
             assert_eq!(window.written(pkid), None);
         }
-        assert_eq!(window.answered(2, None, now), confirmed(2));
+        assert_eq!(window.handle_puback(2, None, now), confirmed(2));
         window.push(&output("d")).expect("there is room");
         window.restart(None, now);
-        assert_eq!(window.answered(1, None, now), None, "stale PUBACK");
+        assert_eq!(window.handle_puback(1, None, now), None, "stale PUBACK");
         assert_eq!(ids(&mut window, now), ["a", "c", "d"]);
         assert_eq!(window.unconfirmed(), [Ticket(1), Ticket(3), Ticket(4)]);
     }
@@ -416,12 +416,12 @@ mod tests {
         let now = Instant::now();
         assert_eq!(ids(&mut window, now), ["a"]);
         window.written(1);
-        assert_eq!(window.answered(1, Some("no".into()), now), None);
+        assert_eq!(window.handle_puback(1, Some("no".into()), now), None);
         assert!(window.next(now).is_none());
         let later = window.next_due(now).expect("a retry is planned");
         assert_eq!(ids(&mut window, later), ["a"]);
         window.written(2);
-        let Some(Outcome::Failed(failure)) = window.answered(2, Some("no".into()), later) else {
+        let Some(Outcome::Failed(failure)) = window.handle_puback(2, Some("no".into()), later) else {
             panic!("it fails");
         };
         assert_eq!((failure.ticket, failure.output), (Ticket(1), output("a")));
@@ -462,6 +462,6 @@ mod tests {
         assert!(matches!(window.next(now), Some(Ok(_))));
         window.written(1);
         window.written(2);
-        assert_eq!(window.answered(2, None, now), confirmed(3));
+        assert_eq!(window.handle_puback(2, None, now), confirmed(3));
     }
 }

@@ -82,7 +82,7 @@ impl NatsConfig {
             (None, None, None, Some(path)) => NatsLogin::Credentials(path.into()),
             _ => return Err(settings.invalid("use one login: username with password, token, or credentials_file")),
         };
-        let tls = TlsFiles::of_settings(settings)?;
+        let tls = TlsFiles::from_settings(settings)?;
         Ok(NatsConfig {
             servers: urls
                 .iter()
@@ -124,7 +124,7 @@ impl NatsConfig {
                 let found = addresses(host, *port)
                     .await
                     .map_err(|error| ProbeStep::Name.fails(format_args!("{error}; check the host name")))?;
-                self.connect_to(host, limit.among(host, found).map_err(TransportError::from)?).await
+                self.connect_to(host, limit.filter(host, found).map_err(TransportError::from)?).await
             };
             match attempt.await {
                 Ok(connection) => return Ok(connection),

@@ -111,7 +111,7 @@ static NATS: KindDeclaration = KindDeclaration {
 };
 
 /// The parameters of `.from` and `.to` that only other kinds have.
-const OF_OTHER_KINDS: [&str; 4] = ["qos", "retain", "path", "method"];
+const UNUSED_PARAMETERS: [&str; 4] = ["qos", "retain", "path", "method"];
 
 fn config(
     settings: &ConnectorSettings,
@@ -141,7 +141,7 @@ fn subject(settings: &ConnectorSettings, verb: &str) -> Result<String, ConfigErr
     let subject = settings.text("topic")?.or(NatsConfig::new(settings, String::new())?.subject);
     let subject = subject.ok_or_else(|| settings.invalid(format_args!("specify the subject to {verb} as topic")))?;
     if !settings.flag(PATH_PER_OUTPUT)? {
-        check_filter(&subject).map_err(|why| settings.invalid(format_args!("subject {subject}: {why}")))?;
+        check_filter(&subject).map_err(|reason| settings.invalid(format_args!("subject {subject}: {reason}")))?;
     }
     Ok(subject)
 }
@@ -236,7 +236,7 @@ impl ConnectorKind for NatsKind {
         let mut core = Vec::new();
         let mut stored = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            settings.warn_of_unused(&UNUSED_PARAMETERS, warnings);
             let list = if settings.flag("jetstream")? { &mut stored } else { &mut core };
             list.push((number, settings, subject(settings, "read")?));
         }
@@ -257,7 +257,7 @@ impl ConnectorKind for NatsKind {
     ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(Arc<str>, NatsSinkSetup, Vec<_>)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            settings.warn_of_unused(&UNUSED_PARAMETERS, warnings);
             let is_once = settings.text("delivery")?.as_deref() == Some("exactly_once");
             let config = config(settings, client, ConnectionEnd::Sink)?;
             let place = sinks
@@ -293,7 +293,7 @@ impl ConnectorKind for NatsKind {
         let is_jetstream = settings.flag("jetstream")?;
         let has_subject = !setup.filters.is_empty();
         Ok(Box::new(ConnectProbe {
-            steps: ProbeStep::those([
+            steps: ProbeStep::applicable([
                 setup.config.requires_tls,
                 setup.config.has_login(),
                 has_subject,

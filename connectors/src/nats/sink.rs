@@ -126,9 +126,9 @@ impl OutputWriter for NatsSinkSetup {
             for output in batch {
                 match results.next() {
                     Some(Published::Confirmed) => confirmed.push(output),
-                    Some(Published::Refused(why)) => queue.refuse(output, why),
-                    Some(Published::Failed(why)) => {
-                        failure.get_or_insert(why);
+                    Some(Published::Refused(reason)) => queue.refuse(output, reason),
+                    Some(Published::Failed(reason)) => {
+                        failure.get_or_insert(reason);
                         again.push(output);
                     }
                     None => again.push(output),
@@ -198,7 +198,7 @@ impl NatsSinkSetup {
             let result = async { acknowledgement?.await }.await;
             let result = match result {
                 Ok(_) => Published::Confirmed,
-                Err(error) => self.judge(context, output, &error).await,
+                Err(error) => self.classify_error(context, output, &error).await,
             };
             let has_failed = matches!(result, Published::Failed(_));
             results.push(result);
@@ -208,8 +208,8 @@ impl NatsSinkSetup {
         }
     }
 
-    async fn judge(&self, context: &Context, output: &Output, error: &PublishError) -> Published {
-        const OF_MESSAGE: [ErrorCode; 2] =
+    async fn classify_error(&self, context: &Context, output: &Output, error: &PublishError) -> Published {
+        const MESSAGE_ERRORS: [ErrorCode; 2] =
             [ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM, ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM];
         let refusal = error.source().and_then(|source| source.downcast_ref::<async_nats::jetstream::Error>());
         let is_refused = match error.kind() {
@@ -223,7 +223,7 @@ impl NatsSinkSetup {
                     error.kind() == async_nats::jetstream::context::GetStreamByNameErrorKind::NotFound
                 })
             }
-            _ => refusal.is_some_and(|refusal| OF_MESSAGE.contains(&refusal.error_code())),
+            _ => refusal.is_some_and(|refusal| MESSAGE_ERRORS.contains(&refusal.error_code())),
         };
         if is_refused {
             Published::Refused(error.to_string())

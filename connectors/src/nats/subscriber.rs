@@ -208,7 +208,7 @@ impl MessageSource for NatsSubscriber {
     }
 
     fn close(&self, _timeout: Duration) {
-        self.task.cut();
+        self.task.abort();
         self.shared.state.set(ConnectionState::Closed);
     }
 

@@ -33,7 +33,7 @@ pub(super) struct Partition {
     /// The offset after the released records.
     pub released: u64,
     reached: i64,
-    last_heard: Instant,
+    last_activity: Instant,
 }
 
 fn offset(message: &Message) -> u64 {
@@ -55,12 +55,12 @@ impl Partition {
             offered: 0,
             released: next,
             reached,
-            last_heard: now,
+            last_activity: now,
         }
     }
 
     pub fn attach(&mut self, reader: Box<dyn PartitionReader>, end: u64, now: Instant) {
-        (self.progress, self.backlog_end, self.last_heard) = (reader.progress(), end, now);
+        (self.progress, self.backlog_end, self.last_activity) = (reader.progress(), end, now);
         self.reader = Some(reader);
     }
 
@@ -87,7 +87,7 @@ impl Partition {
         let result = reader.read(&mut self.records);
         self.progress = reader.progress();
         if !self.records.is_empty() || self.progress.lag > 0 {
-            self.last_heard = now;
+            self.last_activity = now;
         }
         match result {
             Err(fault) => (self.fault, self.reader) = (Some(format!("{}: {fault}", self.id)), None),
@@ -115,7 +115,7 @@ impl Partition {
             Some(_) if self.progress.is_behind => PartitionRest::Records,
             // An open transaction, or a handover.
             Some(_) if self.progress.lag > 0 || self.limit != u64::MAX => PartitionRest::Nothing(Duration::ZERO),
-            Some(confirmed) => PartitionRest::Nothing(confirmed.saturating_duration_since(self.last_heard)),
+            Some(confirmed) => PartitionRest::Nothing(confirmed.saturating_duration_since(self.last_activity)),
         };
         PartitionState { id: self.id.clone(), clock: self.reached, rest }
     }
@@ -169,7 +169,7 @@ impl PartitionBuffers {
     }
 
     /// Releases up to `limit` records in no particular order.
-    pub fn take_in_turn(&mut self, limit: usize, ledger: &Mutex<OffsetLedger>, now: Instant) -> Vec<Message> {
+    pub fn take_round_robin(&mut self, limit: usize, ledger: &Mutex<OffsetLedger>, now: Instant) -> Vec<Message> {
         let mut released = Vec::new();
         let mut exhausted = 0;
         while released.len() < limit && exhausted < self.partitions.len() {

@@ -188,8 +188,8 @@ pub(crate) fn plan_sources<S: LogServer>(
         let start = StartPosition::of(if is_for_table { &own } else { settings })?;
         let filters = &mut setup.config.filters;
         if let Some(other) = filters.iter().find(|other| other.start != start && S::overlaps(&other.text, &text)) {
-            let why = format!("{} is read with different values of start; use one, or two connectors", other.text);
-            return Err(settings.invalid(why));
+            let reason = format!("{} is read with different values of start; use one, or two connectors", other.text);
+            return Err(settings.invalid(reason));
         }
         let route = filters.iter().position(|other| other.text == text).unwrap_or(filters.len());
         if route == filters.len() {

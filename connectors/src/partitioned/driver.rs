@@ -150,7 +150,7 @@ impl<S: LogServer> Driver<S> {
                 offsets = log.committed(&config.group, &new).await?;
             }
             if known.is_empty() && offsets.iter().any(Option::is_some) {
-                self.say(format!("continuing at the offsets of {}, so start has no effect", config.group));
+                self.report(format!("continuing at the offsets of {}, so start has no effect", config.group));
             }
             known.extend(new.iter().zip(&offsets).filter(|(_, offset)| offset.is_some()).map(|(id, _)| id.clone()));
             let unplaced = new.iter().zip(&offsets).filter(|(_, offset)| offset.is_none()).map(|(id, _)| id.clone());
@@ -171,7 +171,7 @@ impl<S: LogServer> Driver<S> {
             let is_unmatched = |filter: &&str| !listed.iter().any(|id| S::overlaps(filter, &id.topic));
             let patterns = config.filters.iter().map(|filter| &*filter.text).filter(|filter| filter.contains('*'));
             for of in patterns.filter(is_unmatched) {
-                self.say(format!("warning: no topic matches {of} yet"));
+                self.report(format!("warning: no topic matches {of} yet"));
             }
         }
         Ok(())
@@ -246,7 +246,7 @@ impl<S: LogServer> Driver<S> {
         partition.skipped += first.saturating_sub(next);
         partition.progress.next = first;
         drop(buffers);
-        self.say(format!("warning: {gap}; continuing at offset {first}"));
+        self.report(format!("warning: {gap}; continuing at offset {first}"));
         Ok(())
     }
 
@@ -302,7 +302,7 @@ impl<S: LogServer> Driver<S> {
         Ok(())
     }
 
-    fn say(&self, line: String) {
+    fn report(&self, line: String) {
         may_block(|| (self.shared.notice)(&line));
     }
 }

@@ -156,7 +156,7 @@ impl Partitions for PartitionedSource {
 
 impl MessageSource for PartitionedSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        let messages = self.read(|buffers| buffers.take_in_turn(limit, &self.shared.ledger, Instant::now()));
+        let messages = self.read(|buffers| buffers.take_round_robin(limit, &self.shared.ledger, Instant::now()));
         self.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
         messages
     }
@@ -188,7 +188,7 @@ impl MessageSource for PartitionedSource {
             self.shared.urgent.notify_one();
             self.task.wait(timeout);
         }
-        self.task.cut();
+        self.task.abort();
         for partition in &mut self.shared.buffers.lock().partitions {
             partition.reader = None;
         }

@@ -16,12 +16,12 @@ use tokio::time::{sleep, timeout};
 pub(crate) const SERVER_REFRESH: Duration = Duration::from_secs(60);
 pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum refresh interval.
-const SHORTEST_REFRESH: Duration = Duration::from_millis(10);
+const MIN_REFRESH: Duration = Duration::from_millis(10);
 /// The initial and maximum retry delays.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LONGEST_RETRY: Duration = Duration::from_secs(10);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The maximum `Retry-After` delay that is honoured.
-const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// A source of table contents.
 pub(crate) trait TableOrigin: Send + 'static {
@@ -37,7 +37,7 @@ pub(crate) fn start(
     hooks: SourceHooks,
 ) -> Result<Box<dyn PolledSource>, OpenError> {
     let latest = Arc::new(Mutex::new(LatestFetch { text: None, state: ConnectionState::Connecting }));
-    let refresh = refresh.max(SHORTEST_REFRESH);
+    let refresh = refresh.max(MIN_REFRESH);
     let task = ConnectionTask::spawn(|_| repeat(origin, refresh, time_limit, latest.clone(), hooks));
     let task = task.map_err(OpenError::Spawn)?;
     Ok(Box::new(RepeatedFetch { latest, task }))
@@ -64,7 +64,7 @@ impl PolledSource for RepeatedFetch {
 
     fn close(&self) {
         self.latest.lock().state = ConnectionState::Closed;
-        self.task.cut();
+        self.task.abort();
     }
 }
 
@@ -75,22 +75,22 @@ async fn repeat(
     latest: Arc<Mutex<LatestFetch>>,
     hooks: SourceHooks,
 ) {
-    let mut retry = FIRST_RETRY;
+    let mut retry = INITIAL_RETRY_DELAY;
     let mut random = SplitMix64::from_process();
     let late = |_| Err(TransportError::Timeout { awaited: "complete answer", limit: time_limit });
     loop {
         match timeout(time_limit, origin.fetch()).await.unwrap_or_else(late) {
             Ok(text) => {
                 publish(&latest, &hooks, text, ConnectionState::Connected);
-                retry = FIRST_RETRY;
+                retry = INITIAL_RETRY_DELAY;
                 sleep(refresh).await;
             }
             Err(error) => {
                 publish(&latest, &hooks, None, ConnectionState::Disconnected(error.to_string()));
                 let percent = 50 + (random.next_u64() % 51) as u32;
                 let asked = if let TransportError::Throttled { after, .. } = error { after } else { Duration::ZERO };
-                sleep(refresh.min(retry * percent / 100).max(asked.min(LONGEST_RETRY_AFTER))).await;
-                retry = LONGEST_RETRY.min(retry * 2);
+                sleep(refresh.min(retry * percent / 100).max(asked.min(MAX_RETRY_AFTER))).await;
+                retry = MAX_RETRY_DELAY.min(retry * 2);
             }
         }
     }

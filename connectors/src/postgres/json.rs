@@ -142,12 +142,12 @@ fn array(item: JsonForm, text: &str) -> Option<Vec<u8>> {
             Some(',') => out.push(b','),
             Some('"') => item.write(&unquoted(&mut rest)?, &mut out),
             Some(_) => {
-                let (bare, behind) = ahead.split_at(ahead.find([',', '}'])?);
+                let (bare, tail) = ahead.split_at(ahead.find([',', '}'])?);
                 match bare {
                     "NULL" => out.extend(b"null"),
                     _ => item.write(bare, &mut out),
                 }
-                rest = behind.chars();
+                rest = tail.chars();
             }
         }
     }

@@ -117,8 +117,9 @@ impl ConnectorKind for PostgresKind {
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSource>, ConfigError> {
-        let why = "a database is for tables and .enrich, not for streams: write `table NAME = EVENT .from(…) .key(…)`";
-        subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(why)))
+        let reason =
+            "a database is for tables and .enrich, not for streams: write `table NAME = EVENT .from(…) .key(…)`";
+        subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(reason)))
     }
 
     fn sinks(
@@ -159,8 +160,8 @@ impl ConnectorKind for PostgresKind {
 
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let config = PostgresConfig::new(settings)?;
-        let why = ".enrich needs a query with $1 for the key: query: \"SELECT * FROM users WHERE id = $1\"";
-        let sql = settings.text("query")?.filter(|sql| takes_key(sql)).ok_or_else(|| settings.invalid(why))?;
+        let reason = ".enrich needs a query with $1 for the key: query: \"SELECT * FROM users WHERE id = $1\"";
+        let sql = settings.text("query")?.filter(|sql| takes_key(sql)).ok_or_else(|| settings.invalid(reason))?;
         Ok(Box::new(KeyQuery { config, sql, concurrency: concurrency(settings)? }))
     }
 

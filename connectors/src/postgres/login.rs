@@ -47,8 +47,8 @@ async fn open(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresCon
                     .await
                     .map_err(transport_error);
             }
-            Err(why) if config.ssl_mode == SslMode::Require => return Err(why),
-            Err(why) => tls_failure = Some(why),
+            Err(reason) if config.ssl_mode == SslMode::Require => return Err(reason),
+            Err(reason) => tls_failure = Some(reason),
         }
         stream = config.login.dial().await?;
     }

@@ -16,7 +16,7 @@ pub(super) fn probe(settings: &ConnectorSettings) -> Result<Box<dyn Probe>, Conf
     let creates = settings.flag("create")?;
     let table = settings.text("table")?.filter(|_| !creates);
     Ok(Box::new(ConnectProbe {
-        steps: ProbeStep::those([config.ssl_mode == SslMode::Require, true, table.is_some(), table.is_some()]),
+        steps: ProbeStep::applicable([config.ssl_mode == SslMode::Require, true, table.is_some(), table.is_some()]),
         target: (config, table),
         resources: |(config, _)| config.login.resources(),
         attempt: |(config, table)| Box::pin(attempt(config, table.as_deref())),

@@ -10,7 +10,7 @@ use crate::failure_log::TroubleHook;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
+use crate::request::{RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::server_login::transport_error;
 use crate::text::LineFormat;
 use std::time::Duration;
@@ -42,10 +42,10 @@ impl KeyServer for KeyQuery {
     type Connection = PostgresConnection;
 
     async fn connect(&self) -> Result<PostgresConnection, TransportError> {
-        connect(&self.config, ANSWER_LIMIT_BYTES).await
+        connect(&self.config, RESPONSE_LIMIT_BYTES).await
     }
 
-    async fn ask(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, TransportError> {
+    async fn look_up(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, TransportError> {
         Ok(match connection.query(&self.sql, Some(key)).await.map_err(transport_error)? {
             Ok(line) if line.is_empty() => Err(RequestError::NotFound),
             Ok(line) => json_object(&line),

@@ -134,7 +134,7 @@ impl OutputWriter for TableWriter {
         for target in &self.setup.targets {
             tables.push(target.open(&mut connection).await.map_err(|interruption| match interruption {
                 // The schema matched before, so the table is probably being migrated.
-                Interruption::Permanent(why) if self.has_connected => Interruption::Retry(why.to_string()),
+                Interruption::Permanent(reason) if self.has_connected => Interruption::Retry(reason.to_string()),
                 other => other,
             })?);
         }
@@ -199,7 +199,7 @@ impl TableWriter {
             let mut unfit = unfit.into_iter().peekable();
             for (index, output) in std::mem::take(batch).into_iter().enumerate() {
                 match unfit.next_if(|(of, _)| *of == index) {
-                    Some((_, why)) => queue.refuse(output, why),
+                    Some((_, reason)) => queue.refuse(output, reason),
                     None => batch.push(output),
                 }
             }
@@ -242,7 +242,7 @@ fn statements(
         let table = table.expect("outputs are made for targets, or taken over for them");
         match RowChange::parse(table, &output.payload) {
             Ok(change) => rows.add(table, &change)?,
-            Err(why) => unfit.push((index, why)),
+            Err(reason) => unfit.push((index, reason)),
         }
     }
     Ok((rows.finish()?, unfit))

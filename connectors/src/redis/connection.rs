@@ -1,16 +1,16 @@
 //! The subset of RESP 2 that `AUTH`, `SELECT`, `PING`, `HGETALL` and `GET` need.
 //!
-//! Invariant: at most [`ANSWER_LIMIT_BYTES`] are read per reply, regardless of its declared lengths.
+//! Invariant: at most [`RESPONSE_LIMIT_BYTES`] are read per reply, regardless of its declared lengths.
 
 use crate::error::TransportError;
-use crate::request::ANSWER_LIMIT_BYTES;
+use crate::request::RESPONSE_LIMIT_BYTES;
 use crate::server_login::{ServerStream, transport_error};
 use std::io;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 
-pub(super) enum RedisAnswer {
+pub(super) enum RedisReply {
     /// Null, or an empty list.
-    Nothing,
+    Nil,
     Text(Vec<u8>),
     Texts(Vec<Vec<u8>>),
     Refusal(String),
@@ -24,37 +24,37 @@ impl RedisConnection {
     }
 
     /// Sends a command and reads its reply. After an error the connection must be discarded.
-    pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisAnswer, TransportError> {
+    pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisReply, TransportError> {
         let mut command = format!("*{}\r\n", words.len());
         command.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
         self.0.get_mut().write_all(command.as_bytes()).await.map_err(transport_error)?;
         self.0.get_mut().flush().await.map_err(transport_error)?;
-        self.0.set_limit(ANSWER_LIMIT_BYTES as u64);
-        let answer = self.answer().await;
+        self.0.set_limit(RESPONSE_LIMIT_BYTES as u64);
+        let answer = self.read_reply().await;
         answer.map_err(|error| {
             if self.0.limit() == 0 {
-                TransportError::TooLarge { limit_bytes: ANSWER_LIMIT_BYTES }
+                TransportError::TooLarge { limit_bytes: RESPONSE_LIMIT_BYTES }
             } else {
                 transport_error(error)
             }
         })
     }
 
-    async fn answer(&mut self) -> io::Result<RedisAnswer> {
+    async fn read_reply(&mut self) -> io::Result<RedisReply> {
         let line = self.line().await?;
         Ok(match line.split_at_checked(1) {
-            Some(("+", text)) => RedisAnswer::Text(text.into()),
-            Some(("-", why)) => RedisAnswer::Refusal(why.into()),
-            Some(("$", "-1") | ("*", "-1" | "0")) => RedisAnswer::Nothing,
+            Some(("+", text)) => RedisReply::Text(text.into()),
+            Some(("-", why)) => RedisReply::Refusal(why.into()),
+            Some(("$", "-1") | ("*", "-1" | "0")) => RedisReply::Nil,
             Some(("*", count)) => {
                 let mut texts = Vec::new();
                 for _ in 0..count.parse::<u32>().map_err(|_| not_redis())? {
                     let head = self.line().await?;
                     texts.push(self.text(&head).await?);
                 }
-                RedisAnswer::Texts(texts)
+                RedisReply::Texts(texts)
             }
-            _ => RedisAnswer::Text(self.text(&line).await?),
+            _ => RedisReply::Text(self.text(&line).await?),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Looks up a Redis key as a JSON object: either a hash with string fields, or a string that contains JSON.
 
-use super::connection::{RedisAnswer, RedisConnection};
+use super::connection::{RedisConnection, RedisReply};
 use crate::access::Resource;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
@@ -52,53 +52,56 @@ impl KeyServer for RedisKeys {
             (None, None) => Vec::new(),
         };
         if !greeting.is_empty()
-            && let RedisAnswer::Refusal(why) = connection.call(&greeting).await?
+            && let RedisReply::Refusal(reason) = connection.call(&greeting).await?
         {
             // An unknown-command error quotes the arguments, so strip them to hide the password.
             return Err(TransportError::Rejected(format!(
                 "the server refuses the login: {}",
-                why.split(['\'', '`']).next().unwrap_or_default()
+                reason.split(['\'', '`']).next().unwrap_or_default()
             )));
         }
         if self.database != 0
-            && let RedisAnswer::Refusal(why) = connection.call(&["SELECT", &self.database.to_string()]).await?
+            && let RedisReply::Refusal(reason) = connection.call(&["SELECT", &self.database.to_string()]).await?
         {
-            let why = explained(&why);
-            return Err(TransportError::Rejected(format!("the server refuses database {}: {why}", self.database)));
+            let reason = with_permission_hint(&reason);
+            return Err(TransportError::Rejected(format!("the server refuses database {}: {reason}", self.database)));
         }
         // A server at its client limit accepts the connection and sends an error, which must not be mistaken for a
         // lookup reply.
         if greeting.is_empty()
-            && let RedisAnswer::Refusal(why) = connection.call(&["PING"]).await?
-            && !why.starts_with("NOPERM")
-            && !why.starts_with("ERR unknown command")
+            && let RedisReply::Refusal(reason) = connection.call(&["PING"]).await?
+            && !reason.starts_with("NOPERM")
+            && !reason.starts_with("ERR unknown command")
         {
-            return Err(TransportError::Rejected(format!("the server refuses the connection: {why}")));
+            return Err(TransportError::Rejected(format!("the server refuses the connection: {reason}")));
         }
         Ok(connection)
     }
 
-    async fn ask(&self, connection: &mut RedisConnection, key: &str) -> Result<KeyAnswer, TransportError> {
+    async fn look_up(&self, connection: &mut RedisConnection, key: &str) -> Result<KeyAnswer, TransportError> {
         let key = format!("{}{key}", self.prefix);
         let answer = match connection.call(&["HGETALL", &key]).await? {
-            RedisAnswer::Refusal(why) if why.starts_with("WRONGTYPE") => connection.call(&["GET", &key]).await?,
+            RedisReply::Refusal(reason) if reason.starts_with("WRONGTYPE") => connection.call(&["GET", &key]).await?,
             // The user may be allowed to read only strings.
-            RedisAnswer::Refusal(why) if why.starts_with("NOPERM") => match connection.call(&["GET", &key]).await? {
-                RedisAnswer::Refusal(_) => RedisAnswer::Refusal(why),
+            RedisReply::Refusal(reason) if reason.starts_with("NOPERM") => match connection.call(&["GET", &key]).await?
+            {
+                RedisReply::Refusal(_) => RedisReply::Refusal(reason),
                 answer => answer,
             },
             answer => answer,
         };
         Ok(match answer {
-            RedisAnswer::Nothing => Err(RequestError::NotFound),
-            RedisAnswer::Text(text) => json_object(&text),
-            RedisAnswer::Texts(texts) => Ok(object_of_hash(&texts)),
-            RedisAnswer::Refusal(why) => Err(RequestError::Failed(format!("the server answered {}", explained(&why)))),
+            RedisReply::Nil => Err(RequestError::NotFound),
+            RedisReply::Text(text) => json_object(&text),
+            RedisReply::Texts(texts) => Ok(object_of_hash(&texts)),
+            RedisReply::Refusal(reason) => {
+                Err(RequestError::Failed(format!("the server answered {}", with_permission_hint(&reason))))
+            }
         })
     }
 }
 
-fn explained(refusal: &str) -> String {
+fn with_permission_hint(refusal: &str) -> String {
     let rights = "; the user needs access to the keys, +hgetall for hashes, +get for strings, \
                   and +select for a database other than 0";
     format!("{refusal}{}", if refusal.starts_with("NOPERM") { rights } else { "" })

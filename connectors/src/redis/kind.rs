@@ -66,7 +66,7 @@ impl ConnectorKind for RedisKind {
     fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
         let target = keys(settings)?;
         Ok(Box::new(ConnectProbe {
-            steps: ProbeStep::those([target.is_secure, true, false, false]),
+            steps: ProbeStep::applicable([target.is_secure, true, false, false]),
             target,
             resources: |keys| keys.login.resources(),
             attempt: |keys| Box::pin(async { Ok(keys.connect().await.map(drop)?) }),
@@ -75,7 +75,8 @@ impl ConnectorKind for RedisKind {
 }
 
 fn keys(settings: &ConnectorSettings) -> Result<RedisKeys, ConfigError> {
-    let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
+    let url =
+        ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|reason| settings.invalid(reason))?;
     let database = if url.path.is_empty() { Ok(0) } else { url.path.parse() };
     let ("" | "redis" | "rediss", Ok(database), []) = (&*url.scheme, database, &url.options[..]) else {
         return Err(settings.invalid("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));

@@ -57,7 +57,7 @@ impl SchemaCache {
         let [payload, key] = converted.map(Option::flatten);
         match payload {
             Some(Ok(json)) => message.payload = json.into(),
-            Some(Err(why)) => message.rejection = Some(why.into()),
+            Some(Err(reason)) => message.rejection = Some(reason.into()),
             None => {}
         }
         // Binary keys can start with a zero byte by chance, so one that cannot be decoded stays as it is.
@@ -74,8 +74,8 @@ impl SchemaCache {
             }
             return None;
         };
-        let json = schema.map_err(|why| why.to_string()).and_then(|schema| schema.to_json(body));
-        Some(json.map_err(|why| format!("schema {id}: {why}")))
+        let json = schema.map_err(|reason| reason.to_string()).and_then(|schema| schema.to_json(body));
+        Some(json.map_err(|reason| format!("schema {id}: {reason}")))
     }
 
     pub async fn fetch_wanted(&self) -> Result<(), StepFailure> {

@@ -45,8 +45,8 @@ impl SubjectSchemas {
             let Some((id, schema)) = version else { return Ok(None) };
             let mut payload = [&[0], &id.to_be_bytes()[..]].concat();
             let written =
-                schema.clone().map_err(|why| why.to_string()).and_then(|of| of.write_body(json, &mut payload));
-            written.map(|()| Some(payload)).map_err(|why| format!("schema {id} of {topic}-value: {why}"))
+                schema.clone().map_err(|reason| reason.to_string()).and_then(|of| of.write_body(json, &mut payload));
+            written.map(|()| Some(payload)).map_err(|reason| format!("schema {id} of {topic}-value: {reason}"))
         };
         let payload = write(self.version(topic, framing, SUBJECT_TTL).await?);
         // The schema may have just been extended for these records.
@@ -81,7 +81,7 @@ impl SubjectSchemas {
             latest = registry.request(&path, body).await?.map(|registered| RegisteredSchema { schema, ..registered });
         }
         let failed =
-            |why: String| Err(ProbeStep::Topic.fails(format_args!("schema registry: subject {subject} {why}")));
+            |reason: String| Err(ProbeStep::Topic.fails(format_args!("schema registry: subject {subject} {reason}")));
         match (latest, framing.format) {
             (None, None) => Ok(None),
             (None, Some(_)) => failed("does not exist; register its schema".into()),

@@ -19,7 +19,7 @@ pub(crate) trait KeyServer: Send + Sync + 'static {
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, TransportError>> + Send;
 
     /// Looks up a key. After an error the connection is discarded.
-    fn ask(
+    fn look_up(
         &self,
         connection: &mut Self::Connection,
         key: &str,
@@ -32,7 +32,7 @@ pub(super) enum AttemptEnd<C> {
     Unconnected(TransportError),
     /// A new connection failed before the response was complete.
     Broken(TransportError),
-    Late,
+    TimedOut,
 }
 
 pub(super) async fn attempt<S: KeyServer>(
@@ -44,20 +44,20 @@ pub(super) async fn attempt<S: KeyServer>(
     let exchange = async {
         // The server may have closed an idle connection. Reconnect without counting a failure.
         if let Some(mut connection) = kept
-            && let Ok(answer) = server.ask(&mut connection, &key).await
+            && let Ok(answer) = server.look_up(&mut connection, &key).await
         {
             return AttemptEnd::Answered(connection, answer);
         }
         let mut connection = match server.connect().await {
             Ok(connection) => connection,
-            Err(why) => return AttemptEnd::Unconnected(why),
+            Err(reason) => return AttemptEnd::Unconnected(reason),
         };
-        match server.ask(&mut connection, &key).await {
+        match server.look_up(&mut connection, &key).await {
             Ok(answer) => AttemptEnd::Answered(connection, answer),
-            Err(why) => AttemptEnd::Broken(why),
+            Err(reason) => AttemptEnd::Broken(reason),
         }
     };
-    tokio::time::timeout(timeout, exchange).await.unwrap_or(AttemptEnd::Late)
+    tokio::time::timeout(timeout, exchange).await.unwrap_or(AttemptEnd::TimedOut)
 }
 
 /// Validates that a response is a JSON object, and trims surrounding whitespace.

@@ -21,7 +21,7 @@ use tokio::task::{Id, JoinSet};
 /// The delay after a failed connect, so that a wrong password does not cause a login attempt per key.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The idle time after which a connection is discarded, because a router may have silently dropped it.
-const LONGEST_IDLE: Duration = Duration::from_secs(60);
+const MAX_IDLE: Duration = Duration::from_secs(60);
 
 /// Starts a client of a server.
 pub(crate) fn start<S: KeyServer>(
@@ -38,7 +38,7 @@ pub(crate) fn start<S: KeyServer>(
         trouble: FailureLog::new(trouble),
         waiting: VecDeque::new(),
         attempts: JoinSet::new(),
-        under_way: HashMap::new(),
+        in_flight: HashMap::new(),
         idle: Vec::new(),
         last_answer: None,
         refusal: None,
@@ -54,7 +54,7 @@ struct QueueingClient {
 }
 
 impl RequestClient for QueueingClient {
-    fn ask(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>) {
+    fn look_up(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>) {
         // The queue lives as long as this client.
         _ = self.requests.send(OpenRequest { key, reply, since: Instant::now(), was_put_back: false });
     }
@@ -76,7 +76,7 @@ struct RequestQueue<S: KeyServer> {
     trouble: FailureLog,
     waiting: VecDeque<OpenRequest>,
     attempts: JoinSet<AttemptEnd<S::Connection>>,
-    under_way: HashMap<Id, OpenRequest>,
+    in_flight: HashMap<Id, OpenRequest>,
     /// The idle connections with the time of their last response, newest last.
     idle: Vec<(S::Connection, Instant)>,
     last_answer: Option<Instant>,
@@ -102,7 +102,7 @@ impl<S: KeyServer> RequestQueue<S> {
     }
 
     fn begin_attempts(&mut self) {
-        let stale = self.idle.partition_point(|(_, since)| since.elapsed() >= LONGEST_IDLE);
+        let stale = self.idle.partition_point(|(_, since)| since.elapsed() >= MAX_IDLE);
         self.idle.drain(..stale);
         self.refusal.take_if(|(at, _)| at.elapsed() >= CONNECT_PAUSE);
         while self.attempts.len() < self.concurrency {
@@ -112,18 +112,18 @@ impl<S: KeyServer> RequestQueue<S> {
             }
             let Some(request) = self.waiting.pop_front() else { return };
             let request = OpenRequest { since: Instant::now(), ..request };
-            if let Some((_, why)) = refusal {
-                self.reply(request, Err(RequestError::Failed(why.clone())));
+            if let Some((_, reason)) = refusal {
+                self.reply(request, Err(RequestError::Failed(reason.clone())));
                 continue;
             }
             let kept = self.idle.pop().map(|(connection, _)| connection);
             let task = self.attempts.spawn(attempt(self.server.clone(), kept, request.key.clone(), self.timeout));
-            self.under_way.insert(task.id(), request);
+            self.in_flight.insert(task.id(), request);
         }
     }
 
     fn ended(&mut self, id: Id, end: AttemptEnd<S::Connection>) {
-        let request = self.under_way.remove(&id).expect("every attempt has its request");
+        let request = self.in_flight.remove(&id).expect("every attempt has its request");
         match end {
             AttemptEnd::Answered(connection, result) => {
                 self.last_answer = Some(Instant::now());
@@ -131,17 +131,17 @@ impl<S: KeyServer> RequestQueue<S> {
                 self.reply(request, result);
             }
             AttemptEnd::Unconnected(error) => {
-                let why = error.to_string();
-                self.refusal = Some((Instant::now(), why.clone()));
+                let reason = error.to_string();
+                self.refusal = Some((Instant::now(), reason.clone()));
                 if request.was_put_back {
-                    self.reply(request, Err(RequestError::Failed(why)));
+                    self.reply(request, Err(RequestError::Failed(reason)));
                 } else {
                     // A server at its connection limit may still serve the existing connections.
                     self.waiting.push_front(OpenRequest { was_put_back: true, ..request });
                 }
             }
             AttemptEnd::Broken(error) => self.reply(request, Err(RequestError::Failed(error.to_string()))),
-            AttemptEnd::Late => {
+            AttemptEnd::TimedOut => {
                 let is_silent = self.last_answer.is_none_or(|at| at <= request.since);
                 self.reply(request, Err(RequestError::Timeout));
                 if is_silent {
@@ -166,11 +166,11 @@ impl<S: KeyServer> RequestQueue<S> {
     fn reply(&self, request: OpenRequest, result: Result<Bytes, RequestError>) {
         let took = request.since.elapsed();
         match &result {
-            Ok(_) | Err(RequestError::NotFound) => self.trouble.over(),
+            Ok(_) | Err(RequestError::NotFound) => self.trouble.record_success(),
             Err(RequestError::Timeout) => {
-                self.trouble.met(&format!("no answer within {} ms", self.timeout.as_millis()))
+                self.trouble.record_failure(&format!("no answer within {} ms", self.timeout.as_millis()))
             }
-            Err(RequestError::Failed(why)) => self.trouble.met(why),
+            Err(RequestError::Failed(reason)) => self.trouble.record_failure(reason),
         }
         (request.reply)(Reply { result, took });
     }

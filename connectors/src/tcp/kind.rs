@@ -35,7 +35,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
         },
         Parameter {
             name: "port",
-            takes: SettingType::Integer { least: 1, most: u16::MAX as i64 },
+            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
             default: "",
             description: "`.from`: the port to listen on. `.to`: the port of the server.",
         },

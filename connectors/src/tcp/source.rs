@@ -93,7 +93,7 @@ impl MessageSource for TcpSource {
 
     fn close(&self, _timeout: Duration) {
         self.stop();
-        self.task.cut();
+        self.task.abort();
     }
 
     fn listens_on(&self) -> Option<String> {
@@ -181,7 +181,7 @@ async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook
 
 /// Reads until the peer disconnects or the inbox is closed.
 async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
-    let mut cutter = LineCutter::default();
+    let mut splitter = LineSplitter::default();
     let mut buffer = vec![0; READ_BYTES];
     loop {
         inbox.wait_for_room().await;
@@ -191,7 +191,7 @@ async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
         match stream.try_read(&mut buffer) {
             Ok(0) => break,
             Ok(count) => {
-                if !inbox.add(cutter.cut(&buffer[..count])) {
+                if !inbox.add(splitter.split(&buffer[..count])) {
                     return;
                 }
             }
@@ -200,25 +200,25 @@ async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
         }
     }
     // The last line may lack a newline.
-    _ = inbox.add(cutter.cut(b"\n"));
+    _ = inbox.add(splitter.split(b"\n"));
 }
 
 /// Splits a byte stream into lines. An oversized line is truncated to just over the limit, so that the decoder rejects
 /// it as a dead letter.
 #[derive(Default)]
-struct LineCutter {
-    begun: Vec<u8>,
+struct LineSplitter {
+    partial: Vec<u8>,
 }
 
-impl LineCutter {
-    fn cut(&mut self, bytes: &[u8]) -> Vec<Bytes> {
+impl LineSplitter {
+    fn split(&mut self, bytes: &[u8]) -> Vec<Bytes> {
         let mut lines = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (content, is_whole) = part.strip_suffix(b"\n").map_or((part, false), |content| (content, true));
-            let room = (MESSAGE_LIMIT_BYTES + 1).saturating_sub(self.begun.len());
-            self.begun.extend_from_slice(&content[..content.len().min(room)]);
+            let room = (MESSAGE_LIMIT_BYTES + 1).saturating_sub(self.partial.len());
+            self.partial.extend_from_slice(&content[..content.len().min(room)]);
             if is_whole {
-                let line = std::mem::take(&mut self.begun);
+                let line = std::mem::take(&mut self.partial);
                 let is_blank = line.iter().all(u8::is_ascii_whitespace);
                 lines.extend((!is_blank).then(|| Bytes::from(line)));
             }
@@ -235,19 +235,19 @@ mod tests {
     fn reassembles_lines_across_reads() {
         let text = b"{\"a\":1}\n\r\n{\"b\":2}\r\nlast\n";
         for size in 1..=text.len() {
-            let mut cutter = LineCutter::default();
-            let lines: Vec<Bytes> = text.chunks(size).flat_map(|part| cutter.cut(part)).collect();
+            let mut splitter = LineSplitter::default();
+            let lines: Vec<Bytes> = text.chunks(size).flat_map(|part| splitter.split(part)).collect();
             assert_eq!(lines, [&b"{\"a\":1}"[..], b"{\"b\":2}\r", b"last"], "{size} bytes at a time");
         }
     }
 
     #[test]
     fn truncates_oversized_lines() {
-        let mut cutter = LineCutter::default();
+        let mut splitter = LineSplitter::default();
         let part = vec![b'x'; MESSAGE_LIMIT_BYTES];
-        assert!((0..5).all(|_| cutter.cut(&part).is_empty()));
-        assert_eq!(cutter.begun.len(), MESSAGE_LIMIT_BYTES + 1);
-        let lines = cutter.cut(b"\nnext\n");
+        assert!((0..5).all(|_| splitter.split(&part).is_empty()));
+        assert_eq!(splitter.partial.len(), MESSAGE_LIMIT_BYTES + 1);
+        let lines = splitter.split(b"\nnext\n");
         assert_eq!((lines[0].len(), &lines[1][..]), (MESSAGE_LIMIT_BYTES + 1, &b"next"[..]));
     }
 }

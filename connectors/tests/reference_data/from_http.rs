@@ -44,16 +44,16 @@ fn response(status: &str, body: &str) -> String {
 fn key_is_sent_as_query_parameter() {
     let url = serve(|head| response("200 OK", &format!("{{\"head\":{head:?}}}")));
     let head =
-        Client::new("http", &[("url", &format!("{url}/a?v=1")), ("token", "t")]).ask("ä &b").expect("it answers");
+        Client::new("http", &[("url", &format!("{url}/a?v=1")), ("token", "t")]).look_up("ä &b").expect("it answers");
     assert!(head.contains("GET /a?v=1&key=%C3%A4%20%26b ") && head.contains("Bearer t"), "{head}");
-    let head = Client::new("http", &[("url", &url), ("method", "post")]).ask("k").expect("it answers");
+    let head = Client::new("http", &[("url", &url), ("method", "post")]).look_up("k").expect("it answers");
     assert!(head.contains("POST /?key=k "), "{head}");
 }
 
 #[test]
 fn response_must_be_json_object() {
     let client = |answer: String| Client::new("http", &[("url", &serve(move |_| answer.clone()))]);
-    assert_eq!(client(response("404 No", "{}")).ask("k"), Err(RequestError::NotFound));
+    assert_eq!(client(response("404 No", "{}")).look_up("k"), Err(RequestError::NotFound));
     client(response("500 No", "hush")).assert_fails("k", "500");
     client(response("200 OK", "[]")).assert_fails("k", "not a JSON object");
     client(response("200 OK", "{")).assert_fails("k", "not JSON");
@@ -67,7 +67,7 @@ fn concurrent_requests_reuse_connections() {
         together.wait();
         response("200 OK", &format!("{{\"on\":\"{:?}\"}}", thread::current().id()))
     });
-    let answers = Client::new("http", &[("url", &url), ("concurrency", "4")]).ask_all(200);
+    let answers = Client::new("http", &[("url", &url), ("concurrency", "4")]).look_up_all(200);
     assert_eq!(answers.into_iter().map(|answer| answer.expect("it answers")).collect::<HashSet<_>>().len(), 4);
 }
 
@@ -75,7 +75,7 @@ fn concurrent_requests_reuse_connections() {
 fn unresponsive_server_times_out_queued_requests() {
     let url = serve(|_| String::new());
     let began = Instant::now();
-    let answers = Client::within(Duration::from_millis(200), "http", &[("url", &url)]).ask_all(8000);
+    let answers = Client::within(Duration::from_millis(200), "http", &[("url", &url)]).look_up_all(8000);
     assert!(answers.iter().all(|answer| *answer == Err(RequestError::Timeout)));
     assert!(began.elapsed() < Duration::from_secs(10), "one after the other they take 25 s");
 }
@@ -87,7 +87,8 @@ fn timeout_excludes_queue_time() {
         thread::sleep(Duration::from_millis(25));
         if head.contains("key=0 ") { String::new() } else { response("200 OK", "{}") }
     });
-    let answers = Client::within(Duration::from_secs(1), "http", &[("url", &url), ("concurrency", "2")]).ask_all(60);
+    let answers =
+        Client::within(Duration::from_secs(1), "http", &[("url", &url), ("concurrency", "2")]).look_up_all(60);
     assert_eq!(answers[0], Err(RequestError::Timeout));
     assert!(answers[1..].iter().all(Result::is_ok), "{answers:?}");
 }
@@ -174,7 +175,7 @@ fn gzip_responses_are_decompressed() {
     let body = encoder.finish().expect("it is in memory");
     let url = serve_unframed(body.clone());
     Table::new("http", &[("url", &url)]).wait_for_text("{\"id\":1}");
-    assert_eq!(Client::new("http", &[("url", &url)]).ask("k").as_deref(), Ok("{\"id\":1}"));
+    assert_eq!(Client::new("http", &[("url", &url)]).look_up("k").as_deref(), Ok("{\"id\":1}"));
     let truncated = serve_unframed(body[..body.len() - 3].to_vec());
     Table::new("http", &[("url", &truncated)]).wait_for_failure("cannot decompress");
 }

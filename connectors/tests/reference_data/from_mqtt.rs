@@ -34,7 +34,7 @@ impl Broker {
             let payload = payload.into();
             let options = PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into();
             assert!(
-                sink.send_over(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0, metadata: None }])
+                sink.enqueue(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0, metadata: None }])
                     .is_empty()
             );
         }

@@ -33,41 +33,41 @@ fn client(url: &str, query: &str) -> Client {
 #[test]
 fn key_lookups() {
     let mut server = Postgres::start();
-    values_have_their_types(&server);
-    keys_are_values_and_never_sql(&server);
-    few_connections_are_enough(&server);
+    check_type_conversions(&server);
+    check_keys_are_parameterized(&server);
+    check_connection_limit(&server);
     for url in [server.url(), server.start_pooler()] {
-        a_query_that_nobody_waits_for_is_cancelled(&server, &url);
+        check_abandoned_query_is_cancelled(&server, &url);
     }
 }
 
-fn values_have_their_types(server: &Postgres) {
+fn check_type_conversions(server: &Postgres) {
     server.sql("ALTER USER postgres SET DateStyle = German; ALTER USER postgres SET TimeZone = 5");
     let columns: Vec<_> = VALUES.iter().map(|(sql, _)| format!("{sql} AS v")).collect();
     let fields: Vec<_> = VALUES.iter().map(|(_, json)| format!("\"v\":{json}")).collect();
-    let answer = client(&server.url(), &format!("SELECT {} WHERE $1;", columns.join(", "))).ask("true");
+    let answer = client(&server.url(), &format!("SELECT {} WHERE $1;", columns.join(", "))).look_up("true");
     assert_eq!(answer, Ok(format!("{{{}}}", fields.join(","))));
 }
 
-fn keys_are_values_and_never_sql(server: &Postgres) {
+fn check_keys_are_parameterized(server: &Postgres) {
     server.sql("CREATE TABLE t AS SELECT generate_series(0, 199) AS id");
     let rows = client(&server.url(), "SELECT * FROM t WHERE id >= $1 ORDER BY id");
     rows.assert_fails("1 OR true", "invalid input syntax");
-    assert_eq!(rows.ask_all(200), (0..200).map(|id| Ok(format!("{{\"id\":{id}}}"))).collect::<Vec<_>>());
-    assert_eq!(rows.ask("200"), Err(RequestError::NotFound));
+    assert_eq!(rows.look_up_all(200), (0..200).map(|id| Ok(format!("{{\"id\":{id}}}"))).collect::<Vec<_>>());
+    assert_eq!(rows.look_up("200"), Err(RequestError::NotFound));
     server.sql("ALTER TABLE t ADD b bool");
-    assert_eq!(rows.ask("1").as_deref(), Ok(r#"{"id":1,"b":null}"#));
+    assert_eq!(rows.look_up("1").as_deref(), Ok(r#"{"id":1,"b":null}"#));
     client(&server.url(), "SELECT repeat('a', $1)").assert_fails("2000000", "larger than 1 MiB");
 }
 
-fn few_connections_are_enough(server: &Postgres) {
+fn check_connection_limit(server: &Postgres) {
     server.sql("CREATE USER few PASSWORD 'p' CONNECTION LIMIT 1");
     let few = client(&format!("postgres://few:p@127.0.0.1:{}/postgres", server.port), "SELECT $1::int");
-    assert!(few.ask("0").is_ok());
-    assert_eq!(few.ask_all(2000).into_iter().find(Result::is_err), None);
+    assert!(few.look_up("0").is_ok());
+    assert_eq!(few.look_up_all(2000).into_iter().find(Result::is_err), None);
 }
 
-fn a_query_that_nobody_waits_for_is_cancelled(server: &Postgres, url: &str) {
+fn check_abandoned_query_is_cancelled(server: &Postgres, url: &str) {
     let sleepers = || server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
     let slow = client(url, "SELECT pg_sleep($1)");
     slow.begin("600");
@@ -87,11 +87,11 @@ fn recovers_from_server_restart() {
     let table = Table::new("postgres", &[("url", &server.url()), ("table", "public.Rows")]);
     table.wait_for_text("{\"id\":1}\n{\"id\":2}\n");
     let keys = client(&server.url(), "SELECT $1");
-    assert!(keys.ask("k").is_ok());
+    assert!(keys.look_up("k").is_ok());
     server.stop();
     table.wait_for_failure("refused");
-    server.start_again();
-    assert!(keys.ask("k").is_ok());
+    server.restart();
+    assert!(keys.look_up("k").is_ok());
     server.sql("DELETE FROM \"Rows\"");
     table.wait_for_text("[]");
 }
@@ -114,7 +114,7 @@ fn logins_follow_sslmode() {
     server.sql("SET password_encryption = md5; CREATE USER hashed PASSWORD 'p'; CREATE USER plain PASSWORD 'p'");
     server.sql("ALTER SYSTEM SET ssl = on");
     server.stop();
-    server.start_again();
+    server.restart();
     for (user, options, ca, is_encrypted) in [
         ("postgres:hush-hush", "sslmode=verify-full", "ca", true),
         ("postgres:hush-hush", "channel_binding=require&connect_timeout=60", "ca", true),
@@ -123,7 +123,11 @@ fn logins_follow_sslmode() {
         ("plain:p", "sslmode=disable", "ca", false),
         ("hashed:p", "sslmode=prefer", "stranger", false),
     ] {
-        assert_eq!(login(user, options, ca).ask("t"), Ok(format!("{{\"ssl\":{is_encrypted}}}")), "{user} {options}");
+        assert_eq!(
+            login(user, options, ca).look_up("t"),
+            Ok(format!("{{\"ssl\":{is_encrypted}}}")),
+            "{user} {options}"
+        );
     }
     login("hashed:p", "sslmode=require", "stranger").assert_fails("t", "TLS");
     login("plain:p", "sslmode=prefer", "stranger").assert_fails("t", "password unencrypted");
@@ -148,14 +152,14 @@ fn hostname_mismatch_needs_verify_ca_or_pinning() {
             server.write(name, &std::fs::read(format!("{TLS}/{certificate}.{extension}")).expect("it is there"));
         }
         server.stop();
-        server.start_again();
+        server.restart();
     };
     serve("elsewhere");
-    assert!(login("verify-ca", "ca").ask("k").is_ok());
+    assert!(login("verify-ca", "ca").look_up("k").is_ok());
     login("verify-full", "ca").assert_fails("k", "not valid for name");
     login("verify-ca", "stranger").assert_fails("k", "not signed by a trusted CA");
     serve("self-signed");
-    assert!(login("verify-full", "self-signed").ask("k").is_ok());
+    assert!(login("verify-full", "self-signed").look_up("k").is_ok());
     login("verify-ca", "ca").assert_fails("k", "self-signed");
     serve("expired");
     login("verify-ca", "expired").assert_fails("k", "expired");

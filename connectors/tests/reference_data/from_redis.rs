@@ -13,18 +13,18 @@ fn reads_hashes_and_json_across_restarts() {
     server.command(&["LPUSH", "u:list", "a"]);
     server.command(&["SETRANGE", "u:large", "2000000", "a"]);
     let client = Client::new("redis", &[("url", &server.url()), ("key_prefix", "u:")]);
-    assert_eq!(client.ask("a\r\nb").as_deref(), Ok(r#"{"age":"007","name":"\"Ä\"\r\n"}"#));
+    assert_eq!(client.look_up("a\r\nb").as_deref(), Ok(r#"{"age":"007","name":"\"Ä\"\r\n"}"#));
     client.assert_fails("empty", "not JSON");
     client.assert_fails("list", "WRONGTYPE");
     client.assert_fails("large", "larger than 1 MiB");
-    assert!(client.ask_all(1000).iter().all(|answer| *answer == Err(RequestError::NotFound)));
+    assert!(client.look_up_all(1000).iter().all(|answer| *answer == Err(RequestError::NotFound)));
     server.stop();
-    server.start_again();
-    assert_eq!(client.ask("json").as_deref(), Ok("{\"age\": 7}"));
+    server.restart();
+    assert_eq!(client.look_up("json").as_deref(), Ok("{\"age\": 7}"));
     server.stop();
-    assert!(client.ask_all(8000).iter().all(|answer| matches!(answer, Err(RequestError::Failed(_)))));
-    server.start_again();
-    wait_for("an answer", || client.ask("json").is_ok());
+    assert!(client.look_up_all(8000).iter().all(|answer| matches!(answer, Err(RequestError::Failed(_)))));
+    server.restart();
+    wait_for("an answer", || client.look_up("json").is_ok());
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn url_sets_user_database_and_tls() {
     server.command(&["-n", "3", "SET", "k", "{}"]);
     let url = format!("rediss://ann:a%2Fb@127.0.0.1:{port}/3");
     let ca = format!("{TLS}/ca.pem");
-    assert_eq!(Client::new("redis", &[("url", &url), ("ca_file", &ca)]).ask("k").as_deref(), Ok("{}"));
+    assert_eq!(Client::new("redis", &[("url", &url), ("ca_file", &ca)]).look_up("k").as_deref(), Ok("{}"));
     Client::new("redis", &[("url", &url), ("ca_file", &format!("{TLS}/stranger.pem"))]).assert_fails("k", "TLS");
     Client::new("redis", &[("url", &server.url()), ("password", "hush")]).assert_fails("k", "WRONGPASS");
     Client::new("redis", &[("url", &format!("{}/99", server.url()))]).assert_fails("k", "database 99");
@@ -52,8 +52,8 @@ fn echoed_password_is_redacted() {
 fn lookups_succeed_at_maxclients() {
     let server = Redis::with_settings("requirepass ''\nmaxclients 4");
     let client = Client::new("redis", &[("url", &format!("redis://127.0.0.1:{}", server.port))]);
-    assert_eq!(client.ask("k"), Err(RequestError::NotFound));
-    assert_eq!(client.ask_all(2000).into_iter().find(|answer| *answer != Err(RequestError::NotFound)), None);
+    assert_eq!(client.look_up("k"), Err(RequestError::NotFound));
+    assert_eq!(client.look_up_all(2000).into_iter().find(|answer| *answer != Err(RequestError::NotFound)), None);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn missing_permissions_are_named() {
     server.command(&["HSET", "hash", "a", "b"]);
     let url = format!("redis://reader:p@127.0.0.1:{}", server.port);
     let client = Client::new("redis", &[("url", &url)]);
-    assert_eq!(client.ask("string").as_deref(), Ok("{}"));
+    assert_eq!(client.look_up("string").as_deref(), Ok("{}"));
     client.assert_fails("hash", "+hgetall");
     Client::new("redis", &[("url", &format!("{url}/1"))]).assert_fails("string", "+select");
 }

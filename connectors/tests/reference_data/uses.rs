@@ -58,23 +58,23 @@ impl Client {
     pub fn begin(&self, key: &str) -> Receiver<Answer> {
         let (sender, answer) = channel();
         let reply = move |reply: Reply| _ = sender.send(reply.result.map(|json| String::from_utf8_lossy(&json).into()));
-        self.0.ask(key.into(), Box::new(reply));
+        self.0.look_up(key.into(), Box::new(reply));
         answer
     }
 
-    pub fn ask(&self, key: &str) -> Answer {
+    pub fn look_up(&self, key: &str) -> Answer {
         self.begin(key).recv_timeout(LIMIT).expect("there is a reply")
     }
 
     /// Looks up the keys `0..count` concurrently.
-    pub fn ask_all(&self, count: usize) -> Vec<Answer> {
+    pub fn look_up_all(&self, count: usize) -> Vec<Answer> {
         let open: Vec<_> = (0..count).map(|key| self.begin(&key.to_string())).collect();
         open.iter().map(|answer| answer.recv_timeout(LIMIT).expect("there is a reply")).collect()
     }
 
     #[track_caller]
     pub fn assert_fails(&self, key: &str, reason: &str) {
-        let answer = self.ask(key);
+        let answer = self.look_up(key);
         let fits = |why: &str| why.contains(reason) && !why.contains("hush");
         assert!(matches!(&answer, Err(RequestError::Failed(why)) if fits(why)), "{answer:?}");
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub const CONNECT: u8 = 1;
 pub const CONNACK: u8 = 2;
@@ -74,7 +74,7 @@ impl Wire {
     }
 
     pub fn read(&mut self) -> Packet {
-        self.read_within(PATIENCE).expect("a packet comes")
+        self.read_within(TIMEOUT).expect("a packet comes")
     }
 
     /// Reads the next packet. Returns `None` on timeout.
@@ -86,7 +86,7 @@ impl Wire {
             read => read.expect("the connection is open"),
         }
         let first = byte[0];
-        self.0.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
+        self.0.set_read_timeout(Some(TIMEOUT)).expect("the time is not zero");
         let mut length = 0_usize;
         let mut shift = 0;
         loop {
@@ -140,7 +140,7 @@ pub fn listen() -> (TcpListener, MqttConfig) {
 }
 
 /// Adds a hook that sends notices to the returned receiver.
-pub fn noting(config: MqttConfig) -> (MqttConfig, Receiver<String>) {
+pub fn with_notices(config: MqttConfig) -> (MqttConfig, Receiver<String>) {
     let (sender, notices) = channel();
     let notice = move |text: &str| _ = sender.send(text.to_owned());
     (MqttConfig { notice: Some(Arc::new(notice)), ..config }, notices)
@@ -152,7 +152,7 @@ pub fn source(config: MqttConfig) -> MqttSource {
 
 pub fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
     let mut messages = Vec::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} messages came", messages.len());
         messages.extend(source.receive(count, Duration::from_millis(50)).expect("the source runs"));
@@ -196,7 +196,7 @@ pub fn published(list: &[(u16, &str)]) -> Vec<(u16, String)> {
 }
 
 pub fn wait_for(what: &str, done: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < deadline, "{what}");
         std::thread::sleep(Duration::from_millis(2));

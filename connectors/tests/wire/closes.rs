@@ -68,7 +68,7 @@ fn poison_output_fails_without_blocking_others() {
         let got = serve(listener, move |text| if text.starts_with("bad") { close } else { Answer::Acknowledge });
         let (sink, outcomes) = sink(config);
         send(&sink, &["a", "b", "bad", "c", "d", "bad, too", "e"]);
-        assert!(sink.flush(PATIENCE), "{:?} {:?}", sink.state(), sink.counters());
+        assert!(sink.flush(TIMEOUT), "{:?} {:?}", sink.state(), sink.counters());
         assert!(!sink.state().is_final());
         let failures = failures(&outcomes);
         assert_eq!(failures.iter().map(|failure| failure.output.tag).collect::<Vec<_>>(), [2, 5]);
@@ -92,7 +92,7 @@ fn reject_and_close_is_cached_after_three_attempts() {
     let (sink, outcomes) = sink(config);
     for (number, text) in ["bad 1", "bad 2", "bad 3", "bad 4", "bad 5", "a"].iter().enumerate() {
         send(&sink, &[text]);
-        assert!(sink.flush(PATIENCE), "{number}: {:?} {:?}", sink.state(), sink.counters());
+        assert!(sink.flush(TIMEOUT), "{number}: {:?} {:?}", sink.state(), sink.counters());
     }
     assert_eq!(failures(&outcomes).len(), 5);
     let got: Vec<_> = got.try_iter().map(|(_, text)| text).collect();
@@ -119,7 +119,7 @@ fn unrelated_closes_do_not_fail_output() {
     let mut wire = Wire::accept(&listener, false, 100, false);
     let (id, _) = wire.read().published();
     wire.acknowledge(id, 0);
-    assert!(sink.flush(PATIENCE) && failures(&outcomes).is_empty());
+    assert!(sink.flush(TIMEOUT) && failures(&outcomes).is_empty());
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn local_successor_makes_close_fatal() {
     process.store(4711, Ordering::SeqCst);
     drop(wire);
     while source.receive(1, Duration::from_millis(20)).is_ok() {}
-    let seen = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Seen(4711) };
+    let seen = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::LocalProcess(4711) };
     assert!(seen.to_string().contains("process 4711"), "{seen}");
     assert_eq!(source.state(), LinkState::Failed(seen));
 }

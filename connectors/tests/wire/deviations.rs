@@ -27,7 +27,7 @@ fn payloads(messages: &[Message]) -> String {
 #[test]
 fn renumbered_redeliveries_are_deduplicated_with_a_warning() {
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let source = source(config);
     let mut wire = Wire::accept(&listener, false, 10, true);
     for (id, payload) in (1..).zip(["a", "b", "c"]) {
@@ -59,7 +59,7 @@ fn renumbering_keeps_identical_payloads_after_checkpoint() {
     }
     let seen = first.seen(receive(&first, 3)[2].receipt);
     drop(first);
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let config = SourceConfig { seen, ..SourceConfig::new(config, ["t".into()]) };
     let second = MqttSource::start(config, || {}, None).expect("the configuration is valid");
     let mut wire = answer_connect(&listener, &WITHOUT_SHARING);
@@ -67,19 +67,19 @@ fn renumbering_keeps_identical_payloads_after_checkpoint() {
         wire.publish(id, true, "x");
     }
     assert_eq!(payloads(&receive(&second, 2)), "xx");
-    assert!(notices.recv_timeout(PATIENCE).expect("it warns").contains("another rarog-id"));
+    assert!(notices.recv_timeout(TIMEOUT).expect("it warns").contains("another rarog-id"));
 }
 
 #[test]
 fn redelivery_after_newer_messages_is_reported() {
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let source = source(config);
     let mut wire = Wire::accept(&listener, true, 10, true);
     wire.publish(8, false, "b");
     wire.publish(7, true, "a");
     assert_eq!(payloads(&receive(&source, 2)), "ba");
-    assert!(notices.recv_timeout(PATIENCE).expect("it warns").contains("ack_wait"));
+    assert!(notices.recv_timeout(TIMEOUT).expect("it warns").contains("ack_wait"));
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn sharing_source(config: MqttConfig) -> MqttSource {
 }
 
 fn assert_fails_for_sharing(source: &MqttSource) {
-    let error = source.wait_connected(PATIENCE).expect_err("it would receive nothing");
+    let error = source.wait_connected(TIMEOUT).expect_err("it would receive nothing");
     assert_eq!(error, MqttError::NoSharedSubscriptions { filter: "$share/g/t".into() });
     assert!(error.to_string().contains("partition_key"));
 }
@@ -126,7 +126,7 @@ fn unsupported_shared_subscription_fails() {
 fn shared_subscriptions_are_probed_with_protocol_311() {
     for is_supported in [Some(true), Some(false), None] {
         let (listener, config) = listen();
-        let (config, notices) = noting(MqttConfig { protocol: Protocol::V311, ..config });
+        let (config, notices) = with_notices(MqttConfig { protocol: Protocol::V311, ..config });
         let source = sharing_source(config);
         let mut wire = answer_connect(&listener, &CONNACK_311);
         let mut probe = answer_connect(&listener, &CONNACK_311);
@@ -157,7 +157,7 @@ fn echo(wire: &mut Wire, packet_id: u8, tag: u8) {
 #[test]
 fn exactly_once_catches_up_with_one_echo_in_flight() {
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let output = |tag: u64| {
         let payload = format!("output {tag}").into();
         let options = SendOptions::default();
@@ -165,7 +165,7 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     };
     let client_id = "echo".into();
     let filters = vec!["o".into()];
-    let of_echo = EchoConfig { client_id, filters, unwanted: Vec::new(), session_expiry: PATIENCE };
+    let of_echo = EchoConfig { client_id, filters, unwanted: Vec::new(), session_expiry: TIMEOUT };
     let config =
         SinkConfig { echo: Some(of_echo), taken_over: (1..=3).map(output).collect(), ..SinkConfig::new(config) };
     let (sender, outcomes) = channel();
@@ -182,7 +182,7 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     echo(&mut echoes, 1, 0);
     assert_eq!(echoes.read().acknowledged(), 1, "no checkpoint has this output");
     echo(&mut echoes, 2, 1);
-    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
+    assert!(matches!(outcomes.recv_timeout(TIMEOUT), Ok(Outcome::Confirmed { tag: 1, .. })));
     echoes.assert_quiet();
     sink.forget(&[1]);
     assert_eq!(echoes.read().acknowledged(), 2);
@@ -191,7 +191,7 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     echo(&mut echoes, 3, 2);
     sink.end_checkpoints();
     assert_eq!(echoes.read().acknowledged(), 3);
-    assert!(notices.recv_timeout(PATIENCE).expect("it warns").contains("mqtt.prefetch"));
+    assert!(notices.recv_timeout(TIMEOUT).expect("it warns").contains("mqtt.prefetch"));
     echoes.write(PUBLISH, marker.flags, &marker.body);
     assert!(publisher.read().body.ends_with(b"output 3"));
 }

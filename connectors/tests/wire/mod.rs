@@ -47,7 +47,7 @@ fn idle_broker_counts_as_waiting_for_acks() {
         wire.publish(id, false, "x");
     }
     let messages = receive(&source, 8);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !source.is_waited_for() {
         assert!(Instant::now() < deadline, "the stall was not detected");
         std::thread::yield_now();
@@ -119,13 +119,13 @@ fn second_takeover_fails_source() {
         let mut wire = Wire::accept(&listener, true, 10, true);
         wire.write(DISCONNECT, 0, &[SESSION_TAKEN_OVER, 0]);
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !source.state().is_final() {
         assert!(Instant::now() < deadline);
         drop(source.receive(1, Duration::from_millis(20)));
     }
-    let told = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Told };
-    assert_eq!(source.state(), LinkState::Failed(told));
+    let expected = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Reported };
+    assert_eq!(source.state(), LinkState::Failed(expected));
 }
 
 #[test]
@@ -137,16 +137,16 @@ fn retries_only_rejected_publishes() {
     let [(first, _), (second, _)]: [_; 2] = read_published(&mut wire, 2).try_into().expect("two were read");
     wire.acknowledge(first, NOT_AUTHORIZED);
     wire.acknowledge(second, NO_MATCHING_SUBSCRIBERS);
-    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
+    assert!(matches!(outcomes.recv_timeout(TIMEOUT), Ok(Outcome::Confirmed { tag: 1, .. })));
     for _ in 0..2 {
         let (id, text) = wire.read().published();
         assert_eq!(text, "a");
         wire.acknowledge(id, NOT_AUTHORIZED);
     }
-    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(PATIENCE) else { panic!("it has failed") };
+    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(TIMEOUT) else { panic!("it has failed") };
     assert!(failure.reason.contains("NotAuthorized"), "{}", failure.reason);
     assert_eq!((failure.output.tag, &failure.output.payload[..]), (0, b"a".as_slice()));
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn resends_unconfirmed_outputs_after_reconnect() {
     assert_eq!(read_published(&mut wire, 4), published(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")]));
     wire.assert_quiet(); // the Receive Maximum
     wire.acknowledge(2, 0);
-    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
+    assert!(matches!(outcomes.recv_timeout(TIMEOUT), Ok(Outcome::Confirmed { tag: 1, .. })));
     drop(wire);
     let mut wire = Wire::accept(&listener, false, 4, false);
     let again = read_published(&mut wire, 4);
@@ -166,7 +166,7 @@ fn resends_unconfirmed_outputs_after_reconnect() {
     for (id, _) in again {
         wire.acknowledge(id, 0);
     }
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     let tags: Vec<u64> = outcomes
         .try_iter()
         .map(|outcome| match outcome {
@@ -185,13 +185,13 @@ fn out_of_order_acks_do_not_stall() {
     send(&sink, &["a", "b", "c"]);
     read_published(&mut wire, 2);
     wire.acknowledge(2, 0);
-    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
+    assert!(matches!(outcomes.recv_timeout(TIMEOUT), Ok(Outcome::Confirmed { tag: 1, .. })));
     assert_eq!(read_published(&mut wire, 1), published(&[(3, "c")]));
     wire.acknowledge(1, NOT_AUTHORIZED);
     assert_eq!(read_published(&mut wire, 1), published(&[(4, "a")]));
     wire.acknowledge(4, 0);
     wire.acknowledge(3, 0);
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     assert_eq!(sink.counters().failed, 0);
 }
 
@@ -233,7 +233,7 @@ fn sink_fills_receive_maximum() {
     }
     assert!(first.iter().chain(&rest).map(|(id, _)| *id).eq(1..=150));
     assert!(first.iter().chain(&rest).map(|(_, text)| text).eq(&texts));
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     let tag = |outcome| if let Outcome::Confirmed { tag, .. } = outcome { tag } else { panic!("{outcome:?}") };
     assert!(outcomes.try_iter().map(tag).eq(0..150));
     assert_eq!(sink.counters().connections, 1);
@@ -253,12 +253,12 @@ fn callback_can_close_own_connection() {
     let (sender, closed) = channel();
     let (listener, source) = watched(move |state| {
         if matches!(state, LinkState::Disconnected { .. }) {
-            sender.send(of_hook.wait().close(PATIENCE)).expect("the test waits");
+            sender.send(of_hook.wait().close(TIMEOUT)).expect("the test waits");
         }
     });
     assert!(own.set(source).is_ok());
     drop(Wire::accept(&listener, false, 10, true));
-    assert_eq!(closed.recv_timeout(PATIENCE / 2), Ok(LinkState::Closed));
+    assert_eq!(closed.recv_timeout(TIMEOUT / 2), Ok(LinkState::Closed));
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn callback_panic_is_isolated() {
     drop(Wire::accept(&listener, false, 10, true));
     wait_for("the end", || failing.state().is_final());
     assert!(matches!(failing.state(), LinkState::Failed(MqttError::Thread(_))), "{:?}", failing.state());
-    assert!(failing.receive(1, PATIENCE).is_err());
+    assert!(failing.receive(1, TIMEOUT).is_err());
     wire.publish(1, false, "a");
     assert_eq!(receive(&other, 1).len(), 1);
 }
@@ -332,10 +332,10 @@ fn dropped_qos_0_messages_are_reported() {
         wire.write(PUBLISH, 0, &body);
     }
     assert_eq!(wire.read().kind, PINGREQ);
-    assert_eq!(losses.recv_timeout(PATIENCE), Ok(1));
+    assert_eq!(losses.recv_timeout(TIMEOUT), Ok(1));
     // After the ping, reading pauses again, so the unread messages are not lost.
     let mut received = 0;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while received + source.counters().lost < u64::from(COUNT) {
         assert!(Instant::now() < deadline, "{received} received, {:?}", source.counters());
         received += source.receive(10, Duration::from_millis(20)).expect("the source runs").len() as u64;
@@ -383,7 +383,7 @@ fn accept_only(listener: &TcpListener) -> Wire {
 
 /// Asserts that the client closed the connection without sending a packet.
 fn assert_closed(wire: &mut Wire) {
-    wire.0.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
+    wire.0.set_read_timeout(Some(TIMEOUT)).expect("the time is not zero");
     let read = wire.0.read(&mut [0]);
     assert!(matches!(&read, Ok(0)) || read.is_err_and(|e| e.kind() == ErrorKind::ConnectionReset));
 }
@@ -395,7 +395,7 @@ fn connect_requires_permit() {
     listener.set_nonblocking(true).expect("it is a socket");
     let (config, asked) = permitted(config, &[Unknown, Unknown, Denied]);
     let (sink, _outcomes) = sink(config);
-    asked.recv_timeout(PATIENCE).expect("it is asked");
+    asked.recv_timeout(TIMEOUT).expect("it is asked");
     let waiting = LinkState::Disconnected { reason: WAITING_FOR_OWNER.into() };
     wait_for("the waiting state", || sink.state() == waiting || sink.state().is_final());
     wait_for("it ends", || sink.state().is_final());
@@ -425,7 +425,7 @@ fn permit_is_rechecked_after_connack() {
         let mut wire = Wire::accept(&listener, true, 10, is_source);
         match ends {
             (Some(source), _) => {
-                source.wait_connected(PATIENCE).expect("it is subscribed");
+                source.wait_connected(TIMEOUT).expect("it is subscribed");
                 wire.publish(1, false, "x");
                 let messages = receive(&source, 1);
                 source.acknowledge([messages[0].receipt]);
@@ -434,7 +434,7 @@ fn permit_is_rechecked_after_connack() {
             (None, Some((sink, _outcomes))) => {
                 assert_eq!(wire.read().published(), (1, "a".into()));
                 wire.acknowledge(1, 0);
-                assert!(sink.flush(PATIENCE));
+                assert!(sink.flush(TIMEOUT));
             }
             (None, None) => unreachable!("one of them was started"),
         }

@@ -36,7 +36,7 @@ fn filters(subscribe: &Packet) -> Vec<String> {
 fn downgrades_unsupported_qos_and_retain() {
     const MAXIMUM_QOS_0_AND_NO_RETAIN: [u8; 4] = [0x24, 0, 0x25, 0];
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let (sink, outcomes) = sink(config);
     for tag in 0..2 {
         let output = Output {
@@ -54,7 +54,7 @@ fn downgrades_unsupported_qos_and_retain() {
         let publish = wire.read();
         assert_eq!((publish.kind, publish.flags), (PUBLISH, 0));
     }
-    assert!(sink.flush(PATIENCE));
+    assert!(sink.flush(TIMEOUT));
     assert!(outcomes.try_iter().all(|outcome| matches!(outcome, Outcome::Confirmed { .. })));
     let notices: Vec<_> = notices.try_iter().collect();
     assert!(notices.len() == 2 && notices[0].contains("QoS 0") && notices[1].contains("retained"), "{notices:?}");
@@ -64,7 +64,7 @@ fn downgrades_unsupported_qos_and_retain() {
 fn batches_subscriptions_and_reports_downgrade_once() {
     const COUNT: usize = 100;
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let topics: Vec<String> = (0..COUNT).map(|number| format!("t/{number}")).collect();
     let source = MqttSource::start(SourceConfig::new(config, topics.clone()), || {}, None).expect("it is valid");
     for _ in 0..2 {
@@ -94,10 +94,10 @@ fn batches_subscriptions_and_reports_downgrade_once() {
 fn reports_shortened_session_expiry() {
     const SESSION_EXPIRY_5_S: [u8; 5] = [0x11, 0, 0, 0, 5];
     let (listener, config) = listen();
-    let (config, notices) = noting(config);
+    let (config, notices) = with_notices(config);
     let _source = source(config);
     let _wire = accept(&listener, &SESSION_EXPIRY_5_S);
-    let notice = notices.recv_timeout(PATIENCE).expect("a notice is reported");
+    let notice = notices.recv_timeout(TIMEOUT).expect("a notice is reported");
     assert!(notice.contains("for 5 s instead of the requested 3600 s"), "{notice}");
 }
 
@@ -163,6 +163,6 @@ fn waits_for_slow_connack() {
     let silence = wire.0.read(&mut [0]).expect_err("it waits");
     assert!(matches!(silence.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{silence}");
     wire.write(CONNACK, 0, &[0, 0, 0]);
-    sink.wait_connected(PATIENCE).expect("it is connected");
+    sink.wait_connected(TIMEOUT).expect("it is connected");
     assert_eq!(sink.counters().connections, 1);
 }

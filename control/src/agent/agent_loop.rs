@@ -4,7 +4,7 @@
 
 use super::assignment_store::{AssignmentChanges, AssignmentStore, StoredAssignments};
 use super::assignments::Assignments;
-use super::coordinator_questions::CoordinatorQuestions;
+use super::coordinator_questions::CoordinatorRpc;
 use super::copies::{CheckpointReplicator, RestoreSources};
 use super::engine::{Engine, EngineEvent, StopMode};
 use super::handover::Handover;
@@ -45,7 +45,7 @@ pub enum AgentMessage {
     Up {
         cluster: Uuid,
         frames: mpsc::Sender<ToCoordinator>,
-        said: Vec<HeldPlacement>,
+        reported: Vec<HeldPlacement>,
         /// Whether the coordinator supports checkpoint commits.
         commits_checkpoints: bool,
     },
@@ -67,7 +67,7 @@ pub enum AgentMessage {
 
 /// The dependencies of the agent loop.
 pub struct AgentParts {
-    pub questions: CoordinatorQuestions,
+    pub rpc: CoordinatorRpc,
     pub replicator: CheckpointReplicator,
     pub copies: RestoreSources,
     pub prepared: Arc<PreparedPlacements>,
@@ -87,7 +87,7 @@ pub struct AgentLoop {
     /// Changes not yet persisted. After a disk error, they are retried with the next change.
     unsaved: AssignmentChanges,
     /// Pending replies to state deliveries.
-    answers: Vec<(DeliveryReply, Result<(), String>)>,
+    replies: Vec<(DeliveryReply, Result<(), String>)>,
     /// The send queue of the coordinator connection, if there is one.
     frames: Option<mpsc::Sender<ToCoordinator>>,
     /// Set while this worker hands over its pipelines before shutting down.
@@ -123,12 +123,12 @@ enum AgentStep {
 
 impl AgentLoop {
     pub fn new(parts: AgentParts, engine: Arc<dyn Engine>, stored: StoredAssignments) -> AgentLoop {
-        let assignments = Assignments::new(engine, Arc::new(parts.questions.clone()), stored, parts.clock.now_ms());
+        let assignments = Assignments::new(engine, Arc::new(parts.rpc.clone()), stored, parts.clock.now_ms());
         let mut agent = AgentLoop {
             parts,
             assignments,
             unsaved: AssignmentChanges::default(),
-            answers: Vec::new(),
+            replies: Vec::new(),
             frames: None,
             leaving: None,
             began: Instant::now(),
@@ -136,7 +136,7 @@ impl AgentLoop {
             restored: mpsc::channel(16),
             prepared: mpsc::channel(16),
         };
-        agent.post();
+        agent.publish_status();
         agent
     }
 
@@ -157,12 +157,12 @@ impl AgentLoop {
             if let AgentStep::Leave(ending) = next {
                 return self.leave(ending).await;
             }
-            self.take(next).await;
+            self.handle(next).await;
             for _ in 1..BATCH {
                 let Some(next) = self.next_waiting() else { break };
-                self.take(next).await;
+                self.handle(next).await;
             }
-            self.settle().await;
+            self.flush().await;
             if self.has_left() {
                 return self.leave(StopMode::Graceful).await;
             }
@@ -176,7 +176,7 @@ impl AgentLoop {
         message.or_else(|_| self.delivered.1.try_recv().map(AgentStep::Delivered)).ok()
     }
 
-    async fn take(&mut self, next: AgentStep) {
+    async fn handle(&mut self, next: AgentStep) {
         // Yield, so that a burst of messages cannot starve the worker's other tasks.
         consume_budget().await;
         let (now, now_ms) = self.now();
@@ -191,19 +191,19 @@ impl AgentLoop {
             AgentStep::Message(AgentMessage::Frame(frame)) => self.assignments.frame(frame, now, now_ms),
             AgentStep::Message(AgentMessage::State { pipeline, epoch, state, kept }) => {
                 let answer = self.assignments.state_arrived(pipeline, epoch, state, now);
-                self.answers.push((kept, answer));
+                self.replies.push((kept, answer));
             }
             AgentStep::Message(AgentMessage::Backup { pipeline, epoch, state, started }) => {
                 let answer = self.assignments.start_from_backup(&pipeline, epoch, state, now_ms);
-                self.answers.push((started, answer));
+                self.replies.push((started, answer));
             }
-            AgentStep::Message(AgentMessage::Up { cluster, frames, said, commits_checkpoints }) => {
+            AgentStep::Message(AgentMessage::Up { cluster, frames, reported, commits_checkpoints }) => {
                 self.connect(Some(frames)).await;
                 self.assignments.join(cluster);
                 self.parts.copies.objects.join(cluster);
                 let keeper = commits_checkpoints.then(|| Arc::new(self.parts.replicator.clone()) as Arc<_>);
                 self.assignments.keep_checkpoints(keeper);
-                self.assignments.connected(&said, now, now_ms);
+                self.assignments.connected(&reported, now, now_ms);
             }
             AgentStep::Message(AgentMessage::Down) => self.connect(None).await,
             AgentStep::Delivered((handover, result)) => {
@@ -218,8 +218,8 @@ impl AgentLoop {
     /// Requests that other workers take over this worker's pipelines.
     fn hand_over(&mut self, now: Duration) {
         // If the request cannot be sent, there is nothing to wait for.
-        let heard = self.frames.as_ref().is_some_and(|frames| frames.try_send(ToCoordinator::Leaving).is_ok());
-        let count = if heard { self.assignments.count() } else { 0 };
+        let sent = self.frames.as_ref().is_some_and(|frames| frames.try_send(ToCoordinator::Leaving).is_ok());
+        let count = if sent { self.assignments.count() } else { 0 };
         self.leaving = Some(Departure { began: now, left: (count, now) });
     }
 
@@ -241,17 +241,17 @@ impl AgentLoop {
 
     /// Replaces the send queue, after flushing pending frames to the previous connection.
     async fn connect(&mut self, frames: Option<mpsc::Sender<ToCoordinator>>) {
-        self.settle().await;
+        self.flush().await;
         self.frames = frames;
     }
 
     /// Persists changes, publishes the status and sends replies, in this order.
-    async fn settle(&mut self) {
+    async fn flush(&mut self) {
         self.store_changes().await;
-        self.post();
-        for (asker, answer) in self.answers.drain(..) {
+        self.publish_status();
+        for (reply, answer) in self.replies.drain(..) {
             // The sender may have stopped waiting.
-            _ = asker.send(answer);
+            _ = reply.send(answer);
         }
         for frame in self.assignments.take_outbox() {
             // Frames can be dropped if the connection is down or full, because the next Hello resynchronizes.
@@ -262,7 +262,7 @@ impl AgentLoop {
                 Err(TrySendError::Full(_)) => {
                     tracing::warn!("the send queue to the coordinator is full: dropping the connection");
                     // The connection closes when its last sender is dropped.
-                    self.parts.questions.give_up(frames);
+                    self.parts.rpc.disconnect(frames);
                     self.frames = None;
                 }
             }
@@ -289,9 +289,9 @@ impl AgentLoop {
         let engine = self.assignments.engine.clone();
         let sources = self.parts.copies.clone();
         let replicator = self.parts.replicator.clone();
-        let told = self.restored.0.clone();
+        let progress = self.restored.0.clone();
         let prepared = self.parts.prepared.clone();
-        tokio::spawn(async move { restore(request, &sources, &prepared, &*engine, &replicator, &told).await });
+        tokio::spawn(async move { restore(request, &sources, &prepared, &*engine, &replicator, &progress).await });
     }
 
     /// Prepares the target worker of a migration.
@@ -313,17 +313,17 @@ impl AgentLoop {
             return;
         }
         self.unsaved.add(changes);
-        match self.parts.store.save_aside(self.unsaved.clone()).await {
+        match self.parts.store.save_async(self.unsaved.clone()).await {
             Ok(()) => self.unsaved = AssignmentChanges::default(),
             // Keep running: a coordinator resends assignments that were not persisted.
             Err(error) => tracing::error!(%error, "cannot persist the worker's placements"),
         }
     }
 
-    fn post(&mut self) {
+    fn publish_status(&mut self) {
         let mut status = self.parts.status.lock();
         status.cluster = self.assignments.cluster();
-        for (pipeline, placed) in self.assignments.take_shown() {
+        for (pipeline, placed) in self.assignments.take_status_changes() {
             match placed {
                 Some(placed) => _ = status.placed.insert(pipeline, placed),
                 None => _ = status.placed.remove(&pipeline),
@@ -337,7 +337,7 @@ impl AgentLoop {
         self.assignments.stop_all(ending, now);
         self.assignments.tick(now, now_ms);
         let mut tick = interval(TICK);
-        while !self.assignments.is_still() {
+        while !self.assignments.is_quiescent() {
             let event = tokio::select! {
                 event = self.parts.events.recv() => event,
                 _ = tick.tick() => None,
@@ -349,7 +349,7 @@ impl AgentLoop {
             }
         }
         self.frames = None;
-        self.parts.questions.connect(None, false);
+        self.parts.rpc.connect(None, false);
     }
 }
 

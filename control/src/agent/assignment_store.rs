@@ -15,7 +15,7 @@
 //!   files above can be interrupted anywhere.
 
 use super::newest_epochs::{EPOCHS_REMEMBERED, NewestEpochs};
-use crate::damaged_file::{DAMAGED, ENDING, set_aside};
+use crate::damaged_file::{DAMAGED, JSON_SUFFIX, quarantine};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::seams::Disk;
 use crate::wire::InstallOrder;
@@ -129,7 +129,7 @@ impl AssignmentStore {
     }
 
     /// Like `save`, but does not block the async runtime.
-    pub async fn save_aside(&self, changes: AssignmentChanges) -> io::Result<()> {
+    pub async fn save_async(&self, changes: AssignmentChanges) -> io::Result<()> {
         if !self.disk.blocks() {
             return self.save(&changes);
         }
@@ -155,16 +155,22 @@ impl AssignmentStore {
             Ok((VERSION, content)) => parsed(&content).map(|ClusterFile { cluster }| (cluster, None)),
             Ok((ALL_IN_ONE, content)) => parsed(&content).map(|all: AllInOneFile| (all.cluster, Some(all.books))),
             Ok((version, _)) => Err(other_version(version)),
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
         match all {
             Ok((cluster, None)) => Ok(cluster),
             Ok((cluster, Some(all))) => {
-                self.divide(cluster, all)?;
+                self.migrate_legacy_file(cluster, all)?;
                 Ok(cluster)
             }
-            Err(why) => {
-                set_aside(&*self.disk, CLUSTER, &bytes, &why, "the worker joins the next cluster that it connects to");
+            Err(reason) => {
+                quarantine(
+                    &*self.disk,
+                    CLUSTER,
+                    &bytes,
+                    &reason,
+                    "the worker joins the next cluster that it connects to",
+                );
                 Ok(None)
             }
         }
@@ -173,7 +179,7 @@ impl AssignmentStore {
     /// Converts the file of an older version: each pipeline gets a file of its own. Files of assignments that exist
     /// already are removed. They are left from an interrupted conversion, or from before that older version ran here
     /// again.
-    fn divide(&self, cluster: Option<Uuid>, all: AllInOne) -> io::Result<()> {
+    fn migrate_legacy_file(&self, cluster: Option<Uuid>, all: AllInOne) -> io::Result<()> {
         let leftovers = self.assignment_files()?.into_iter().map(|name| (name, None));
         self.disk.replace_all(leftovers.collect())?;
         let gone = all.newest.into_iter().filter(|(pipeline, _)| !all.orders.contains_key(pipeline));
@@ -186,8 +192,9 @@ impl AssignmentStore {
     }
 
     fn assignment_files(&self) -> io::Result<Vec<String>> {
-        let is_one = |name: &String| name.starts_with(ASSIGNMENT) && name.ends_with(ENDING) && !name.ends_with(DAMAGED);
-        Ok(self.disk.list()?.into_iter().filter(is_one).collect())
+        let is_assignment =
+            |name: &String| name.starts_with(ASSIGNMENT) && name.ends_with(JSON_SUFFIX) && !name.ends_with(DAMAGED);
+        Ok(self.disk.list()?.into_iter().filter(is_assignment).collect())
     }
 
     /// Loads one assignment. An unusable file is logged and skipped, so that the other pipelines still run.
@@ -195,8 +202,8 @@ impl AssignmentStore {
         let bytes = match self.disk.read(name) {
             Ok(bytes) => bytes?,
             Err(error) => {
-                let place = self.disk.place();
-                tracing::error!(%error, "{place}/{name} cannot be read: make it readable or remove it; {COMES_AGAIN}");
+                let place = self.disk.location();
+                tracing::error!(%error, "{place}/{name} cannot be read: make it readable or remove it; {RESEND_NOTE}");
                 return None;
             }
         };
@@ -204,7 +211,7 @@ impl AssignmentStore {
             VERSION => parsed(&content),
             other => Err(other_version(other)),
         });
-        order.map_err(|why| set_aside(&*self.disk, name, &bytes, &why, COMES_AGAIN)).ok()
+        order.map_err(|reason| quarantine(&*self.disk, name, &bytes, &reason, RESEND_NOTE)).ok()
     }
 
     /// Returns the log entries, oldest first. Lines torn by a power failure are skipped.
@@ -214,7 +221,7 @@ impl AssignmentStore {
         let epochs: Vec<_> = lines.clone().filter_map(epoch_of).collect();
         let count = lines.count();
         if count > epochs.len() {
-            let place = self.disk.place();
+            let place = self.disk.location();
             let broken = count - epochs.len();
             tracing::warn!(broken, "{place}/{EPOCHS} has incomplete lines: ignoring them");
         }
@@ -230,11 +237,11 @@ impl AssignmentStore {
         self.disk.append(EPOCHS, lines.concat().as_bytes())?;
         self.disk.sync(EPOCHS)?;
         let before = self.epoch_lines.fetch_add(lines.len(), Ordering::Relaxed);
-        if before + lines.len() > EPOCH_LINES_LIMIT { self.shorten_epochs() } else { Ok(()) }
+        if before + lines.len() > EPOCH_LINES_LIMIT { self.compact_epochs() } else { Ok(()) }
     }
 
     /// Keeps only the newest entry per pipeline, for the most recently removed pipelines.
-    fn shorten_epochs(&self) -> io::Result<()> {
+    fn compact_epochs(&self) -> io::Result<()> {
         let mut seen = BTreeSet::new();
         let mut lines = Vec::new();
         for (pipeline, epoch) in self.epochs()?.into_iter().rev() {
@@ -250,7 +257,7 @@ impl AssignmentStore {
 }
 
 /// The log note on the consequence of an unusable assignment file.
-const COMES_AGAIN: &str = "the cluster will send its pipeline again";
+const RESEND_NOTE: &str = "the cluster will send its pipeline again";
 
 /// The envelope of every JSON file.
 #[derive(Serialize, Deserialize)]
@@ -309,7 +316,7 @@ fn file_name(pipeline: &PipelineKey) -> String {
     // Coordinators allow no other characters in names.
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@#".contains(c);
     let key: String = pipeline.to_string().chars().map(|c| if fits(c) { c } else { '-' }).collect();
-    format!("{ASSIGNMENT}{key}{ENDING}")
+    format!("{ASSIGNMENT}{key}{JSON_SUFFIX}")
 }
 
 /// Formats a log entry. It starts with a newline, so that a torn line cannot corrupt the next one.

@@ -139,7 +139,7 @@ fn corrupt_files_are_quarantined() {
                 lost && others && stored.orders.len() == 2 - usize::from(is_one),
                 "byte {at} of {name}: {stored:?}"
             );
-            let aside = format!("{}{DAMAGED}", name.trim_end_matches(ENDING));
+            let aside = format!("{}{DAMAGED}", name.trim_end_matches(JSON_SUFFIX));
             let expected = (name != EPOCHS).then_some(damaged);
             assert_eq!(disk.read(&aside).expect("the read succeeds"), expected, "byte {at} of {name}");
         }

@@ -22,7 +22,7 @@ use super::engine::{
 use super::handover::Handover;
 use super::newest_epochs::{NewestEpochs, OUTDATED_EPOCH};
 use super::preparations::PlannedMove;
-use super::restores::{RestoreNews, RestoreProgress, StateSource, WaitingPlacement};
+use super::restores::{RestoreProgress, RestoreUpdate, StateSource, WaitingPlacement};
 use super::session_cleanups::SessionCleanups;
 use super::tracked_assignment::{AssignmentStage, ConfirmedClients, TimedRestore, TrackedAssignment, keeps_state};
 use super::waiting_states::WaitingStates;
@@ -65,7 +65,7 @@ pub struct Assignments {
     /// Whether the cluster ID must be persisted.
     joined: bool,
     /// Pipelines with status changes to publish.
-    shown: BTreeSet<PipelineKey>,
+    status_changed: BTreeSet<PipelineKey>,
 }
 
 impl Assignments {
@@ -97,7 +97,7 @@ impl Assignments {
             changed: BTreeSet::new(),
             cluster: stored.cluster,
             joined: false,
-            shown,
+            status_changed: shown,
         }
     }
 
@@ -180,7 +180,7 @@ impl Assignments {
     pub fn tick(&mut self, now: Duration, now_ms: u64) {
         self.remove_sessions(now);
         self.states.tick(now);
-        self.ask_again(now);
+        self.retry_releases(now);
         self.record_confirmed(now);
         for (key, epoch) in self.endings.overdue(now) {
             tracing::warn!(pipeline = %key, epoch, "the pipeline did not stop in time: closing its connections");
@@ -196,13 +196,14 @@ impl Assignments {
 
     /// Handles a new connection whose first frame listed the placements in `reported`. Reports what has changed since,
     /// and resends the requests that were pending on the old connection.
-    pub fn connected(&mut self, said: &[HeldPlacement], now: Duration, now_ms: u64) {
-        let said: BTreeMap<&PipelineKey, &HeldPlacement> = said.iter().map(|held| (&held.pipeline, held)).collect();
-        let is_news = |assignment: &TrackedAssignment| match said.get(&assignment.order.pipeline) {
+    pub fn connected(&mut self, reported: &[HeldPlacement], now: Duration, now_ms: u64) {
+        let reported: BTreeMap<&PipelineKey, &HeldPlacement> =
+            reported.iter().map(|held| (&held.pipeline, held)).collect();
+        let has_changed = |assignment: &TrackedAssignment| match reported.get(&assignment.order.pipeline) {
             Some(known) => **known != assignment.held(),
             None => assignment.phase != Phase::Deploying,
         };
-        for key in &self.keys_where(is_news) {
+        for key in &self.keys_where(has_changed) {
             self.report(key);
         }
         let is_recording =
@@ -224,7 +225,7 @@ impl Assignments {
         if epoch < newest {
             return Err(format!("epoch {epoch} of {key} is stale: epoch {newest} has already been seen"));
         }
-        Ok(self.states.bring(now, key, epoch, state)?)
+        Ok(self.states.accept(now, key, epoch, state)?)
     }
 
     /// Stops all pipelines, for example because this worker was superseded.
@@ -245,8 +246,8 @@ impl Assignments {
     }
 
     /// Returns whether all pending stops have completed.
-    pub fn is_still(&self) -> bool {
-        self.endings.is_still()
+    pub fn is_quiescent(&self) -> bool {
+        self.endings.is_quiescent()
     }
 
     /// Returns the placements as reported to a coordinator.
@@ -281,13 +282,13 @@ impl Assignments {
             None => AssignmentChange::Gone(self.newest.of(key)),
         };
         let pipelines = changed.iter().map(|key| (key.clone(), change(key))).collect();
-        self.shown.extend(changed);
+        self.status_changed.extend(changed);
         AssignmentChanges { cluster, pipelines }
     }
 
     /// Takes the status changes to publish. `None` marks a removed pipeline.
-    pub fn take_shown(&mut self) -> Vec<(PipelineKey, Option<AgentPipeline>)> {
-        let shown = std::mem::take(&mut self.shown).into_iter();
+    pub fn take_status_changes(&mut self) -> Vec<(PipelineKey, Option<AgentPipeline>)> {
+        let shown = std::mem::take(&mut self.status_changed).into_iter();
         shown.map(|key| (key.clone(), self.assignments.get(&key).map(TrackedAssignment::placed))).collect()
     }
 
@@ -317,7 +318,7 @@ impl Assignments {
 
     /// Starts removing sessions, unless a stopping pipeline may still use them.
     fn remove_sessions(&mut self, now: Duration) {
-        for (session, tombstone) in self.cleanups.begin(now, !self.endings.is_still()) {
+        for (session, tombstone) in self.cleanups.begin(now, !self.endings.is_quiescent()) {
             self.engine.remove_session(&session, &tombstone);
         }
     }
@@ -412,7 +413,7 @@ impl Assignments {
     fn start(&mut self, key: &PipelineKey, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
         if assignment.order.stands_by() {
-            return self.give(key, None, now_ms);
+            return self.install_with_state(key, None, now_ms);
         }
         if assignment.order.checkpoint.as_ref().is_some_and(|source| source.id == CheckpointId::UNKNOWN) {
             assignment.stage = AssignmentStage::Restoring(Arc::default());
@@ -440,27 +441,27 @@ impl Assignments {
             assignment.restore = Some(TimedRestore::begin(now_ms));
             return;
         }
-        self.give(key, state.map(|state| (state.into(), None)), now_ms);
+        self.install_with_state(key, state.map(|state| (state.into(), None)), now_ms);
     }
 
     /// Handles the progress of a placement's checkpoint restore.
     pub fn restored(&mut self, progress: RestoreProgress, now_ms: u64) {
-        let RestoreProgress { pipeline: key, epoch, news } = progress;
+        let RestoreProgress { pipeline: key, epoch, update: news } = progress;
         let waits = |assignment: &&mut TrackedAssignment| {
             assignment.order.epoch == epoch && matches!(assignment.stage, AssignmentStage::Restoring(_))
         };
         let Some(assignment) = self.assignments.get_mut(&key).filter(waits) else { return };
         match news {
-            RestoreNews::Waits(reason) => self.set_phase(&key, Phase::Degraded { reason }, now_ms),
-            RestoreNews::Found(state, prepared, note) => {
+            RestoreUpdate::Delayed(reason) => self.set_phase(&key, Phase::Degraded { reason }, now_ms),
+            RestoreUpdate::Found(state, prepared, note) => {
                 assignment.note = note;
                 // A prepared restore is not representative of failover time.
                 assignment.restore = assignment.restore.take().filter(|_| prepared.is_none());
                 let bytes = state.as_ref().map_or(0, CheckpointContent::size);
                 if let Some(restore) = &mut assignment.restore {
-                    restore.has_come(bytes);
+                    restore.set_size(bytes);
                 }
-                self.give(&key, state.map(|state| (state, prepared)), now_ms);
+                self.install_with_state(&key, state.map(|state| (state, prepared)), now_ms);
             }
         }
     }
@@ -477,12 +478,17 @@ impl Assignments {
             |it: &&mut TrackedAssignment| it.order.epoch == epoch && matches!(it.stage, AssignmentStage::Restoring(_));
         let assignment = self.assignments.get_mut(key).filter(waits);
         assignment.ok_or("it is no longer waiting for its state; try again")?.restore = None;
-        self.give(key, Some((state.into(), None)), now_ms);
+        self.install_with_state(key, Some((state.into(), None)), now_ms);
         Ok(())
     }
 
     /// Installs the pipeline in the engine with its state.
-    fn give(&mut self, key: &PipelineKey, state: Option<(CheckpointContent, Option<PreparedPlacement>)>, now_ms: u64) {
+    fn install_with_state(
+        &mut self,
+        key: &PipelineKey,
+        state: Option<(CheckpointContent, Option<PreparedPlacement>)>,
+        now_ms: u64,
+    ) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
         let epoch = assignment.order.epoch;
         let last_run = assignment.order.last_run.as_ref();
@@ -559,7 +565,7 @@ impl Assignments {
         if assignment.phase != phase {
             assignment.phase = phase;
             assignment.since_ms = now_ms;
-            self.shown.insert(key.clone());
+            self.status_changed.insert(key.clone());
             self.report(key);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::agent::assignment_store::AssignmentStore;
-use crate::agent::endings::ASK_AGAIN;
+use crate::agent::endings::RELEASE_RETRY_DELAY;
 use crate::agent::fake_engine::{EngineRecord, FakeEngine};
 use crate::agent::test_order::{key, order};
 use crate::model::ids::WorkerId;
@@ -27,7 +27,7 @@ impl OwnershipCheck for Owner {
 struct AssignmentsBench {
     assignments: Assignments,
     engine: FakeEngine,
-    said: std::sync::mpsc::Receiver<EngineEvent>,
+    events: std::sync::mpsc::Receiver<EngineEvent>,
     store: AssignmentStore,
 }
 
@@ -39,14 +39,14 @@ impl AssignmentsBench {
     }
 
     fn on(store: AssignmentStore) -> AssignmentsBench {
-        let (say, said) = std::sync::mpsc::channel();
+        let (sender, events) = std::sync::mpsc::channel();
         let engine = FakeEngine::default();
-        engine.listen(Box::new(move |event| _ = say.send(event)));
+        engine.listen(Box::new(move |event| _ = sender.send(event)));
         let stored = store.load().expect("memory can be read");
         AssignmentsBench {
             assignments: Assignments::new(Arc::new(engine.clone()), Arc::new(Owner), stored, 0),
             engine,
-            said,
+            events,
             store,
         }
     }
@@ -63,7 +63,7 @@ impl AssignmentsBench {
 
     /// Delivers the pending engine events.
     fn pump(&mut self) {
-        while let Ok(event) = self.said.try_recv() {
+        while let Ok(event) = self.events.try_recv() {
             self.assignments.event(event, NOW, 0);
         }
     }
@@ -193,7 +193,7 @@ fn reported(bench: &mut AssignmentsBench) -> Vec<(EpochNumber, Phase)> {
 }
 
 /// Returns a bench whose pipeline has been released, and the pending handover.
-fn let_go() -> (AssignmentsBench, Handover) {
+fn released_bench() -> (AssignmentsBench, Handover) {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.assignments.frame(release(), NOW, 0);
@@ -231,7 +231,7 @@ async fn lost_state_is_reported() {
 
 #[tokio::test]
 async fn released_state_is_kept_until_successor_runs() {
-    let (mut bench, handover) = let_go();
+    let (mut bench, handover) = released_bench();
     reported(&mut bench);
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(reported(&mut bench), [(1, Phase::Released)]);
@@ -249,17 +249,17 @@ async fn release_before_start_is_deferred() {
     bench.engine.set_clients(BTreeMap::from([client()]));
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.assignments.frame(release(), NOW, 0);
-    bench.assignments.tick(ASK_AGAIN, 0);
+    bench.assignments.tick(RELEASE_RETRY_DELAY, 0);
     assert!(bench.assignments.take_handovers().is_empty());
     bench.assignments.frame(ToAgent::Recorded { request: 1, refused: None }, NOW, 0);
-    bench.assignments.tick(ASK_AGAIN * 2, 0);
+    bench.assignments.tick(RELEASE_RETRY_DELAY * 2, 0);
     bench.pump();
     assert_eq!(bench.assignments.take_handovers().len(), 1);
 }
 
 #[tokio::test]
 async fn remove_discards_state() {
-    let (mut bench, _) = let_go();
+    let (mut bench, _) = released_bench();
     bench.assignments.frame(ToAgent::Remove { pipeline: key("p"), epoch: 2 }, NOW, 0);
     bench.install(after(1, false, order("p", 3)));
     assert_eq!(bench.engine.states(), [(1, None), (3, None)]);
@@ -267,7 +267,7 @@ async fn remove_discards_state() {
 
 #[tokio::test]
 async fn failed_handover_reports_stranded() {
-    let (mut bench, handover) = let_go();
+    let (mut bench, handover) = released_bench();
     reported(&mut bench);
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Err("nobody is there".into()), 0);
     let reason = "its state could not be handed over: nobody is there".to_owned();
@@ -282,7 +282,7 @@ async fn failed_handover_reports_stranded() {
 
 #[tokio::test]
 async fn aborted_migration_strands_immediately() {
-    let (mut bench, handover) = let_go();
+    let (mut bench, handover) = released_bench();
     reported(&mut bench);
     // A coordinator aborts a migration by repeating the install order.
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
@@ -327,10 +327,10 @@ async fn restore_duration_is_reported() {
     bench.install(InstallOrder { checkpoint, ..after(1, false, order("p", 2)) });
     let state: Arc<[u8]> = vec![7; 5].into();
     let found =
-        RestoreProgress { pipeline: key("p"), epoch: 2, news: RestoreNews::Found(Some(state.into()), None, None) };
+        RestoreProgress { pipeline: key("p"), epoch: 2, update: RestoreUpdate::Found(Some(state.into()), None, None) };
     bench.assignments.restored(found, 1_000);
     let restored = |bench: &mut AssignmentsBench| {
-        let shown = bench.assignments.take_shown();
+        let shown = bench.assignments.take_status_changes();
         shown.into_iter().find_map(|(_, placed)| placed?.restored)
     };
     assert_eq!(restored(&mut bench), None);
@@ -361,11 +361,11 @@ async fn refused_release_is_retried_until_timeout() {
     assert_eq!(bench.runs(), [("p".to_owned(), 1)], "the old placement keeps running");
     let mut late = AssignmentsBench::new();
     std::mem::swap(&mut late, &mut bench);
-    late.assignments.tick(ASK_AGAIN, 0);
+    late.assignments.tick(RELEASE_RETRY_DELAY, 0);
     late.pump();
     assert_eq!(late.runs(), [("p".to_owned(), 1)]);
     late.engine.refuse_releases(false);
-    late.assignments.tick(ASK_AGAIN * 2, 0);
+    late.assignments.tick(RELEASE_RETRY_DELAY * 2, 0);
     late.pump();
     assert!(matches!(&late.engine.states()[..], [_, (2, Some(_))]));
 
@@ -390,11 +390,11 @@ async fn state_with_stale_epoch_is_rejected() {
 async fn reconnect_reports_changes_since_hello() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
-    let said = bench.assignments.held();
+    let in_hello = bench.assignments.held();
     let phase = Phase::Running;
     bench.assignments.event(EngineEvent::Phase { pipeline: key("p"), epoch: 1, phase }, NOW, 0);
     bench.assignments.take_outbox();
-    bench.assignments.connected(&said, NOW, 0);
+    bench.assignments.connected(&in_hello, NOW, 0);
     assert_eq!(reported(&mut bench), [(1, Phase::Running)]);
     let held = bench.assignments.held();
     bench.assignments.connected(&held, NOW, 0);

@@ -11,11 +11,11 @@
 
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
-use super::coordinator_questions::CoordinatorQuestions;
+use super::coordinator_questions::CoordinatorRpc;
 use super::copies::CopyStore;
 use super::engine::Engine;
 use super::rest_heartbeats::RestHeartbeats;
-use super::socket::{NoSocket, Socket, SocketReader, SocketWriter, connect};
+use super::socket::{AgentConnectError, Socket, SocketReader, SocketWriter, connect};
 use super::{AgentConfig, AgentEnd, AgentStatus, uptime};
 use crate::http_client::HttpClient;
 use crate::seams::{Pending, Seams};
@@ -33,12 +33,12 @@ const OUTGOING: usize = 4096;
 const DEADLINE: Duration = Duration::from_millis(700);
 /// The silence after which the connection is dropped even without a replacement. It leaves time to try a few other
 /// coordinators.
-const GIVE_UP: Duration = Duration::from_secs(10);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The ping interval, unless the coordinator requests a shorter one.
 const PING: Duration = Duration::from_millis(250);
 /// The interval between readiness probes of the home coordinator.
-const ASK_HOME: Duration = Duration::from_millis(500);
-const HOME_PATIENCE: Duration = Duration::from_millis(400);
+const HOME_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const HOME_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 /// The minimum and maximum of the exponential reconnect backoff.
 const BACKOFF_MS: (u64, u64) = (50, 500);
 /// The number of consecutive refused WebSocket upgrades before falling back to REST heartbeats.
@@ -53,7 +53,7 @@ pub struct CoordinatorLink {
     pub status: Arc<Mutex<AgentStatus>>,
     pub copies: CopyStore,
     pub agent_loop: mpsc::Sender<AgentMessage>,
-    pub questions: CoordinatorQuestions,
+    pub rpc: CoordinatorRpc,
     /// Publishes the list of peer workers.
     pub peers: watch::Sender<Vec<PeerWorker>>,
     pub engine: Arc<dyn Engine>,
@@ -72,7 +72,7 @@ enum LinkEnd {
     /// The coordinator rejected this worker.
     Refused,
     /// The agent is shutting down.
-    Ends,
+    Shutdown,
 }
 
 /// A socket to another coordinator.
@@ -86,13 +86,13 @@ struct LinkChange {
 #[derive(Default)]
 struct BackgroundCalls {
     /// The readiness probe of the home coordinator.
-    asking: Option<Pending<'static, bool>>,
+    probe: Option<Pending<'static, bool>>,
     /// The attempt to connect to another coordinator.
-    calling: Option<Pending<'static, CallResult>>,
+    connecting: Option<Pending<'static, CallResult>>,
 }
 
 /// A new connection, or the URL and error of a failed attempt.
-type CallResult = Result<LinkChange, (String, NoSocket)>;
+type CallResult = Result<LinkChange, (String, AgentConnectError)>;
 
 impl CoordinatorLink {
     pub async fn run(mut self) {
@@ -100,7 +100,7 @@ impl CoordinatorLink {
         let mut attempts: u32 = 0;
         let mut without: u32 = 0;
         loop {
-            if self.ends() {
+            if self.is_stopping() {
                 return;
             }
             let Some(url) = candidates.current().map(String::from) else { return };
@@ -113,22 +113,22 @@ impl CoordinatorLink {
                         None => return,
                     }
                 }
-                Err(NoSocket::Refused { code, message }) => {
-                    if self.ends_refused(&url, &code, message) {
+                Err(AgentConnectError::Refused { code, message }) => {
+                    if self.handle_rejection(&url, &code, message) {
                         return;
                     }
                     candidates.refuse(&url, self.now());
                     self.backoff(attempts)
                 }
-                Err(NoSocket::NoWebSocket(why)) => {
+                Err(AgentConnectError::NoWebSocket(why)) => {
                     tracing::warn!(why, "the coordinator has no WebSocket for workers");
                     without += 1;
                     if without >= NO_WEBSOCKETS {
-                        self.beat(&url).await;
+                        self.send_rest_heartbeats(&url).await;
                     }
                     self.backoff(attempts)
                 }
-                Err(NoSocket::Unreachable(why)) => {
+                Err(AgentConnectError::Unreachable(why)) => {
                     without = 0;
                     if attempts.is_power_of_two() || attempts == 0 {
                         tracing::warn!(why, "cannot reach the coordinator");
@@ -137,7 +137,7 @@ impl CoordinatorLink {
                 }
             };
             attempts = attempts.saturating_add(1);
-            candidates.move_on(self.now());
+            candidates.advance(self.now());
             let wait = wait.max(candidates.wait(self.now()));
             tokio::select! {
                 () = sleep(wait) => {}
@@ -147,7 +147,7 @@ impl CoordinatorLink {
     }
 
     /// Sends REST heartbeats until the next WebSocket attempt, so that this worker stays visible.
-    async fn beat(&mut self, url: &str) {
+    async fn send_rest_heartbeats(&mut self, url: &str) {
         let beats = RestHeartbeats { config: &self.config, http: &self.http, url };
         tokio::select! {
             result = beats.run(&*self.engine) => match result {
@@ -158,7 +158,7 @@ impl CoordinatorLink {
         }
     }
 
-    fn ends(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         *self.stop.borrow() || self.end.borrow().is_some()
     }
 
@@ -173,7 +173,7 @@ impl CoordinatorLink {
     }
 
     /// Handles a rejection by a coordinator. Returns whether the agent must shut down.
-    fn ends_refused(&self, url: &str, code: &str, message: String) -> bool {
+    fn handle_rejection(&self, url: &str, code: &str, message: String) -> bool {
         let ended = match code {
             "superseded" => AgentEnd::Superseded(self.config.worker.clone()),
             // Running pipelines are left running, because the coordinators may be the misconfigured side.
@@ -206,31 +206,31 @@ impl CoordinatorLink {
             candidates.learn(coordinators);
             let ping = Duration::from_millis((*ping_interval_ms).max(1)).min(PING);
             let (frames, outgoing) = mpsc::channel(OUTGOING);
-            self.questions.connect(Some(frames.clone()), *commits_checkpoints);
+            self.rpc.connect(Some(frames.clone()), *commits_checkpoints);
             {
                 let mut status = self.status.lock();
                 status.connected_to = Some(url.clone());
                 status.welcomed = true;
             }
-            let Socket { mut writer, mut reader, said, .. } = socket;
+            let Socket { mut writer, mut reader, reported: said, .. } = socket;
             let commits_checkpoints = *commits_checkpoints;
-            let up = AgentMessage::Up { cluster: *cluster, frames, said, commits_checkpoints };
+            let up = AgentMessage::Up { cluster: *cluster, frames, reported: said, commits_checkpoints };
             if self.agent_loop.send(up).await.is_err() {
                 return None;
             }
-            let over = self.hold(&mut writer, &mut reader, outgoing, ping, candidates).await;
-            if let LinkEnd::Moved(to) = over {
-                candidates.is_at(&to.url);
+            let link_end = self.relay(&mut writer, &mut reader, outgoing, ping, candidates).await;
+            if let LinkEnd::Moved(to) = link_end {
+                candidates.set_current(&to.url);
                 tracing::info!(from = url, to = to.url, reason = to.reason, "switching to another coordinator");
                 // The old coordinator sees the other socket either way.
                 tokio::spawn(writer.leave(to.reason));
                 (url, socket) = (to.url, to.socket);
                 continue;
             }
-            self.questions.connect(None, false);
+            self.rpc.connect(None, false);
             self.status.lock().connected_to = None;
             _ = self.agent_loop.send(AgentMessage::Down).await;
-            return match over {
+            return match link_end {
                 LinkEnd::Moved(_) => Some(Duration::ZERO),
                 LinkEnd::Refused => {
                     candidates.refuse(&url, self.now());
@@ -240,7 +240,7 @@ impl CoordinatorLink {
                     tracing::warn!(url, why, "lost the connection to the coordinator");
                     Some(Duration::ZERO)
                 }
-                LinkEnd::Ends => {
+                LinkEnd::Shutdown => {
                     writer.leave("the worker is stopping".into()).await;
                     None
                 }
@@ -250,7 +250,7 @@ impl CoordinatorLink {
 
     /// Relays frames in both directions until the connection ends. Reads have priority, so that a timeout is never
     /// detected while frames are pending.
-    async fn hold(
+    async fn relay(
         &mut self,
         writer: &mut SocketWriter,
         reader: &mut SocketReader,
@@ -260,34 +260,34 @@ impl CoordinatorLink {
     ) -> LinkEnd {
         let began = Instant::now();
         let mut pings = interval(ping);
-        let mut ask_home = interval(ASK_HOME);
+        let mut home_probes = interval(HOME_PROBE_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        ask_home.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut heard = began;
-        let mut looked = began;
+        home_probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut last_received = began;
+        let mut last_tick = began;
         let mut number = 0_u64;
         let mut end = self.end.subscribe();
-        let mut beside = BackgroundCalls::default();
+        let mut background = BackgroundCalls::default();
         loop {
             tokio::select! {
                 biased;
                 frame = reader.next() => match frame {
                     Ok(frame) => {
-                        heard = Instant::now();
+                        last_received = Instant::now();
                         if let ToAgent::Pong { has_quorum: false, .. } = frame {
-                            if began.elapsed() > SETTLE && beside.calling.is_none() {
-                                beside.calling = self.call(candidates.another(self.now()), "the previous coordinator has no quorum");
+                            if began.elapsed() > SETTLE && background.connecting.is_none() {
+                                background.connecting = self.call(candidates.another(self.now()), "the previous coordinator has no quorum");
                             }
-                        } else if let Some(over) = self.frame(frame, writer).await {
-                            return over;
+                        } else if let Some(link_end) = self.frame(frame, writer).await {
+                            return link_end;
                         }
                     }
                     Err(why) => return LinkEnd::Lost(why),
                 },
-                () = is_some(&mut end) => return LinkEnd::Ends,
+                () = is_some(&mut end) => return LinkEnd::Shutdown,
                 frame = outgoing.recv() => {
                     let Some(frame) = frame else {
-                        return if *self.stop.borrow() { LinkEnd::Ends } else { LinkEnd::Lost("the send queue is full".into()) };
+                        return if *self.stop.borrow() { LinkEnd::Shutdown } else { LinkEnd::Lost("the send queue is full".into()) };
                     };
                     if let Err(why) = writer.send(&frame).await {
                         return LinkEnd::Lost(why);
@@ -295,36 +295,36 @@ impl CoordinatorLink {
                 }
                 _ = pings.tick() => {
                     // If this process was suspended, the silence is not the coordinator's fault.
-                    let paused = looked.elapsed() > DEADLINE / 2;
-                    looked = Instant::now();
+                    let paused = last_tick.elapsed() > DEADLINE / 2;
+                    last_tick = Instant::now();
                     if paused {
-                        heard = looked;
-                    } else if heard.elapsed() > GIVE_UP {
-                        return LinkEnd::Lost(format!("no response for {} ms", heard.elapsed().as_millis()));
-                    } else if heard.elapsed() > DEADLINE && beside.calling.is_none() {
-                        beside.calling = self.call(candidates.instead(self.now()), "the previous coordinator is not responding");
+                        last_received = last_tick;
+                    } else if last_received.elapsed() > DISCONNECT_TIMEOUT {
+                        return LinkEnd::Lost(format!("no response for {} ms", last_received.elapsed().as_millis()));
+                    } else if last_received.elapsed() > DEADLINE && background.connecting.is_none() {
+                        background.connecting = self.call(candidates.fallback(self.now()), "the previous coordinator is not responding");
                     }
                     number += 1;
                     if let Err(why) = writer.send(&ToCoordinator::Ping { number }).await {
                         return LinkEnd::Lost(why);
                     }
                 }
-                called = settled(&mut beside.calling) => match called {
+                called = settled(&mut background.connecting) => match called {
                     Ok(to) => return LinkEnd::Moved(Box::new(to)),
                     Err((url, why)) => {
                         tracing::warn!(url, %why, "cannot switch to that coordinator");
-                        if matches!(why, NoSocket::Refused { .. }) {
+                        if matches!(why, AgentConnectError::Refused { .. }) {
                             candidates.refuse(&url, self.now());
                         }
                     }
                 },
-                ready = settled(&mut beside.asking) => {
-                    if candidates.home_is_ready(ready, self.now()) && beside.calling.is_none() {
-                        beside.calling = self.call(candidates.away_from().map(String::from), "the preferred coordinator is available again");
+                ready = settled(&mut background.probe) => {
+                    if candidates.home_is_ready(ready, self.now()) && background.connecting.is_none() {
+                        background.connecting = self.call(candidates.away_from().map(String::from), "the preferred coordinator is available again");
                     }
                 }
-                _ = ask_home.tick(), if candidates.away_from().is_some() && beside.asking.is_none() => {
-                    beside.asking = candidates.away_from().map(|home| self.is_ready(home.to_owned()));
+                _ = home_probes.tick(), if candidates.away_from().is_some() && background.probe.is_none() => {
+                    background.probe = candidates.away_from().map(|home| self.is_ready(home.to_owned()));
                 }
             }
         }
@@ -353,7 +353,7 @@ impl CoordinatorLink {
             }
             ToAgent::Pong { .. } => None,
             ToAgent::Owned { request, .. } | ToAgent::Committed { request, .. } | ToAgent::Gone { request, .. } => {
-                self.questions.answer(request, frame);
+                self.rpc.complete(request, frame);
                 None
             }
             ToAgent::Peers { peers } => {
@@ -361,9 +361,9 @@ impl CoordinatorLink {
                 None
             }
             ToAgent::Refused { code, message } => {
-                Some(if self.ends_refused("", &code, message) { LinkEnd::Ends } else { LinkEnd::Refused })
+                Some(if self.handle_rejection("", &code, message) { LinkEnd::Shutdown } else { LinkEnd::Refused })
             }
-            other => self.agent_loop.send(AgentMessage::Frame(other)).await.err().map(|_| LinkEnd::Ends),
+            other => self.agent_loop.send(AgentMessage::Frame(other)).await.err().map(|_| LinkEnd::Shutdown),
         }
     }
 
@@ -383,8 +383,9 @@ impl CoordinatorLink {
     fn is_ready(&self, home: String) -> Pending<'static, bool> {
         let http = self.http.clone();
         Box::pin(async move {
-            let asked = http.request(&home, Method::GET, "/ready", &[], bytes::Bytes::new(), HOME_PATIENCE).await;
-            asked.is_ok_and(|answer| answer.status.is_success())
+            let response =
+                http.request(&home, Method::GET, "/ready", &[], bytes::Bytes::new(), HOME_PROBE_TIMEOUT).await;
+            response.is_ok_and(|answer| answer.status.is_success())
         })
     }
 }

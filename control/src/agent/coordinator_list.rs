@@ -50,10 +50,10 @@ impl CoordinatorList {
     }
 
     /// Advances to the next eligible coordinator, or else to the one whose cooldown ends first.
-    pub fn move_on(&mut self, now: Duration) {
+    pub fn advance(&mut self, now: Duration) {
         let count = self.urls.len();
         let turns = (1..=count).map(|step| (self.next + step) % count);
-        self.next = turns.min_by_key(|at| self.left_alone(*at, now)).unwrap_or(0);
+        self.next = turns.min_by_key(|at| self.cooldown(*at, now)).unwrap_or(0);
         self.ready_since = None;
     }
 
@@ -65,10 +65,10 @@ impl CoordinatorList {
 
     /// Returns the remaining cooldown of the current coordinator.
     pub fn wait(&self, now: Duration) -> Duration {
-        self.left_alone(self.next, now)
+        self.cooldown(self.next, now)
     }
 
-    fn left_alone(&self, at: usize, now: Duration) -> Duration {
+    fn cooldown(&self, at: usize, now: Duration) -> Duration {
         let until = self.urls.get(at).and_then(|url| self.refused.get(url));
         until.map_or(Duration::ZERO, |until| until.saturating_sub(now))
     }
@@ -77,7 +77,7 @@ impl CoordinatorList {
     pub fn another(&mut self, now: Duration) -> Option<String> {
         for _ in 0..self.urls.len() {
             self.tried = (self.tried + 1) % self.urls.len();
-            if self.tried != self.next && self.left_alone(self.tried, now).is_zero() {
+            if self.tried != self.next && self.cooldown(self.tried, now).is_zero() {
                 return self.urls.get(self.tried).cloned();
             }
         }
@@ -86,7 +86,7 @@ impl CoordinatorList {
 
     /// Returns the coordinator to try when the current one is unresponsive. That is the same one if no other is
     /// eligible.
-    pub fn instead(&mut self, now: Duration) -> Option<String> {
+    pub fn fallback(&mut self, now: Duration) -> Option<String> {
         self.another(now).or_else(|| self.current().map(String::from))
     }
 
@@ -111,7 +111,7 @@ impl CoordinatorList {
 
     /// Records the result of a readiness probe. Returns whether to switch back to home.
     pub fn home_is_ready(&mut self, ready: bool, now: Duration) -> bool {
-        if !ready || !self.left_alone(0, now).is_zero() {
+        if !ready || !self.cooldown(0, now).is_zero() {
             self.ready_since = None;
             return false;
         }
@@ -120,7 +120,7 @@ impl CoordinatorList {
     }
 
     /// Records that the worker has switched to `url`.
-    pub fn is_at(&mut self, url: &str) {
+    pub fn set_current(&mut self, url: &str) {
         self.next = self.urls.iter().position(|known| known == url).unwrap_or(0);
         self.ready_since = None;
     }
@@ -141,7 +141,7 @@ mod tests {
         let mut called = Vec::new();
         for _ in 0..4 {
             called.push(coordinators.current().expect("the list is not empty").to_owned());
-            coordinators.move_on(Duration::ZERO);
+            coordinators.advance(Duration::ZERO);
         }
         assert_eq!(called, ["http://a", "http://b", "http://c", "http://a"]);
     }
@@ -150,7 +150,7 @@ mod tests {
     fn returns_home_after_stable_readiness() {
         let mut coordinators = coordinators();
         assert_eq!(coordinators.away_from(), None);
-        coordinators.move_on(Duration::ZERO);
+        coordinators.advance(Duration::ZERO);
         assert_eq!(coordinators.away_from(), Some("http://a"));
         let s = Duration::from_secs;
         assert!(!coordinators.home_is_ready(true, s(1)));
@@ -158,7 +158,7 @@ mod tests {
         assert!(!coordinators.home_is_ready(false, s(6)));
         assert!(!coordinators.home_is_ready(true, s(7)));
         assert!(coordinators.home_is_ready(true, s(12)));
-        coordinators.is_at("http://a");
+        coordinators.set_current("http://a");
         assert_eq!((coordinators.away_from(), coordinators.current()), (None, Some("http://a")));
     }
 
@@ -168,12 +168,12 @@ mod tests {
         let s = Duration::from_secs;
         coordinators.refuse("http://b", s(1));
         for now in 1..31 {
-            coordinators.move_on(s(now));
+            coordinators.advance(s(now));
             assert_eq!((coordinators.current(), coordinators.wait(s(now))), (Some("http://a"), s(0)));
             assert_eq!(coordinators.another(s(now)), None);
         }
         coordinators.refuse("http://a", s(20));
-        coordinators.move_on(s(20));
+        coordinators.advance(s(20));
         assert_eq!(
             (coordinators.current(), coordinators.wait(s(20))),
             (Some("http://b"), s(11)),
@@ -187,20 +187,20 @@ mod tests {
     fn alternatives_rotate_and_exclude_current() {
         let mut coordinators = coordinators();
         coordinators.learn(&["http://c".into()]);
-        coordinators.is_at("http://b");
+        coordinators.set_current("http://b");
         let tried: Vec<_> = (0..4).filter_map(|_| coordinators.another(Duration::ZERO)).collect();
         assert_eq!(tried, ["http://c", "http://a", "http://c", "http://a"]);
         let mut alone = CoordinatorList::new(vec!["http://a".into()]);
         assert_eq!(alone.another(Duration::ZERO), None);
-        assert_eq!(alone.instead(Duration::ZERO).as_deref(), Some("http://a"));
+        assert_eq!(alone.fallback(Duration::ZERO).as_deref(), Some("http://a"));
     }
 
     #[test]
     fn removed_coordinators_are_forgotten() {
         let mut coordinators = coordinators();
         coordinators.learn(&["http://c".into()]);
-        coordinators.move_on(Duration::ZERO);
-        coordinators.move_on(Duration::ZERO);
+        coordinators.advance(Duration::ZERO);
+        coordinators.advance(Duration::ZERO);
         assert_eq!(coordinators.current(), Some("http://c"));
         coordinators.learn(&["http://d".into()]);
         assert_eq!(coordinators.current(), Some("http://a"));

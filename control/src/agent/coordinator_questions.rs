@@ -17,17 +17,17 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 /// The timeout of an ownership check.
-const OWNER_PATIENCE: Duration = Duration::from_millis(1200);
+const OWNER_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The timeout of a checkpoint commit.
-const COMMIT_PATIENCE: Duration = Duration::from_millis(2500);
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Sends requests and tracks the pending ones. Clones share state.
 #[derive(Clone, Default)]
-pub struct CoordinatorQuestions(Arc<Mutex<OpenQuestions>>);
+pub struct CoordinatorRpc(Arc<Mutex<PendingRpcs>>);
 
 #[derive(Default)]
-struct OpenQuestions {
+struct PendingRpcs {
     to_coordinator: Option<mpsc::Sender<ToCoordinator>>,
     /// Whether the coordinator supports checkpoint commits.
     commits_checkpoints: bool,
@@ -44,7 +44,7 @@ pub struct UnneededCopies {
     pub outdated: Vec<(PipelineKey, CheckpointId)>,
 }
 
-impl CoordinatorQuestions {
+impl CoordinatorRpc {
     /// Switches to a new connection, and fails the pending requests.
     pub fn connect(&self, to_coordinator: Option<mpsc::Sender<ToCoordinator>>, commits_checkpoints: bool) {
         let mut inner = self.0.lock();
@@ -53,18 +53,18 @@ impl CoordinatorQuestions {
     }
 
     /// Disconnects if `to_coordinator` is the current connection.
-    pub fn give_up(&self, to_coordinator: &mpsc::Sender<ToCoordinator>) {
-        let goes_there = self.0.lock().to_coordinator.as_ref().is_some_and(|known| known.same_channel(to_coordinator));
-        if goes_there {
+    pub fn disconnect(&self, to_coordinator: &mpsc::Sender<ToCoordinator>) {
+        let is_current = self.0.lock().to_coordinator.as_ref().is_some_and(|known| known.same_channel(to_coordinator));
+        if is_current {
             self.connect(None, false);
         }
     }
 
     /// Completes a pending request.
-    pub fn answer(&self, request: u64, answer: ToAgent) {
-        if let Some(asker) = self.0.lock().open.remove(&request) {
+    pub fn complete(&self, request: u64, answer: ToAgent) {
+        if let Some(reply) = self.0.lock().open.remove(&request) {
             // The caller may have timed out.
-            _ = asker.send(answer);
+            _ = reply.send(answer);
         }
     }
 
@@ -74,8 +74,8 @@ impl CoordinatorQuestions {
         if !self.0.lock().commits_checkpoints {
             return None;
         }
-        let question = |request| ToCoordinator::Checkpoints { request, checkpoints };
-        match self.ask(question, COMMIT_PATIENCE).await? {
+        let build_request = |request| ToCoordinator::Checkpoints { request, checkpoints };
+        match self.call(build_request, COMMIT_TIMEOUT).await? {
             ToAgent::Committed { overruled, .. } => overruled,
             _ => None,
         }
@@ -86,36 +86,36 @@ impl CoordinatorQuestions {
         if pipelines.is_empty() || !self.0.lock().commits_checkpoints {
             return UnneededCopies::default();
         }
-        match self.ask(|request| ToCoordinator::Copies { request, pipelines }, COMMIT_PATIENCE).await {
+        match self.call(|request| ToCoordinator::Copies { request, pipelines }, COMMIT_TIMEOUT).await {
             Some(ToAgent::Gone { pipelines: gone, outdated, .. }) => UnneededCopies { gone, outdated },
             _ => UnneededCopies::default(),
         }
     }
 
-    async fn ask(&self, question: impl FnOnce(u64) -> ToCoordinator, patience: Duration) -> Option<ToAgent> {
+    async fn call(&self, build_request: impl FnOnce(u64) -> ToCoordinator, limit: Duration) -> Option<ToAgent> {
         let (request, answer) = {
             let mut inner = self.0.lock();
             let request = inner.next;
             inner.next += 1;
             let sender = inner.to_coordinator.clone()?;
-            sender.try_send(question(request)).ok()?;
-            let (asker, answer) = oneshot::channel();
-            inner.open.insert(request, asker);
+            sender.try_send(build_request(request)).ok()?;
+            let (reply, answer) = oneshot::channel();
+            inner.open.insert(request, reply);
             (request, answer)
         };
-        let answered = timeout(patience, answer).await;
+        let answered = timeout(limit, answer).await;
         self.0.lock().open.remove(&request);
         answered.ok()?.ok()
     }
 }
 
-impl OwnershipCheck for CoordinatorQuestions {
+impl OwnershipCheck for CoordinatorRpc {
     fn owner(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Pending<'static, OwnershipVerdict> {
-        let questions = self.clone();
+        let rpc = self.clone();
         let pipeline = pipeline.clone();
         Box::pin(async move {
-            let question = |request| ToCoordinator::Owner { request, pipeline, epoch };
-            match questions.ask(question, OWNER_PATIENCE).await {
+            let build_request = |request| ToCoordinator::Owner { request, pipeline, epoch };
+            match rpc.call(build_request, OWNER_TIMEOUT).await {
                 Some(ToAgent::Owned { verdict, .. }) => verdict,
                 _ => OwnershipVerdict::Unknown,
             }
@@ -130,29 +130,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_completes_once_or_is_unknown() {
-        let questions = CoordinatorQuestions::default();
+        let rpc = CoordinatorRpc::default();
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
-        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "not connected");
+        assert_eq!(rpc.owner(&key, 1).await, OwnershipVerdict::Unknown, "not connected");
         let (sender, mut receiver) = mpsc::channel(8);
-        questions.connect(Some(sender), true);
-        let asked = tokio::spawn(questions.owner(&key, 1));
+        rpc.connect(Some(sender), true);
+        let asked = tokio::spawn(rpc.owner(&key, 1));
         let Some(ToCoordinator::Owner { request, .. }) = receiver.recv().await else { panic!("it asks") };
-        questions.answer(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Superseded });
-        questions.answer(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Owner });
+        rpc.complete(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Superseded });
+        rpc.complete(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Owner });
         assert_eq!(asked.await.expect("it ends"), OwnershipVerdict::Superseded);
-        assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "no response");
-        let asked = tokio::spawn(questions.owner(&key, 1));
+        assert_eq!(rpc.owner(&key, 1).await, OwnershipVerdict::Unknown, "no response");
+        let asked = tokio::spawn(rpc.owner(&key, 1));
         while !matches!(receiver.recv().await, Some(ToCoordinator::Owner { request, .. }) if request == 2) {}
-        questions.connect(None, false);
+        rpc.connect(None, false);
         assert_eq!(asked.await.expect("it ends"), OwnershipVerdict::Unknown, "the socket is gone");
     }
 
     #[tokio::test(start_paused = true)]
     async fn commit_is_skipped_without_coordinator_support() {
-        let questions = CoordinatorQuestions::default();
+        let rpc = CoordinatorRpc::default();
         let (sender, mut receiver) = mpsc::channel(8);
-        questions.connect(Some(sender), false);
-        assert_eq!(questions.commit(Vec::new()).await, None);
+        rpc.connect(Some(sender), false);
+        assert_eq!(rpc.commit(Vec::new()).await, None);
         assert!(receiver.try_recv().is_err(), "it would close the socket");
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 /// The delay before a failed state request is retried.
-pub const ASK_AGAIN: Duration = Duration::from_millis(250);
+pub const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub struct EndingPlacements {
@@ -33,7 +33,7 @@ pub struct RequestedState {
     /// The recipient, or `None` for the next placement on this worker.
     pub successor: Option<Successor>,
     /// When to retry, or `None` while the request is in progress.
-    pub again_at: Option<Duration>,
+    pub retry_at: Option<Duration>,
 }
 
 /// A worker that will resume from a state.
@@ -55,7 +55,7 @@ impl EndingPlacements {
 
     /// Records a request to stop a placement and hand its state to `successor`.
     pub fn release(&mut self, key: &PipelineKey, epoch: EpochNumber, successor: Option<Successor>) {
-        self.releases.insert((key.clone(), epoch), RequestedState { successor, again_at: None });
+        self.releases.insert((key.clone(), epoch), RequestedState { successor, retry_at: None });
     }
 
     /// Returns whether a placement of the pipeline is stopping.
@@ -64,22 +64,22 @@ impl EndingPlacements {
     }
 
     /// Returns whether no placement is stopping.
-    pub fn is_still(&self) -> bool {
+    pub fn is_quiescent(&self) -> bool {
         self.stopping.is_empty()
     }
 
     /// Records that a placement has stopped. Returns whether the stop was requested.
     pub fn has_stopped(&mut self, key: &PipelineKey, epoch: EpochNumber) -> bool {
-        let is_it = self.stopping.get(key).is_some_and(|stopping| stopping.epoch == epoch);
-        if is_it {
+        let was_requested = self.stopping.get(key).is_some_and(|stopping| stopping.epoch == epoch);
+        if was_requested {
             self.stopping.remove(key);
             self.forget_release(key, epoch);
         }
-        is_it
+        was_requested
     }
 
     /// Returns the pending state request of a placement.
-    pub fn asked(&self, key: &PipelineKey, epoch: EpochNumber) -> Option<&RequestedState> {
+    pub fn pending_release(&self, key: &PipelineKey, epoch: EpochNumber) -> Option<&RequestedState> {
         self.releases.get(&(key.clone(), epoch))
     }
 
@@ -90,20 +90,20 @@ impl EndingPlacements {
 
     /// Withdraws the state request of a placement that keeps running, unless the engine is working on it.
     pub fn withdraw(&mut self, key: &PipelineKey, epoch: EpochNumber) {
-        if self.asked(key, epoch).is_some_and(|release| release.again_at.is_some()) {
+        if self.pending_release(key, epoch).is_some_and(|release| release.retry_at.is_some()) {
             self.forget_release(key, epoch);
         }
     }
 
     /// Schedules a retry for a state that is currently unavailable.
-    pub fn ask_later(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
-        self.ask_at(key, epoch, now + ASK_AGAIN);
+    pub fn retry_later(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
+        self.schedule_release(key, epoch, now + RELEASE_RETRY_DELAY);
     }
 
     /// Schedules a state request for the time `then`.
-    pub fn ask_at(&mut self, key: &PipelineKey, epoch: EpochNumber, then: Duration) {
+    pub fn schedule_release(&mut self, key: &PipelineKey, epoch: EpochNumber, then: Duration) {
         if let Some(release) = self.releases.get_mut(&(key.clone(), epoch)) {
-            release.again_at = Some(then);
+            release.retry_at = Some(then);
         }
     }
 
@@ -118,10 +118,10 @@ impl EndingPlacements {
     }
 
     /// Takes the state requests that are due.
-    pub fn ask_again(&mut self, now: Duration) -> Vec<(PipelineKey, EpochNumber)> {
-        let due = self.releases.iter_mut().filter(|(_, release)| release.again_at.is_some_and(|at| at <= now));
+    pub fn take_due_releases(&mut self, now: Duration) -> Vec<(PipelineKey, EpochNumber)> {
+        let due = self.releases.iter_mut().filter(|(_, release)| release.retry_at.is_some_and(|at| at <= now));
         due.map(|(placement, release)| {
-            release.again_at = None;
+            release.retry_at = None;
             placement.clone()
         })
         .collect()

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before an inconclusive ownership check is retried.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An entry in the engine's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl FakeEngine {
     }
 
     /// Emits an engine event.
-    pub fn say(&self, event: EngineEvent) {
+    pub fn emit(&self, event: EngineEvent) {
         let hook = self.0.lock().hook.clone();
         if let Some(hook) = hook {
             hook(event);
@@ -112,14 +112,14 @@ impl FakeEngine {
             match assignment.ownership.owner(&pipeline, epoch).await {
                 OwnershipVerdict::Owner if self.has(&pipeline, epoch) => {
                     self.0.lock().log.push(EngineRecord::Runs(pipeline.clone(), epoch));
-                    return self.say(EngineEvent::Phase { pipeline, epoch, phase: Phase::Running });
+                    return self.emit(EngineEvent::Phase { pipeline, epoch, phase: Phase::Running });
                 }
                 OwnershipVerdict::Owner => return,
                 OwnershipVerdict::Superseded => {
                     self.end(&pipeline, epoch);
-                    return self.say(EngineEvent::Stopped { pipeline, epoch });
+                    return self.emit(EngineEvent::Stopped { pipeline, epoch });
                 }
-                OwnershipVerdict::Unknown => tokio::time::sleep(AGAIN).await,
+                OwnershipVerdict::Unknown => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -156,7 +156,7 @@ impl Engine for FakeEngine {
         let known = self.0.lock().running.get(pipeline).copied().filter(|known| *known <= epoch);
         let Some(known) = known else { return Err(Refused::Unknown(pipeline.clone())) };
         self.end(pipeline, known);
-        self.say(EngineEvent::Stopped { pipeline: pipeline.clone(), epoch: known });
+        self.emit(EngineEvent::Stopped { pipeline: pipeline.clone(), epoch: known });
         Ok(())
     }
 
@@ -166,17 +166,17 @@ impl Engine for FakeEngine {
         }
         let released = |state| EngineEvent::Released { pipeline: pipeline.clone(), epoch, state };
         if self.0.lock().refuses_releases {
-            self.say(released(Err("its broker is away".into())));
+            self.emit(released(Err("its broker is away".into())));
             return Ok(());
         }
         self.end(pipeline, epoch);
-        self.say(released(Ok(ReleasedState::Carried(FakeEngine::state_of(pipeline)))));
-        self.say(EngineEvent::Stopped { pipeline: pipeline.clone(), epoch });
+        self.emit(released(Ok(ReleasedState::Carried(FakeEngine::state_of(pipeline)))));
+        self.emit(EngineEvent::Stopped { pipeline: pipeline.clone(), epoch });
         Ok(())
     }
 
     fn remove_session(&self, session: &str, _: &Tombstone) {
-        self.say(EngineEvent::SessionRemoved { session: session.into(), result: Ok(()) });
+        self.emit(EngineEvent::SessionRemoved { session: session.into(), result: Ok(()) });
     }
 
     fn metrics(&self) -> WorkerMetrics {

@@ -31,13 +31,13 @@ const STATE_SECONDS: u64 = 120;
 /// Header with the checksum of the body.
 const CHECKSUM: &str = "x-rarog-crc32";
 /// The base timeout of one delivery attempt.
-const DELIVERY: Duration = Duration::from_secs(5);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The base timeout for large states, which may be queued behind others.
-const DELIVERY_OF_LARGE: Duration = Duration::from_secs(60);
-const DELIVERY_OF_MIB: Duration = Duration::from_millis(100);
+const LARGE_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT_PER_MIB: Duration = Duration::from_millis(100);
 /// The number of delivery attempts if the receiver is unreachable or the data arrives corrupted.
 const ATTEMPTS: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A state to send to another worker.
 #[derive(Clone, Debug)]
@@ -66,31 +66,31 @@ impl StateReceiver {
 }
 
 impl ClusterKeyHolder for Arc<StateReceiver> {
-    fn is_shown(&self, given: Option<&str>) -> bool {
+    fn accepts_key(&self, given: Option<&str>) -> bool {
         is_cluster_key(self.api_key.as_ref(), given)
     }
 }
 
 /// `PUT /internal/handover/{pipeline}/{epoch}`
 pub fn routes(arrivals: Arc<StateReceiver>) -> RouteTable {
-    let route = put("/internal/handover/{pipeline}/{epoch}", Access::Servers, arrive);
+    let route = put("/internal/handover/{pipeline}/{epoch}", Access::Servers, receive_state);
     RouteTable::new(vec![route], arrivals)
 }
 
 /// A memory reservation that is acquired before the body is read. Small states need none.
-struct StateRoom(Option<OwnedSemaphorePermit>);
+struct StatePermit(Option<OwnedSemaphorePermit>);
 
-impl FromRequestParts<Arc<StateReceiver>> for StateRoom {
+impl FromRequestParts<Arc<StateReceiver>> for StatePermit {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, arrivals: &Arc<StateReceiver>) -> Result<Self, ApiError> {
         let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let bytes = length.unwrap_or(STATE_LIMIT_BYTES).min(STATE_LIMIT_BYTES);
         if bytes < LARGE_STATE_BYTES {
-            return Ok(StateRoom(None));
+            return Ok(StatePermit(None));
         }
         let room = arrivals.room.clone().acquire_many_owned(bytes.div_ceil(1 << 20) as u32).await;
-        room.map(|room| StateRoom(Some(room))).map_err(|_| stopping())
+        room.map(|room| StatePermit(Some(room))).map_err(|_| stopping())
     }
 }
 
@@ -98,15 +98,15 @@ fn stopping() -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the worker is stopping")
 }
 
-async fn arrive(
+async fn receive_state(
     _: ServerProof,
-    StateRoom(_room): StateRoom,
+    StatePermit(_room): StatePermit,
     State(arrivals): State<Arc<StateReceiver>>,
     Path((pipeline, epoch)): Path<(String, EpochNumber)>,
     headers: HeaderMap,
     RawBody(body): RawBody<STATE_LIMIT_BYTES, STATE_SECONDS>,
 ) -> Result<StatusCode, ApiError> {
-    let wrong = |why: &str| ApiError::bad_request(why);
+    let wrong = |reason: &str| ApiError::bad_request(reason);
     let pipeline: PipelineKey = decoded(&pipeline).parse().map_err(|_| wrong("invalid pipeline key"))?;
     let checksum = headers.get(CHECKSUM).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
     if checksum != Some(crc32fast::hash(&body)) {
@@ -117,7 +117,7 @@ async fn arrive(
     arrivals.agent_loop.send(state).await.map_err(|_| stopping())?;
     match answer.await {
         Ok(Ok(())) => Ok(StatusCode::NO_CONTENT),
-        Ok(Err(why)) => Err(ApiError::new(StatusCode::CONFLICT, "conflict", why)),
+        Ok(Err(reason)) => Err(ApiError::new(StatusCode::CONFLICT, "conflict", reason)),
         Err(_) => Err(stopping()),
     }
 }
@@ -130,11 +130,11 @@ pub async fn deliver(http: &HttpClient, handover: &Handover) -> Result<(), Strin
     let mut attempt = 1;
     loop {
         match send(http, handover).await {
-            Err(HandoverError::MayPass(_)) if attempt < ATTEMPTS => {
+            Err(HandoverError::Transient(_)) if attempt < ATTEMPTS => {
                 attempt += 1;
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            Err(HandoverError::MayPass(why) | HandoverError::Refused(why)) => return Err(why),
+            Err(HandoverError::Transient(reason) | HandoverError::Refused(reason)) => return Err(reason),
             Ok(()) => return Ok(()),
         }
     }
@@ -142,7 +142,7 @@ pub async fn deliver(http: &HttpClient, handover: &Handover) -> Result<(), Strin
 
 enum HandoverError {
     /// The next attempt may succeed.
-    MayPass(String),
+    Transient(String),
     /// A permanent rejection.
     Refused(String),
 }
@@ -154,17 +154,17 @@ async fn send(http: &HttpClient, handover: &Handover) -> Result<(), HandoverErro
     let mut headers = vec![(CHECKSUM, checksum.as_str())];
     headers.extend(successor.api_key.as_ref().map(|key| (KEY_HEADER, key.expose())));
     let body = Bytes::from_owner(state.clone());
-    let least = if state.len() < LARGE_STATE_BYTES { DELIVERY } else { DELIVERY_OF_LARGE };
-    let limit = least + DELIVERY_OF_MIB * (state.len() >> 20) as u32;
+    let least = if state.len() < LARGE_STATE_BYTES { DELIVERY_TIMEOUT } else { LARGE_DELIVERY_TIMEOUT };
+    let limit = least + TIMEOUT_PER_MIB * (state.len() >> 20) as u32;
     let answer = http.request(&successor.url, Method::PUT, &path, &headers, body, limit).await;
-    let answer = answer.map_err(|error| HandoverError::MayPass(error.to_string()))?;
-    let why =
+    let answer = answer.map_err(|error| HandoverError::Transient(error.to_string()))?;
+    let reason =
         || format!("{} responded with {}: {}", successor.url, answer.status, String::from_utf8_lossy(&answer.body));
     match answer.status {
         status if status.is_success() => Ok(()),
         // The data was corrupted in transit.
-        StatusCode::BAD_REQUEST => Err(HandoverError::MayPass(why())),
-        _ => Err(HandoverError::Refused(why())),
+        StatusCode::BAD_REQUEST => Err(HandoverError::Transient(reason())),
+        _ => Err(HandoverError::Refused(reason())),
     }
 }
 

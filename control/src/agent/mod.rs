@@ -39,7 +39,7 @@ use crate::seams::Seams;
 use crate::wire::{HeldPlacement, Hello, InstallOrder, PROTOCOL, RestoredState};
 use agent_loop::AgentMessage;
 use assignment_store::AssignmentStore;
-use coordinator_questions::CoordinatorQuestions;
+use coordinator_questions::CoordinatorRpc;
 use copies::{CheckpointReplicator, CopyStore, ObjectStores, ReplicatorParts, RestoreSources};
 use engine::Engine;
 use handover::StateReceiver;
@@ -158,12 +158,12 @@ impl Agent {
         }));
         let http = HttpClient::new(seams.net.clone());
         let arrivals = Arc::new(StateReceiver::new(to_loop.clone(), config.api_key.clone()));
-        let questions = CoordinatorQuestions::default();
+        let rpc = CoordinatorRpc::default();
         let (peers, of_peers) = watch::channel(Vec::new());
         engine.join_cluster(PeerLinks {
             worker: config.worker.clone(),
             peers: of_peers.clone(),
-            ownership: Arc::new(questions.clone()),
+            ownership: Arc::new(rpc.clone()),
             runtime: Handle::current(),
             http: http.clone(),
         });
@@ -181,7 +181,7 @@ impl Agent {
             peers: of_peers,
             redistributing: Arc::new(Semaphore::new(1)),
         };
-        let parts = ReplicatorParts { sources: copies.clone(), questions: questions.clone() };
+        let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };
         let replicator = CheckpointReplicator::start(parts);
         let prepared = PreparedPlacements::new(engine.clone(), copies.clone(), config.api_key.clone());
         let prepared = Arc::new(prepared);
@@ -191,7 +191,7 @@ impl Agent {
             status: status.clone(),
             copies: of_others.clone(),
             agent_loop: to_loop.clone(),
-            questions: questions.clone(),
+            rpc: rpc.clone(),
             peers,
             engine: engine.clone(),
             http: http.clone(),
@@ -200,7 +200,7 @@ impl Agent {
             began: Instant::now(),
         };
         let parts = agent_loop::AgentParts {
-            questions,
+            rpc,
             replicator,
             copies,
             prepared: prepared.clone(),

@@ -53,7 +53,7 @@ struct LinkAcceptor {
 }
 
 impl ClusterKeyHolder for Arc<LinkAcceptor> {
-    fn is_shown(&self, given: Option<&str>) -> bool {
+    fn accepts_key(&self, given: Option<&str>) -> bool {
         is_cluster_key(self.api_key.as_ref(), given)
     }
 }

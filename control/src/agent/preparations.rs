@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep};
 pub const PREPARATION_LIMIT: Duration = Duration::from_secs(15);
 
 /// How long a preloaded state is kept.
-const PREPARED_WAITS: Duration = Duration::from_secs(30);
+const PREPARED_TTL: Duration = Duration::from_secs(30);
 
 /// The maximum size of a request body.
 const REQUEST_BYTES: usize = 16 << 20;
@@ -81,7 +81,7 @@ impl PreparedPlacements {
         let is_wanted = || began.elapsed() < PREPARATION_LIMIT;
         let pipeline = &order.pipeline;
         let epoch = order.epoch;
-        let gone = |why: String| ApiError::new(StatusCode::CONFLICT, "conflict", why);
+        let gone = |reason: String| ApiError::new(StatusCode::CONFLICT, "conflict", reason);
         let found = newest_checkpoint(&self.sources, pipeline, epoch, &source, None, &is_wanted, &|_| ()).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;
         self.sources.keep_segments(&found.content).await;
@@ -92,13 +92,13 @@ impl PreparedPlacements {
     }
 
     /// Frees preloaded states that were not claimed in time.
-    fn forget_old(&self) {
-        self.prepared.lock().retain(|_, (since, _)| since.elapsed() < PREPARED_WAITS);
+    fn evict_expired(&self) {
+        self.prepared.lock().retain(|_, (since, _)| since.elapsed() < PREPARED_TTL);
     }
 }
 
 impl ClusterKeyHolder for Arc<PreparedPlacements> {
-    fn is_shown(&self, given: Option<&str>) -> bool {
+    fn accepts_key(&self, given: Option<&str>) -> bool {
         is_cluster_key(self.api_key.as_ref(), given)
     }
 }
@@ -117,8 +117,8 @@ async fn prepare_here(
     placements.prepare(request.map_err(|error| ApiError::bad_request(format!("invalid request: {error}")))?).await?;
     // The state may be large, and the migration may never happen.
     tokio::spawn(async move {
-        sleep(PREPARED_WAITS).await;
-        placements.forget_old();
+        sleep(PREPARED_TTL).await;
+        placements.evict_expired();
     });
     Ok(StatusCode::NO_CONTENT)
 }
@@ -140,12 +140,12 @@ pub async fn prepare(
     let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
     let headers: Vec<(&str, &str)> = successor.api_key.iter().map(|key| (KEY_HEADER, key.expose())).collect();
     let path = "/internal/preparations";
-    let answer = http.request(&successor.url, Method::PUT, path, &headers, body.into(), PREPARATION_LIMIT).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    if !answer.status.is_success() {
+    let response = http.request(&successor.url, Method::PUT, path, &headers, body.into(), PREPARATION_LIMIT).await;
+    let response = response.map_err(|error| error.to_string())?;
+    if !response.status.is_success() {
         // Older workers do not support this endpoint.
-        let why = String::from_utf8_lossy(&answer.body);
-        tracing::debug!(pipeline = %order.pipeline, status = %answer.status, %why, "cannot prepare the migration target");
+        let why = String::from_utf8_lossy(&response.body);
+        tracing::debug!(pipeline = %order.pipeline, status = %response.status, %why, "cannot prepare the migration target");
     }
     Ok(())
 }

@@ -39,8 +39,8 @@ impl Assignments {
             return;
         }
         let is_newest = order.last_run.as_ref().is_none_or(|run| run.epoch <= epoch);
-        let goes_on = is_newest && (keeps_state(order) || keeps_state(&old.order));
-        if goes_on && self.engine.release(key, epoch).is_ok() {
+        let inherits_state = is_newest && (keeps_state(order) || keeps_state(&old.order));
+        if inherits_state && self.engine.release(key, epoch).is_ok() {
             self.endings.release(key, epoch, None);
             self.endings.stop(key, epoch, now + REPLACE_WITH_STATE_LIMIT);
         } else if self.engine.stop(key, epoch, StopMode::Graceful).is_ok() {
@@ -64,18 +64,22 @@ impl Assignments {
         }
         let is_same =
             |release: &RequestedState| release.successor.as_ref().is_some_and(|known| known.url == successor.url);
-        if self.endings.asked(key, epoch).is_some_and(|release| release.again_at.is_some() && is_same(release)) {
+        if self
+            .endings
+            .pending_release(key, epoch)
+            .is_some_and(|release| release.retry_at.is_some() && is_same(release))
+        {
             return;
         }
         let is_prepared = successor.restores && assignment.stage == AssignmentStage::Installed;
         if is_prepared && keeps_state(&assignment.order) && !assignment.order.is_in_memory {
             self.moves.push(PlannedMove { order: assignment.order.clone(), successor: successor.clone() });
             self.endings.release(key, epoch, Some(successor));
-            return self.endings.ask_at(key, epoch, now + PREPARATION_LIMIT);
+            return self.endings.schedule_release(key, epoch, now + PREPARATION_LIMIT);
         }
         // If a release is under way already, its state goes to the newest successor.
         self.endings.release(key, epoch, Some(successor));
-        self.ask(key, epoch, now);
+        self.request_release(key, epoch, now);
     }
 
     /// Handles the result of preparing a successor. If it is unreachable, the pipeline keeps running and the
@@ -83,16 +87,16 @@ impl Assignments {
     pub fn prepared(&mut self, planned: PlannedMove, result: Result<(), String>, now: Duration) {
         let key = &planned.order.pipeline;
         let epoch = planned.order.epoch;
-        let is_it = |release: &RequestedState| {
-            release.again_at.is_some() && release.successor.as_ref().is_some_and(|it| it.url == planned.successor.url)
+        let is_current = |release: &RequestedState| {
+            release.retry_at.is_some() && release.successor.as_ref().is_some_and(|it| it.url == planned.successor.url)
         };
-        if !self.endings.asked(key, epoch).is_some_and(is_it) {
+        if !self.endings.pending_release(key, epoch).is_some_and(is_current) {
             return;
         }
         match result {
             Ok(()) => {
-                self.endings.ask_at(key, epoch, now);
-                self.ask_again(now);
+                self.endings.schedule_release(key, epoch, now);
+                self.retry_releases(now);
             }
             Err(why) => tracing::warn!(pipeline = %key, why, "{} is not responding", planned.successor.url),
         }
@@ -101,14 +105,14 @@ impl Assignments {
     /// Releases a pipeline that has reached its end marker, so that other replicas can resume from its state.
     pub(super) fn end_at_marker(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         let is_installed = self.assignments.get(key).is_some_and(|assignment| assignment.is_installed(epoch));
-        if is_installed && self.endings.asked(key, epoch).is_none() {
+        if is_installed && self.endings.pending_release(key, epoch).is_none() {
             self.endings.release(key, epoch, None);
-            self.ask(key, epoch, now);
+            self.request_release(key, epoch, now);
         }
     }
 
     /// Requests the state of a placement from the engine.
-    fn ask(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
+    fn request_release(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         if self.engine.release(key, epoch).is_ok() {
             return;
         }
@@ -119,7 +123,7 @@ impl Assignments {
             .map(|assignment| &assignment.stage)
         {
             Some(AssignmentStage::Queued | AssignmentStage::Recording { .. } | AssignmentStage::Restoring(_)) => {
-                self.endings.ask_later(key, epoch, now)
+                self.endings.retry_later(key, epoch, now)
             }
             _ => self.endings.forget_release(key, epoch),
         }
@@ -134,12 +138,12 @@ impl Assignments {
         now: Duration,
         now_ms: u64,
     ) {
-        let Some(release) = self.endings.asked(key, epoch).cloned() else { return };
+        let Some(release) = self.endings.pending_release(key, epoch).cloned() else { return };
         let state = match state {
             Ok(state) => state,
             Err(why) => {
                 tracing::debug!(pipeline = %key, why, "cannot release the pipeline yet");
-                return self.endings.ask_later(key, epoch, now);
+                return self.endings.retry_later(key, epoch, now);
             }
         };
         self.endings.forget_release(key, epoch);
@@ -168,28 +172,30 @@ impl Assignments {
     }
 
     /// Retries the state requests that are due.
-    pub(super) fn ask_again(&mut self, now: Duration) {
-        for (key, epoch) in self.endings.ask_again(now) {
-            self.ask(&key, epoch, now);
+    pub(super) fn retry_releases(&mut self, now: Duration) {
+        for (key, epoch) in self.endings.take_due_releases(now) {
+            self.request_release(&key, epoch, now);
         }
     }
 
     /// Handles the result of sending a state to the successor.
     pub fn handed_over(&mut self, key: &PipelineKey, epoch: EpochNumber, result: Result<(), String>, now_ms: u64) {
         let waits = |assignment: &TrackedAssignment| {
-            assignment.order.epoch == epoch && assignment.stage == AssignmentStage::HandingOver && !is_told(assignment)
+            assignment.order.epoch == epoch
+                && assignment.stage == AssignmentStage::HandingOver
+                && !is_release_reported(assignment)
         };
         match result {
             _ if !self.assignments.get(key).is_some_and(waits) => {}
             Ok(()) => self.set_phase(key, Phase::Released, now_ms),
-            Err(why) => self.strand(key, &format!("its state could not be handed over: {why}"), now_ms),
+            Err(reason) => self.strand(key, &format!("its state could not be handed over: {reason}"), now_ms),
         }
     }
 
     /// Reports that the successor did not take the state of a released pipeline, so that the pipeline runs here again.
     /// If the successor has the state already, the coordinators decide.
     pub(super) fn strand(&mut self, key: &PipelineKey, reason: &str, now_ms: u64) {
-        if self.assignments.get(key).is_some_and(|assignment| !is_told(assignment)) {
+        if self.assignments.get(key).is_some_and(|assignment| !is_release_reported(assignment)) {
             tracing::warn!(pipeline = %key, reason, "the pipeline resumes on this worker");
             self.set_phase(key, Phase::Stranded { reason: reason.into() }, now_ms);
         }
@@ -197,6 +203,6 @@ impl Assignments {
 }
 
 /// Returns whether the outcome of a release was reported to the coordinators.
-fn is_told(assignment: &TrackedAssignment) -> bool {
+fn is_release_reported(assignment: &TrackedAssignment) -> bool {
     matches!(assignment.phase, Phase::Released | Phase::Stranded { .. })
 }

@@ -22,7 +22,7 @@ const CYCLES: u32 = 6;
 const PERIOD: Duration = Duration::from_secs(5);
 /// The maximum interval that a coordinator can set.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Heartbeats to one coordinator.
 pub struct RestHeartbeats<'a> {
@@ -39,11 +39,11 @@ impl RestHeartbeats<'_> {
             sleep(period).await;
             let metrics = engine.metrics();
             let path = format!("/api/v1/cluster/workers/{}/heartbeat", self.config.worker);
-            let answer = self.post(&path, &heartbeat(&metrics)).await?;
-            if answer.status == StatusCode::NOT_FOUND {
+            let response = self.post(&path, &heartbeat(&metrics)).await?;
+            if response.status == StatusCode::NOT_FOUND {
                 period = self.register(&metrics).await?;
             } else {
-                accepted(&answer)?;
+                accepted(&response)?;
             }
         }
         Ok(())
@@ -59,20 +59,20 @@ impl RestHeartbeats<'_> {
             capacity: Capacity { pipelines_running: metrics.pipelines_running, ..*capacity },
             instance: Some(*instance),
         };
-        let answer = self.post("/api/v1/cluster/workers/register", &body).await?;
-        accepted(&answer)?;
+        let response = self.post("/api/v1/cluster/workers/register", &body).await?;
+        accepted(&response)?;
         tracing::warn!(url = self.url, "registered over REST: without a WebSocket this worker gets no pipelines");
-        let said: Option<WorkerRegistered> = serde_json::from_slice(&answer.body).ok();
-        let said = said.map(|said| said.heartbeat_interval_secs).filter(|seconds| *seconds > 0);
-        Ok(said.map_or(PERIOD, Duration::from_secs).min(PERIOD_MAX))
+        let announced: Option<WorkerRegistered> = serde_json::from_slice(&response.body).ok();
+        let announced = announced.map(|announced| announced.heartbeat_interval_secs).filter(|seconds| *seconds > 0);
+        Ok(announced.map_or(PERIOD, Duration::from_secs).min(PERIOD_MAX))
     }
 
     async fn post(&self, path: &str, body: &impl Serialize) -> Result<HttpResponse, String> {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.config.api_key.as_ref().map(|key| ("x-api-key", key.expose())));
         let body = Bytes::from(serde_json::to_vec(body).map_err(|error| error.to_string())?);
-        let answer = self.http.request(self.url, Method::POST, path, &headers, body, PATIENCE).await;
-        answer.map_err(|error| error.to_string())
+        let response = self.http.request(self.url, Method::POST, path, &headers, body, REQUEST_TIMEOUT).await;
+        response.map_err(|error| error.to_string())
     }
 }
 
@@ -92,9 +92,9 @@ fn heartbeat(metrics: &WorkerMetrics) -> HeartbeatRequest {
     }
 }
 
-fn accepted(answer: &HttpResponse) -> Result<(), String> {
-    if answer.status.is_success() {
+fn accepted(response: &HttpResponse) -> Result<(), String> {
+    if response.status.is_success() {
         return Ok(());
     }
-    Err(format!("it responded with {}: {}", answer.status, String::from_utf8_lossy(&answer.body)))
+    Err(format!("it responded with {}: {}", response.status, String::from_utf8_lossy(&response.body)))
 }

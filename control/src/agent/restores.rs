@@ -16,10 +16,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
 /// The delay before a failed checkpoint write is retried.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The delay before retrying a state that the engine rejected.
-const REFUSED_AGAIN: Duration = Duration::from_secs(5);
+const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A placement that waits for its state.
 #[derive(Debug)]
@@ -44,14 +44,14 @@ pub enum StateSource {
 pub struct RestoreProgress {
     pub pipeline: PipelineKey,
     pub epoch: EpochNumber,
-    pub news: RestoreNews,
+    pub update: RestoreUpdate,
 }
 
 /// See [`RestoreProgress`].
 #[derive(Debug)]
-pub enum RestoreNews {
+pub enum RestoreUpdate {
     /// The restore is delayed for the given reason.
-    Waits(String),
+    Delayed(String),
     /// The checkpoint, its preloaded part, and a note for the user.
     Found(Option<CheckpointContent>, Option<PreparedPlacement>, Option<String>),
 }
@@ -63,13 +63,13 @@ pub async fn restore(
     prepared: &PreparedPlacements,
     engine: &dyn Engine,
     replicator: &CheckpointReplicator,
-    told: &mpsc::Sender<RestoreProgress>,
+    updates: &mpsc::Sender<RestoreProgress>,
 ) {
     let WaitingPlacement { order, source, waiting } = request;
     let mut source = match source {
         StateSource::Own(source) => source,
         StateSource::Replicas(replicas) => {
-            return redistribute(&order, replicas, &waiting, sources, engine, replicator, told).await;
+            return redistribute(&order, replicas, &waiting, sources, engine, replicator, updates).await;
         }
     };
     let pipeline = order.pipeline.clone();
@@ -83,10 +83,10 @@ pub async fn restore(
     if source.copies.is_empty() {
         source.copies.push(sources.own_holder());
     }
-    let is_wanted = || waiting.strong_count() > 0 && !told.is_closed();
-    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, news };
+    let is_wanted = || waiting.strong_count() > 0 && !updates.is_closed();
+    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
     // A dropped update is repeated on the next attempt.
-    let waits = |why| _ = told.try_send(progress(RestoreNews::Waits(why)));
+    let waits = |reason| _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
     let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), &is_wanted, &waits).await;
     // It may have been started from a backup in the meantime.
     let Some(FoundCheckpoint { id, content, note }) = found.filter(|_| is_wanted()) else { return };
@@ -94,15 +94,15 @@ pub async fn restore(
     // Redelivered input that the checkpoint covers gets acknowledged, so commit a possibly uncommitted checkpoint
     // first.
     let own = CheckpointId { epoch, chunk: id.chunk };
-    let is_sure = id <= source.id;
-    if id.epoch > epoch || (!is_sure && !commit(replicator, &pipeline, own, &content, &is_wanted).await) {
+    let is_committed = id <= source.id;
+    if id.epoch > epoch || (!is_committed && !commit(replicator, &pipeline, own, &content, &is_wanted).await) {
         // Only coordinators that do not know of the newer placement accept this report.
-        _ = told.send(progress(RestoreNews::Waits(OUTDATED_EPOCH.into()))).await;
+        _ = updates.send(progress(RestoreUpdate::Delayed(OUTDATED_EPOCH.into()))).await;
         return;
     }
     // Fails only if the process is shutting down.
-    _ = told.send(progress(RestoreNews::Found(Some(content.clone()), prepared, note))).await;
-    if is_sure && !order.is_in_memory {
+    _ = updates.send(progress(RestoreUpdate::Found(Some(content.clone()), prepared, note))).await;
+    if is_committed && !order.is_in_memory {
         // Later checkpoints share its segments, and the new holders may not have them.
         sources.keep_segments(&content).await;
         _ = replicator.keep(&pipeline, own, content).await;
@@ -124,7 +124,7 @@ async fn commit(
             CheckpointOutcome::Overruled => return false,
             CheckpointOutcome::Failed(why) => {
                 tracing::warn!(%pipeline, why, "cannot store the pipeline's checkpoint yet");
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -140,15 +140,15 @@ async fn redistribute(
     sources: &RestoreSources,
     engine: &dyn Engine,
     replicator: &CheckpointReplicator,
-    told: &mpsc::Sender<RestoreProgress>,
+    updates: &mpsc::Sender<RestoreProgress>,
 ) {
     let pipeline = order.pipeline.clone();
     let epoch = order.epoch;
-    let is_wanted = || waiting.strong_count() > 0 && !told.is_closed();
-    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, news };
+    let is_wanted = || waiting.strong_count() > 0 && !updates.is_closed();
+    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
     let is_stuck = Notify::new();
-    let waits = |why| {
-        _ = told.try_send(progress(RestoreNews::Waits(why)));
+    let waits = |reason| {
+        _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
         is_stuck.notify_one();
     };
     let (redistributed, notes) = loop {
@@ -175,7 +175,7 @@ async fn redistribute(
             // returns.
             drop(turn);
             replicas.rotate_left(states.len());
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
             if is_wanted() { continue } else { return }
         };
         if all.is_none() {
@@ -187,7 +187,7 @@ async fn redistribute(
             Ok(redistributed) => break (redistributed, notes),
             Err(refused) if is_wanted() => {
                 waits(format!("cannot use the state of the previous replicas: {refused}"));
-                sleep(REFUSED_AGAIN).await;
+                sleep(REJECTED_RETRY_DELAY).await;
             }
             Err(_) => return,
         }
@@ -204,5 +204,5 @@ async fn redistribute(
         }
     };
     // Fails only if the process is shutting down.
-    _ = told.send(progress(RestoreNews::Found(content, None, note))).await;
+    _ = updates.send(progress(RestoreUpdate::Found(content, None, note))).await;
 }

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of pending removals. The coordinator requests the others again.
-pub const BURIALS: usize = 4096;
+pub const MAX_CLEANUPS: usize = 4096;
 
 /// Attempts per order.
 pub const ATTEMPTS: u32 = 12;
 
 /// The backoff after the first failure. It doubles with each failure, up to [`MAX_BACKOFF`].
-const PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub struct SessionCleanups {
@@ -34,7 +34,7 @@ struct SessionCleanup {
 impl SessionCleanups {
     /// Queues a removal, unless it is already pending.
     pub fn add(&mut self, now: Duration, session: String, tombstone: Tombstone) {
-        if self.open.len() >= BURIALS && !self.open.contains_key(&session) {
+        if self.open.len() >= MAX_CLEANUPS && !self.open.contains_key(&session) {
             return;
         }
         self.open.entry(session).or_insert(SessionCleanup { tombstone, failures: 0, at: Some(now) });
@@ -46,7 +46,7 @@ impl SessionCleanups {
         for (session, cleanup) in &mut self.open {
             if cleanup.at.is_some_and(|at| at <= now) {
                 if in_use {
-                    cleanup.at = Some(now + PAUSE);
+                    cleanup.at = Some(now + INITIAL_BACKOFF);
                 } else {
                     cleanup.at = None;
                     begun.push((session.clone(), cleanup.tombstone.clone()));
@@ -69,8 +69,8 @@ impl SessionCleanups {
         if cleanup.failures >= ATTEMPTS {
             self.open.remove(session);
         } else {
-            let pause = PAUSE * (1 << (cleanup.failures - 1).min(6));
-            cleanup.at = Some(now + pause.min(PAUSE_MAX));
+            let pause = INITIAL_BACKOFF * (1 << (cleanup.failures - 1).min(6));
+            cleanup.at = Some(now + pause.min(MAX_BACKOFF));
         }
         false
     }
@@ -111,7 +111,7 @@ mod tests {
             }
         }
         assert!(pauses.windows(2).all(|pair| pair[0] <= pair[1]), "{pauses:?}");
-        assert_eq!(pauses.last(), Some(&PAUSE_MAX));
+        assert_eq!(pauses.last(), Some(&MAX_BACKOFF));
         assert_eq!(cleanups.due(), None, "it was given up");
     }
 

@@ -18,11 +18,11 @@ use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
 /// The connect timeout. It is ample for a healthy coordinator, but short compared with the time until a worker is
 /// declared dead.
-const CONNECT: Duration = Duration::from_millis(700);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The handshake timeout. The coordinator may have to wait for a leader.
-const LET_IN: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for writing a frame.
-const WRITE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Status codes that indicate a permanent lack of WebSocket support.
 const NO_WEBSOCKET: [StatusCode; 5] = [
@@ -35,7 +35,7 @@ const NO_WEBSOCKET: [StatusCode; 5] = [
 
 /// An error connecting to a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoSocket {
+pub enum AgentConnectError {
     /// The coordinator rejected this worker.
     #[error("{message} ({code})")]
     Refused {
@@ -64,30 +64,30 @@ pub struct Socket {
     pub writer: SocketWriter,
     pub reader: SocketReader,
     /// The placements listed in the hello frame.
-    pub said: Vec<HeldPlacement>,
+    pub reported: Vec<HeldPlacement>,
 }
 
 /// Connects to a coordinator (`http[s]://host:port`) and performs the handshake.
-pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, NoSocket> {
-    let late = |_| Err(NoSocket::Unreachable("no response in time".into()));
-    let opened = timeout(CONNECT, open(net, url, hello.api_key.as_ref())).await.unwrap_or_else(late);
-    let let_in = match opened {
-        Ok(socket) => timeout(LET_IN, let_in(socket, hello))
-            .await
-            .unwrap_or_else(|_| Err(NoSocket::Unreachable("the coordinator did not admit this worker in time".into()))),
+pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, AgentConnectError> {
+    let late = |_| Err(AgentConnectError::Unreachable("no response in time".into()));
+    let opened = timeout(CONNECT_TIMEOUT, open(net, url, hello.api_key.as_ref())).await.unwrap_or_else(late);
+    let handshake = match opened {
+        Ok(socket) => timeout(HANDSHAKE_TIMEOUT, handshake(socket, hello)).await.unwrap_or_else(|_| {
+            Err(AgentConnectError::Unreachable("the coordinator did not admit this worker in time".into()))
+        }),
         Err(error) => Err(error),
     };
-    let_in.map_err(|error| match error {
-        NoSocket::Unreachable(why) => NoSocket::Unreachable(format!("{url}: {why}")),
-        NoSocket::NoWebSocket(why) => NoSocket::NoWebSocket(format!("{url}: {why}")),
+    handshake.map_err(|error| match error {
+        AgentConnectError::Unreachable(reason) => AgentConnectError::Unreachable(format!("{url}: {reason}")),
+        AgentConnectError::NoWebSocket(reason) => AgentConnectError::NoWebSocket(format!("{url}: {reason}")),
         refused => refused,
     })
 }
 
 /// Opens the WebSocket. The key is sent in the upgrade request, so that the coordinator can reject unauthenticated
 /// clients early.
-async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocketStream<BoxStream>, NoSocket> {
-    let unreachable = NoSocket::Unreachable;
+async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocketStream<BoxStream>, AgentConnectError> {
+    let unreachable = AgentConnectError::Unreachable;
     let target = ServerUrl::parse(url).map_err(unreachable)?;
     let stream = target.connect(net).await.map_err(|error| unreachable(error.to_string()))?;
     // The scheme is irrelevant, because the connection is already established.
@@ -101,27 +101,27 @@ async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocke
         WebSocketConfig::default().max_message_size(Some(FRAME_LIMIT_BYTES)).max_frame_size(Some(FRAME_LIMIT_BYTES));
     match client_async_with_config(request, stream, Some(config)).await {
         Ok((socket, _)) => Ok(socket),
-        Err(Error::Http(answer)) if NO_WEBSOCKET.contains(&answer.status()) => {
-            Err(NoSocket::NoWebSocket(format!("it responded to the WebSocket upgrade with {}", answer.status())))
-        }
-        Err(Error::Http(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
+        Err(Error::Http(response)) if NO_WEBSOCKET.contains(&response.status()) => Err(AgentConnectError::NoWebSocket(
+            format!("it responded to the WebSocket upgrade with {}", response.status()),
+        )),
+        Err(Error::Http(response)) if response.status() == StatusCode::UNAUTHORIZED => {
             let message = "the API key is not authorized to register workers".into();
-            Err(NoSocket::Refused { code: "unauthorized".into(), message })
+            Err(AgentConnectError::Refused { code: "unauthorized".into(), message })
         }
         Err(error) => Err(unreachable(error.to_string())),
     }
 }
 
-async fn let_in(socket: WebSocketStream<BoxStream>, hello: Hello) -> Result<Socket, NoSocket> {
-    let unreachable = NoSocket::Unreachable;
-    let said = hello.held.clone();
+async fn handshake(socket: WebSocketStream<BoxStream>, hello: Hello) -> Result<Socket, AgentConnectError> {
+    let unreachable = AgentConnectError::Unreachable;
+    let reported = hello.held.clone();
     let (writer, reader) = socket.split();
     let mut writer = SocketWriter(writer);
     let mut reader = SocketReader(reader);
     writer.send(&ToCoordinator::Hello(hello)).await.map_err(unreachable)?;
     match reader.next().await.map_err(unreachable)? {
-        ToAgent::Refused { code, message } => Err(NoSocket::Refused { code, message }),
-        welcome @ ToAgent::Welcome { .. } => Ok(Socket { welcome, writer, reader, said }),
+        ToAgent::Refused { code, message } => Err(AgentConnectError::Refused { code, message }),
+        welcome @ ToAgent::Welcome { .. } => Ok(Socket { welcome, writer, reader, reported }),
         other => Err(unreachable(format!("expected a welcome, got {other:?}"))),
     }
 }
@@ -130,7 +130,7 @@ impl SocketWriter {
     /// Sends a frame.
     pub async fn send(&mut self, frame: &ToCoordinator) -> Result<(), String> {
         let text = serde_json::to_string(frame).map_err(|error| error.to_string())?;
-        let sent = timeout(WRITE, self.0.send(Message::text(text))).await;
+        let sent = timeout(WRITE_TIMEOUT, self.0.send(Message::text(text))).await;
         sent.map_err(|_| "sending to the coordinator timed out".to_owned())?.map_err(|error| error.to_string())
     }
 
@@ -138,7 +138,7 @@ impl SocketWriter {
     pub async fn leave(mut self, reason: String) {
         _ = self.send(&ToCoordinator::Farewell { reason }).await;
         // The socket is dropped either way.
-        _ = timeout(WRITE, self.0.close()).await;
+        _ = timeout(WRITE_TIMEOUT, self.0.close()).await;
     }
 }
 

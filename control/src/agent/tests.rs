@@ -1,6 +1,6 @@
 //! Tests the agent against in-process fake coordinators, over pipes and on a paused clock.
 
-mod paper;
+mod fake_coordinator;
 mod slow_disk;
 mod takeover;
 
@@ -12,7 +12,7 @@ use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{Capacity, Phase};
 use crate::seams::Seams;
 use crate::wire::{ToAgent, ToCoordinator};
-use paper::{Paper, Pipes, until};
+use fake_coordinator::{FakeCoordinator, Pipes, until};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,10 +53,10 @@ fn is_report(frame: &ToCoordinator, is: impl Fn(&Phase) -> bool) -> bool {
 }
 
 /// Installs a pipeline and waits until it runs.
-async fn run_one(coordinator: &Paper) {
+async fn run_one(coordinator: &FakeCoordinator) {
     until("it is there", || coordinator.sockets() > 0).await;
-    coordinator.say(install(1));
-    until("it runs", || coordinator.heard(|frame| is_report(frame, |phase| *phase == Phase::Running))).await;
+    coordinator.broadcast(install(1));
+    until("it runs", || coordinator.has_received(|frame| is_report(frame, |phase| *phase == Phase::Running))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,7 +68,7 @@ async fn hanging_home_does_not_block_connection() {
     let (_agent, _) = start(&pipes, &[A, B]);
     until("it is there", || away.sockets() > 0).await;
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
-    let pongs = |paper: &Paper| paper.times(|frame| matches!(frame, ToCoordinator::Pong { .. }));
+    let pongs = |coordinator: &FakeCoordinator| coordinator.times(|frame| matches!(frame, ToCoordinator::Pong { .. }));
     until("it has answered for a while", || pongs(&away).len() > 60).await;
     let longest = pongs(&away).windows(2).map(|pair| pair[1] - pair[0]).max();
     assert!(longest < Some(Duration::from_millis(300)), "{longest:?}");
@@ -101,7 +101,7 @@ async fn stays_connected_to_sole_starved_coordinator() {
         tokio::time::sleep(Duration::from_millis(10)).await;
         assert_eq!(alone.sockets(), 1, "a closed socket would tell it that the worker has ended");
     }
-    alone.speak();
+    alone.resume();
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!((alone.sockets(), alone.opened()), (1, 1));
 }
@@ -117,7 +117,7 @@ async fn connects_to_home_before_leaving_fallback() {
     until("it is home", || home.sockets() > 0).await;
     assert!(ready.elapsed() >= Duration::from_secs(5), "{:?}", ready.elapsed());
     let is_farewell = |frame: &ToCoordinator| matches!(frame, ToCoordinator::Farewell { .. });
-    until("it takes leave", || away.heard(is_farewell)).await;
+    until("it takes leave", || away.has_received(is_farewell)).await;
     let hello = home.times(|frame| matches!(frame, ToCoordinator::Hello(hello) if hello.held.len() == 1));
     assert!(hello[0] <= away.times(is_farewell)[0], "it has a socket all the time");
     assert_eq!(agent.connected_to().as_deref(), Some("http://a:1"));
@@ -154,9 +154,9 @@ async fn changes_during_handshake_are_reported() {
     coordinator.close();
     until("it has called again", || coordinator.opened() > before).await;
     let phase = Phase::Degraded { reason: "the broker is gone".into() };
-    engine.say(EngineEvent::Phase { pipeline: key(), epoch: 1, phase });
+    engine.emit(EngineEvent::Phase { pipeline: key(), epoch: 1, phase });
     until("it is told", || {
-        coordinator.heard(|frame| is_report(frame, |phase| matches!(phase, Phase::Degraded { .. })))
+        coordinator.has_received(|frame| is_report(frame, |phase| matches!(phase, Phase::Degraded { .. })))
     })
     .await;
 }
@@ -183,7 +183,7 @@ async fn shutdown_stops_pipelines_and_disconnects_promptly() {
     agent.shutdown(began + Duration::from_secs(8)).await;
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     assert!(engine.running().is_empty());
-    until("it takes leave", || coordinator.heard(|frame| matches!(frame, ToCoordinator::Farewell { .. }))).await;
+    until("it takes leave", || coordinator.has_received(|frame| matches!(frame, ToCoordinator::Farewell { .. }))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,10 +195,10 @@ async fn shutdown_waits_for_handover() {
         run_one(&coordinator).await;
         let began = Instant::now();
         let takes_over = async {
-            until("it says so", || coordinator.heard(|frame| matches!(frame, ToCoordinator::Leaving))).await;
+            until("it says so", || coordinator.has_received(|frame| matches!(frame, ToCoordinator::Leaving))).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert_eq!(engine.running().len(), 1, "the pipeline runs until it is handed over");
-            coordinator.say(if alone { ToAgent::Alone } else { ToAgent::Remove { pipeline: key(), epoch: 2 } });
+            coordinator.broadcast(if alone { ToAgent::Alone } else { ToAgent::Remove { pipeline: key(), epoch: 2 } });
         };
         tokio::join!(agent.shutdown(began + Duration::from_secs(8)), takes_over);
         assert!(began.elapsed() < Duration::from_millis(1_400), "{:?}", began.elapsed());
@@ -212,7 +212,7 @@ async fn superseded_worker_stops_all_pipelines() {
     let coordinator = pipes.coordinator(A);
     let (agent, engine) = start(&pipes, &[A]);
     run_one(&coordinator).await;
-    coordinator.say(ToAgent::Refused { code: "superseded".into(), message: "a newer process".into() });
+    coordinator.broadcast(ToAgent::Refused { code: "superseded".into(), message: "a newer process".into() });
     assert_eq!(agent.ended().await, AgentEnd::Superseded(WorkerId::new("w")));
     until("nothing runs", || engine.running().is_empty()).await;
 }

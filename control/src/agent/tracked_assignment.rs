@@ -47,7 +47,7 @@ impl TimedRestore {
     }
 
     /// Records the size of the fetched checkpoint.
-    pub fn has_come(&mut self, bytes: u64) {
+    pub fn set_size(&mut self, bytes: u64) {
         self.bytes = bytes;
     }
 

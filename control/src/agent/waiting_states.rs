@@ -21,7 +21,7 @@ pub const WAITING_STATES: usize = 64;
 pub const WAITING_BYTES: usize = 2 << 30;
 
 /// How long a state waits for its order.
-pub const STATE_WAITS: Duration = Duration::from_secs(120);
+pub const STATE_TTL: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
 pub struct WaitingStates {
@@ -45,7 +45,7 @@ struct WaitingState {
 
 impl WaitingStates {
     /// Accepts a state from another worker. A resent state replaces the earlier copy.
-    pub fn bring(
+    pub fn accept(
         &mut self,
         now: Duration,
         key: PipelineKey,
@@ -61,7 +61,7 @@ impl WaitingStates {
         if bytes + state.len() > self.limit {
             return Err("the pending state handovers on this worker exceed the size limit");
         }
-        self.left.insert((key, epoch), WaitingState { state, until: Some(now + STATE_WAITS) });
+        self.left.insert((key, epoch), WaitingState { state, until: Some(now + STATE_TTL) });
         Ok(())
     }
 
@@ -108,12 +108,12 @@ mod tests {
     fn newest_returns_and_pins_latest_valid_state() {
         let mut states = WaitingStates::default();
         states.keep(key("a"), 1, state(1));
-        states.bring(NOW, key("a"), 3, state(3)).expect("there is room");
+        states.accept(NOW, key("a"), 3, state(3)).expect("there is room");
         states.keep(key("b"), 4, state(4));
         assert_eq!(states.newest(&key("a"), 0, 3), Some(state(1)), "a state of its own is not its predecessor's");
         assert_eq!(states.newest(&key("a"), 4, 5), None, "another placement has taken records since");
         assert_eq!(states.newest(&key("a"), 1, 5), Some(state(3)));
-        states.tick(STATE_WAITS * 2);
+        states.tick(STATE_TTL * 2);
         assert_eq!(states.newest(&key("a"), 1, 5), Some(state(3)), "it is needed");
         states.forget_before(&key("a"), 5);
         assert_eq!((states.newest(&key("a"), 0, 9), states.newest(&key("b"), 0, 9)), (None, Some(state(4))));
@@ -123,14 +123,14 @@ mod tests {
     fn received_states_are_bounded() {
         let mut states = WaitingStates { limit: 1000, ..WaitingStates::default() };
         let large: Arc<[u8]> = vec![0; 1000].into();
-        states.bring(NOW, key("large"), 1, Arc::clone(&large)).expect("it just fits");
-        states.bring(NOW, key("large"), 1, large).expect("it replaces itself");
-        assert!(states.bring(NOW, key("one more"), 1, state(0)).is_err());
-        states.tick(STATE_WAITS);
+        states.accept(NOW, key("large"), 1, Arc::clone(&large)).expect("it just fits");
+        states.accept(NOW, key("large"), 1, large).expect("it replaces itself");
+        assert!(states.accept(NOW, key("one more"), 1, state(0)).is_err());
+        states.tick(STATE_TTL);
         for index in 0..WAITING_STATES {
-            states.bring(NOW, key(&index.to_string()), 1, state(0)).expect("there is room");
+            states.accept(NOW, key(&index.to_string()), 1, state(0)).expect("there is room");
         }
-        assert!(states.bring(NOW, key("one more"), 1, state(0)).is_err());
+        assert!(states.accept(NOW, key("one more"), 1, state(0)).is_err());
         states.keep(key("of here"), 1, state(0));
     }
 }

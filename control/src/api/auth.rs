@@ -15,7 +15,7 @@ use subtle::ConstantTimeEq;
 pub const KEY_HEADER: &str = "x-api-key";
 
 /// The maximum number of keys per coordinator.
-pub const KEYS: usize = 1000;
+pub const MAX_KEYS: usize = 1000;
 
 /// The permission level of a key. Each role includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -93,7 +93,7 @@ pub enum ApiKeysError {
     /// A list is empty, and there is no other key.
     #[error("the list has no keys: add one, or omit the list to allow unauthenticated access to everything")]
     NoKeys,
-    #[error("there are {0} keys; the limit is {KEYS}")]
+    #[error("there are {0} keys; the limit is {MAX_KEYS}")]
     TooMany(usize),
 }
 
@@ -133,7 +133,7 @@ impl ApiKeys {
         self.known.extend(file.keys);
         match self.known.len() {
             0 => Err(ApiKeysError::NoKeys),
-            many if many > KEYS => Err(ApiKeysError::TooMany(many)),
+            many if many > MAX_KEYS => Err(ApiKeysError::TooMany(many)),
             _ => Ok(self),
         }
     }
@@ -187,19 +187,19 @@ impl ApiKeys {
 
     /// Returns whether the client may see secrets in programs, which requires permission to deploy.
     pub fn may_see_secrets(&self, headers: &HeaderMap) -> bool {
-        self.role_of(shown_key(headers)) >= Some(Role::Operator)
+        self.role_of(request_key(headers)) >= Some(Role::Operator)
     }
 
     /// Authorizes a request by its headers.
     pub fn admit(&self, access: Access, headers: &HeaderMap) -> Result<(), ApiError> {
         let Access::Role(needed) = access else { return Ok(()) };
-        let role = self.role_of(shown_key(headers)).ok_or_else(ApiError::unauthorized)?;
+        let role = self.role_of(request_key(headers)).ok_or_else(ApiError::unauthorized)?;
         if role < needed { Err(ApiError::forbidden(role.name(), needed.name())) } else { Ok(()) }
     }
 
     /// Returns the name of the key in these headers, or else its role and its position among the keys.
     pub fn name_of(&self, headers: &HeaderMap) -> String {
-        let given = shown_key(headers).unwrap_or_default().as_bytes();
+        let given = request_key(headers).unwrap_or_default().as_bytes();
         let matching = (1..).zip(&self.known).filter(|(_, known)| known.key.expose().as_bytes().ct_eq(given).into());
         match matching.max_by_key(|(_, known)| known.role) {
             Some((number, ApiKey { name, role, .. })) => {
@@ -215,7 +215,7 @@ impl ApiKeys {
     }
 }
 
-fn shown_key(headers: &HeaderMap) -> Option<&str> {
+fn request_key(headers: &HeaderMap) -> Option<&str> {
     headers.get(KEY_HEADER).and_then(|value| value.to_str().ok())
 }
 
@@ -265,7 +265,7 @@ mod tests {
             assert!(matches!(ApiKeys::none().with_json(&listed.to_string()), Err(ApiKeysError::Empty(2))), "{empty:?}");
         }
         let entry = r#"{"key":"k","role":"admin"}"#;
-        let many = format!("{{\"keys\":[{}]}}", vec![entry; KEYS + 1].join(","));
+        let many = format!("{{\"keys\":[{}]}}", vec![entry; MAX_KEYS + 1].join(","));
         assert!(matches!(ApiKeys::none().with_json(&many), Err(ApiKeysError::TooMany(_))));
     }
 

@@ -23,22 +23,22 @@ fn operation<'d>(document: &'d Value, method: &str, path: &str) -> Option<&'d Va
 /// Panics if the response does not match the document.
 #[track_caller]
 pub fn check(document: &Value, method: &str, path: &str, status: u16, body: &Value) {
-    if let Err(why) = judge(document, method, path, status, body) {
-        panic!("{method} {path} answers {status}, and that is not what the document says: {why}\n{body:#}");
+    if let Err(reason) = validate(document, method, path, status, body) {
+        panic!("{method} {path} answers {status}, and that is not what the document says: {reason}\n{body:#}");
     }
 }
 
-fn judge(document: &Value, method: &str, path: &str, status: u16, body: &Value) -> Result<(), String> {
+fn validate(document: &Value, method: &str, path: &str, status: u16, body: &Value) -> Result<(), String> {
     let Some(operation) = operation(document, method, path) else { return Ok(()) };
     // The router rejected the method or path, so the operation did not run.
     if [404, 405].contains(&status) && ["404", "405"].contains(&body["code"].as_str().unwrap_or_default()) {
         return Ok(());
     }
-    let answer = &operation["responses"][status.to_string()];
-    if !answer.is_object() {
+    let response = &operation["responses"][status.to_string()];
+    if !response.is_object() {
         return Err("it has no such status".into());
     }
-    conforms(document, &answer["content"]["application/json"]["schema"], body)
+    conforms(document, &response["content"]["application/json"]["schema"], body)
 }
 
 fn conforms(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
@@ -83,7 +83,7 @@ fn object(document: &Value, schema: &Value, members: &Map<String, Value>) -> Res
     for (name, value) in members {
         let schema =
             known.and_then(|known| known.get(name)).or(others).ok_or_else(|| format!("{name} is not named"))?;
-        conforms(document, schema, value).map_err(|why| format!("{name}: {why}"))?;
+        conforms(document, schema, value).map_err(|reason| format!("{name}: {reason}"))?;
     }
     Ok(())
 }
@@ -96,7 +96,7 @@ fn nonconforming_responses_are_rejected() {
     use serde_json::json;
 
     async fn handler() {}
-    let route = get::<_, _, ()>("/things/{id}", Role::Viewer, handler).says("One").gives::<WorkerView>(200);
+    let route = get::<_, _, ()>("/things/{id}", Role::Viewer, handler).summary("One").json_response::<WorkerView>(200);
     let document = openapi("things", [route.call]);
     let worker = json!({
         "id": "w", "address": "a", "status": "ready", "since": "2026-01-01T00:00:00Z", "pipelines_running": 1,
@@ -106,7 +106,7 @@ fn nonconforming_responses_are_rejected() {
     let judged = |status: u16, member: &str, value: Value| {
         let mut body = worker.clone();
         body[member] = value;
-        judge(&document, "GET", "/things/a", status, &body)
+        validate(&document, "GET", "/things/a", status, &body)
     };
     assert_eq!(judged(200, "home", json!(1)), Ok(()));
     for (status, member, value) in [
@@ -119,5 +119,5 @@ fn nonconforming_responses_are_rejected() {
     ] {
         assert!(judged(status, member, value.clone()).is_err(), "{status} {member} {value}");
     }
-    assert!(judge(&document, "GET", "/things/a", 200, &json!({})).is_err());
+    assert!(validate(&document, "GET", "/things/a", 200, &json!({})).is_err());
 }

@@ -103,25 +103,21 @@ fn is_host_of(url: Option<&str>, host: &str) -> bool {
 /// Guesses whether the client is a browser. For a same-origin request over plain HTTP, the only hints are `User-Agent`
 /// and `Accept-Language`.
 fn is_browser(headers: &HeaderMap) -> bool {
-    let says_so = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+    let has_browser_agent = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
     headers.contains_key(ORIGIN)
         || headers.contains_key(SEC_FETCH_SITE)
-        || (says_so && headers.contains_key(ACCEPT_LANGUAGE))
+        || (has_browser_agent && headers.contains_key(ACCEPT_LANGUAGE))
 }
 
 /// The CORS middleware: rejects forbidden cross-origin requests, and adds CORS headers to responses.
-pub async fn around(
-    origins: &PageOrigins,
-    request: Request,
-    answer: impl AsyncFnOnce(Request) -> Response,
-) -> Response {
+pub async fn around(origins: &PageOrigins, request: Request, next: impl AsyncFnOnce(Request) -> Response) -> Response {
     let origin = origins.allowed(request.headers());
     let preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
     let mut response = match origins.check(&request) {
         Err(refused) => refused.into_response(),
-        Ok(()) if preflight && origin.is_some() => preflight_answer(),
-        Ok(()) => answer(request).await,
+        Ok(()) if preflight && origin.is_some() => preflight_response(),
+        Ok(()) => next(request).await,
     };
     if let Some(origin) = origin {
         response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
@@ -130,7 +126,7 @@ pub async fn around(
     response
 }
 
-fn preflight_answer() -> Response {
+fn preflight_response() -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, DELETE"));

@@ -2,7 +2,7 @@
 
 use super::auth::{Access, KEY_HEADER};
 use super::route::{CLUSTER_BASE, Operation, ResponseBody};
-use super::route_table::own;
+use super::route_table::document_route;
 use super::schema::{BodyType, Components};
 use crate::api::types::ErrorBody;
 use axum::http::header::CONTENT_TYPE;
@@ -40,7 +40,7 @@ impl IntoResponse for OpenApiDocument {
 pub fn openapi(title: &str, calls: impl IntoIterator<Item = Operation>) -> Value {
     let mut components = Components::new();
     let mut paths: Map<String, Value> = Map::new();
-    let calls: Vec<Operation> = calls.into_iter().chain([own(OpenApiDocument::default()).call]).collect();
+    let calls: Vec<Operation> = calls.into_iter().chain([document_route(OpenApiDocument::default()).call]).collect();
     let all: BTreeSet<&str> = calls.iter().map(|call| &*call.path).collect();
     for call in &calls {
         if let (Some(method), Some(summary)) = (&call.method, call.summary) {
@@ -111,7 +111,7 @@ fn parameters(call: &Operation, components: &mut Components) -> Vec<Value> {
 fn responses(call: &Operation, components: &mut Components) -> Value {
     let mut responses = Map::new();
     let reason = |status: u16| StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
-    for (status, content) in &call.answers {
+    for (status, content) in &call.responses {
         let content = match content {
             ResponseBody::Json(body) => json_of(components.response(*body)),
             ResponseBody::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
@@ -139,7 +139,7 @@ fn errors(call: &Operation) -> BTreeSet<u16> {
         (call.method != Some(Method::GET), &[429]),
         (call.path.starts_with(CLUSTER_BASE), &[421]),
     ];
-    let implied = implied.iter().filter(|(is_so, _)| *is_so).flat_map(|(_, statuses)| *statuses);
+    let implied = implied.iter().filter(|(applies, _)| *applies).flat_map(|(_, statuses)| *statuses);
     call.errors.iter().chain(implied).copied().collect()
 }
 
@@ -155,14 +155,17 @@ mod tests {
         let handler = async || ();
         let routes = [
             get::<_, _, ()>("/things/{id}", Role::Viewer, handler)
-                .says("One")
-                .asks::<Page>()
-                .gives::<Page>(200)
-                .fails(&[404]),
-            post("/things/{id}", Role::Operator, handler).says("Change one").takes::<Page>().gives::<Page>(200),
+                .summary("One")
+                .query::<Page>()
+                .json_response::<Page>(200)
+                .errors(&[404]),
+            post("/things/{id}", Role::Operator, handler)
+                .summary("Change one")
+                .body::<Page>()
+                .json_response::<Page>(200),
             get("/inside", Access::Servers, handler),
-            get("/api/v1/cluster/counts", Role::Viewer, handler).says("Counts").gives::<Page>(200),
-            get("/counts", Role::Viewer, handler).says("Counts for others").gives::<Page>(200),
+            get("/api/v1/cluster/counts", Role::Viewer, handler).summary("Counts").json_response::<Page>(200),
+            get("/counts", Role::Viewer, handler).summary("Counts for others").json_response::<Page>(200),
         ];
         let document = openapi("things", routes.map(|route| route.call));
         let of_path = &document["paths"]["/things/{id}"];

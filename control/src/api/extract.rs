@@ -33,7 +33,7 @@ pub struct ServerProof;
 /// The state of server-to-server routes.
 pub trait ClusterKeyHolder {
     /// Returns whether `given` is the cluster key.
-    fn is_shown(&self, given: Option<&str>) -> bool;
+    fn accepts_key(&self, given: Option<&str>) -> bool;
 }
 
 /// A query string.
@@ -70,7 +70,7 @@ impl<S: ClusterKeyHolder + Send + Sync> FromRequestParts<S> for ServerProof {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let given = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok());
-        if state.is_shown(given) { Ok(ServerProof) } else { Err(ApiError::unauthorized()) }
+        if state.accepts_key(given) { Ok(ServerProof) } else { Err(ApiError::unauthorized()) }
     }
 }
 
@@ -131,15 +131,15 @@ fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "415", message))
 }
 
-async fn collect(headers: &HeaderMap, body: Body, limit: usize, patience: Duration) -> Result<Bytes, ApiError> {
+async fn collect(headers: &HeaderMap, body: Body, limit: usize, timeout: Duration) -> Result<Bytes, ApiError> {
     let too_large = || ApiError::too_large("the body", limit, "bytes");
     let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if announced.is_some_and(|length| length > limit as u64) {
         return Err(too_large());
     }
-    let collecting = tokio::time::timeout(patience, Limited::new(body, limit).collect()).await;
+    let collecting = tokio::time::timeout(timeout, Limited::new(body, limit).collect()).await;
     let late = |_| {
-        let message = format!("the body did not arrive within {} s", patience.as_secs());
+        let message = format!("the body did not arrive within {} s", timeout.as_secs());
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "408", message)
     };
     match collecting.map_err(late)? {

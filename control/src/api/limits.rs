@@ -51,7 +51,7 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for a client to read part of a response, or a frame.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for exporting or restoring a pipeline's state. It is shorter than that of the request to its worker.
 pub const STATE_TIMEOUT: Duration = Duration::from_secs(25);

@@ -28,7 +28,7 @@ pub mod types;
 mod write_deadline;
 
 pub use document::{OpenApiDocument, openapi};
-pub use route::{ApiRoute, CLUSTER_BASE, Operation, ResponseBody, below, delete, get, not_offered, post, put};
+pub use route::{ApiRoute, CLUSTER_BASE, Operation, ResponseBody, delete, get, not_offered, post, put, with_prefix};
 pub use route_table::{AccessRules, RouteTable, no_such_method, no_such_path};
 pub use schema::BodyType;
 

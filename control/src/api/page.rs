@@ -54,8 +54,8 @@ mod tests {
         let part = page(Some(2), Some(1)).expect("the input is valid");
         assert_eq!(part["numbers"], json!([10, 20]));
         assert_eq!(part["pagination"], json!({"total": 5, "limit": 2, "offset": 1, "has_more": true}));
-        let behind = page(Some(2), Some(usize::MAX)).expect("the input is valid");
-        assert_eq!((&behind["numbers"], &behind["pagination"]["has_more"]), (&json!([]), &json!(false)));
+        let past_end = page(Some(2), Some(usize::MAX)).expect("the input is valid");
+        assert_eq!((&past_end["numbers"], &past_end["pagination"]["has_more"]), (&json!([]), &json!(false)));
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct Operation {
     /// Whether its request body is binary.
     pub takes_bytes: bool,
     /// The success responses.
-    pub answers: Vec<(u16, ResponseBody)>,
+    pub responses: Vec<(u16, ResponseBody)>,
     /// Error statuses in addition to the implied ones.
     pub errors: Vec<u16>,
 }
@@ -76,7 +76,7 @@ async fn unsupported(method: Method, uri: Uri) -> ApiError {
 }
 
 /// Prefixes the paths of the routes with `base`.
-pub fn below<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
+pub fn with_prefix<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
     let moved = |mut route: ApiRoute<S>| {
         route.call.path.insert_str(0, base);
         route
@@ -97,55 +97,55 @@ impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
             query: Vec::new(),
             body: None,
             takes_bytes: false,
-            answers,
+            responses: answers,
             errors,
         };
         ApiRoute { call, handler }
     }
 
     /// Sets the summary, which adds the route to the OpenAPI document.
-    pub fn says(mut self, summary: &'static str) -> ApiRoute<S> {
+    pub fn summary(mut self, summary: &'static str) -> ApiRoute<S> {
         self.call.summary = Some(summary);
         self
     }
 
     /// Documents the fields of `T` as query parameters.
-    pub fn asks<T: JsonSchema>(mut self) -> ApiRoute<S> {
+    pub fn query<T: JsonSchema>(mut self) -> ApiRoute<S> {
         self.call.query.push(BodyType::inlined::<T>());
         self
     }
 
     /// Documents a required request body.
-    pub fn takes<T: JsonSchema>(mut self) -> ApiRoute<S> {
+    pub fn body<T: JsonSchema>(mut self) -> ApiRoute<S> {
         self.call.body = Some((BodyType::of::<T>(), false));
         self
     }
 
     /// Documents an optional request body.
-    pub fn may_take<T: JsonSchema>(mut self) -> ApiRoute<S> {
+    pub fn optional_body<T: JsonSchema>(mut self) -> ApiRoute<S> {
         self.call.body = Some((BodyType::of::<T>(), true));
         self
     }
 
     /// Documents a binary request body.
-    pub fn takes_bytes(mut self) -> ApiRoute<S> {
+    pub fn binary_body(mut self) -> ApiRoute<S> {
         self.call.takes_bytes = true;
-        self.fails(&[408, 413])
+        self.errors(&[408, 413])
     }
 
     /// Documents a JSON response.
-    pub fn gives<T: JsonSchema>(self, status: u16) -> ApiRoute<S> {
-        self.answers(status, ResponseBody::Json(BodyType::of::<T>()))
+    pub fn json_response<T: JsonSchema>(self, status: u16) -> ApiRoute<S> {
+        self.response(status, ResponseBody::Json(BodyType::of::<T>()))
     }
 
     /// Documents a response.
-    pub fn answers(mut self, status: u16, content: ResponseBody) -> ApiRoute<S> {
-        self.call.answers.push((status, content));
+    pub fn response(mut self, status: u16, content: ResponseBody) -> ApiRoute<S> {
+        self.call.responses.push((status, content));
         self
     }
 
     /// Documents error statuses in addition to the implied ones.
-    pub fn fails(mut self, statuses: &[u16]) -> ApiRoute<S> {
+    pub fn errors(mut self, statuses: &[u16]) -> ApiRoute<S> {
         self.call.errors.extend(statuses);
         self
     }

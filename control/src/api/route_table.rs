@@ -39,14 +39,14 @@ impl RouteTable {
     }
 
     /// Wraps the routes in middleware.
-    pub fn behind(self, layer: impl FnOnce(Router) -> Router) -> RouteTable {
+    pub fn with_layer(self, layer: impl FnOnce(Router) -> Router) -> RouteTable {
         RouteTable { router: layer(self.router), calls: self.calls }
     }
 
     /// Adds a route that serves the OpenAPI document of this table.
     pub fn described(self, title: &str) -> RouteTable {
         let document = OpenApiDocument::of(title, self.calls.iter().cloned());
-        self.and(RouteTable::new(vec![own(document)], ()))
+        self.and(RouteTable::new(vec![document_route(document)], ()))
     }
 
     /// Returns the access rules of all routes.
@@ -75,9 +75,9 @@ pub async fn no_such_method(method: Method, uri: Uri) -> ApiError {
 }
 
 /// The route that serves the document.
-pub(super) fn own(document: OpenApiDocument) -> ApiRoute<()> {
+pub(super) fn document_route(document: OpenApiDocument) -> ApiRoute<()> {
     let answer = move || async move { document };
-    get(PATH, Access::Open, answer).says("Get this OpenAPI document").gives::<AnyJson>(200)
+    get(PATH, Access::Open, answer).summary("Get this OpenAPI document").json_response::<AnyJson>(200)
 }
 
 impl AccessRules {

@@ -3,7 +3,7 @@
 //! It runs over any [`Listener`], including simulated sockets. Invariants: the connection limit is never exceeded, not
 //! counting worker WebSockets, which the gateway owns. Clients that stop sending or reading are disconnected.
 
-use super::limits::{ANSWER_TIMEOUT, CONNECTIONS, HEAD_TIMEOUT};
+use super::limits::{CONNECTIONS, HEAD_TIMEOUT, RESPONSE_TIMEOUT};
 use super::read_allowance::{AllowedReads, ReadAllowance};
 use super::write_deadline::WriteDeadline;
 use crate::seams::{BoxStream, Listener};
@@ -39,12 +39,12 @@ impl ClientAddress {
 
 /// Serves until `stop` is true, then gives in-flight requests up to `grace` to finish.
 pub async fn serve(mut listener: Box<dyn Listener>, router: Router, mut stop: watch::Receiver<bool>, grace: Duration) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
         // Accept a connection only when a slot is free.
         let permit = tokio::select! {
-            permit = room.clone().acquire_owned() => permit.expect("it is never closed"),
+            permit = slots.clone().acquire_owned() => permit.expect("it is never closed"),
             () = stopped(&mut stop) => break,
         };
         let accepted = tokio::select! {
@@ -80,7 +80,7 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 
 async fn connection(stream: BoxStream, peer: ClientAddress, router: Router, mut stop: watch::Receiver<bool>) {
     let allowance = ReadAllowance::default();
-    let stream = AllowedReads::new(WriteDeadline::new(stream, ANSWER_TIMEOUT), allowance.clone());
+    let stream = AllowedReads::new(WriteDeadline::new(stream, RESPONSE_TIMEOUT), allowance.clone());
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(peer.clone());
@@ -138,10 +138,10 @@ mod tests {
         let began = Instant::now();
         // Writing fails once the other end is gone.
         while client.write_all(b" ").await.is_ok() {
-            assert!(began.elapsed() < ANSWER_TIMEOUT * 2, "it is still held");
+            assert!(began.elapsed() < RESPONSE_TIMEOUT * 2, "it is still held");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        assert!(began.elapsed() >= ANSWER_TIMEOUT);
+        assert!(began.elapsed() >= RESPONSE_TIMEOUT);
         let mut answer = Vec::new();
         client.read_to_end(&mut answer).await.expect("it is closed");
         assert!(answer.len() <= 4096);

@@ -24,7 +24,7 @@ impl<S> WriteDeadline<S> {
     }
 
     /// Updates the timer from the result of writing `bytes` bytes.
-    fn judge(
+    fn track_write(
         &mut self,
         cx: &mut Context<'_>,
         bytes: usize,
@@ -68,7 +68,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteDeadline<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.judge(cx, bytes.len(), written)
+        self.track_write(cx, bytes.len(), written)
     }
 
     fn poll_write_vectored(
@@ -77,7 +77,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
-        self.judge(cx, parts.iter().map(|part| part.len()).sum(), written)
+        self.track_write(cx, parts.iter().map(|part| part.len()).sum(), written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -21,7 +21,7 @@ pub struct FailureDetector {
     node: CoordinatorId,
     deadlines: Deadlines,
     inner: Mutex<DetectorState>,
-    heard: Notify,
+    report_received: Notify,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl DetectorState {
 impl FailureDetector {
     pub fn new(node: CoordinatorId, deadlines: Deadlines, now: Instant) -> FailureDetector {
         let inner = Mutex::new(DetectorState::new(0, deadlines, now));
-        FailureDetector { node, deadlines, inner, heard: Notify::new() }
+        FailureDetector { node, deadlines, inner, report_received: Notify::new() }
     }
 
     /// Records that this node leads in `term`. The state is reset only if the term is newer.
@@ -62,26 +62,26 @@ impl FailureDetector {
     }
 
     /// Records a report received in `term`, and returns the resulting cluster health.
-    pub fn hear(&self, report: LivenessReport, term: u64, now: Instant) -> ClusterHealth {
+    pub fn record_report(&self, report: LivenessReport, term: u64, now: Instant) -> ClusterHealth {
         self.lead(term, now);
         let mut inner = self.inner.lock();
         for contact in &report.contacts {
-            inner.rates.hear(&contact.metrics.pipelines, now);
+            inner.rates.record(&contact.metrics.pipelines, now);
         }
         let is_brief = report.is_brief;
-        inner.liveness.hear(report, now);
+        inner.liveness.record_report(report, now);
         let mut health = inner.liveness.health(self.node, inner.sweep, now);
         drop(inner);
         for worker in health.workers.values_mut().filter(|_| is_brief) {
             worker.metrics.abridge();
         }
-        self.heard.notify_one();
+        self.report_received.notify_one();
         health
     }
 
     /// Waits for the next report.
-    pub async fn heard(&self) {
-        self.heard.notified().await;
+    pub async fn wait_for_report(&self) {
+        self.report_received.notified().await;
     }
 
     /// Returns the longest interval between calls of [`FailureDetector::verdicts`] that is not mistaken for a process
@@ -96,16 +96,16 @@ impl FailureDetector {
         inner.liveness.tick(state, now);
         inner.declared.retain(|id, (instance, _)| state.workers.get(id).is_some_and(|of| of.instance == *instance));
         let verdict = |id| match inner.declared.get(id) {
-            Some((_, why)) => Liveness::Gone(why.clone()),
+            Some((_, reason)) => Liveness::Gone(reason.clone()),
             None => inner.liveness.verdict(id, state, now),
         };
         state.workers.keys().map(|id| (id.clone(), verdict(id))).collect()
     }
 
     /// Declares a process dead for the current term, regardless of its connections.
-    pub fn declare_gone(&self, worker: WorkerId, instance: Uuid, why: String) {
-        self.inner.lock().declared.insert(worker, (instance, why));
-        self.heard.notify_one();
+    pub fn declare_gone(&self, worker: WorkerId, instance: Uuid, reason: String) {
+        self.inner.lock().declared.insert(worker, (instance, reason));
+        self.report_received.notify_one();
     }
 
     /// Returns the input rate of each pipeline, in records per second.

@@ -32,14 +32,14 @@ const GATHER_MS: u64 = 2;
 /// The timeout of the read barrier at the start of a term.
 const BARRIER_MS: u64 = 1_000;
 
-const AGAIN_MS: u64 = 20;
+const RETRY_DELAY_MS: u64 = 20;
 
 /// The maximum delay between full passes while the state and verdicts are unchanged, and only timeouts can become due.
 /// A pass visits every pipeline, so the delay is 1 ms per pipeline up to this limit.
-const CALM_MS: usize = 500;
+const MAX_IDLE_MS: usize = 500;
 
 /// A pass that produced no changes.
-struct CalmPass {
+struct IdlePass {
     state: Arc<ClusterState>,
     workers: BTreeMap<WorkerId, Liveness>,
     /// Passes with the same inputs are skipped until this time.
@@ -59,10 +59,10 @@ pub struct LeaderLoop {
 }
 
 /// Waits for a state change other than a checkpoint commit. Returns `None` if consensus has shut down.
-async fn decided(states: &mut watch::Receiver<Arc<ClusterState>>, known: &ClusterState) -> Option<()> {
+async fn next_change(states: &mut watch::Receiver<Arc<ClusterState>>, known: &ClusterState) -> Option<()> {
     loop {
         states.changed().await.ok()?;
-        if !states.borrow_and_update().is_as_decided(known) {
+        if !states.borrow_and_update().eq_ignoring_checkpoints(known) {
             return Some(());
         }
     }
@@ -79,7 +79,7 @@ impl LeaderLoop {
             };
             self.detector.lead(term, Instant::now());
             if self.consensus.read(Duration::from_millis(BARRIER_MS)).await.is_none() {
-                sleep(Duration::from_millis(AGAIN_MS)).await;
+                sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
                 continue;
             }
             tracing::info!(term, "this coordinator is now the leader");
@@ -92,16 +92,16 @@ impl LeaderLoop {
     async fn lead(&self, term: u64) {
         let mut states = self.consensus.watch();
         let mut leading = self.consensus.watch_leader();
-        let mut calm = None;
+        let mut idle = None;
         while self.leads(term) {
             let state = states.borrow_and_update().clone();
-            let is_settled = self.pass(&state, term, &mut calm).await;
+            let is_settled = self.pass(&state, term, &mut idle).await;
             let wait = if is_settled { self.detector.longest_interval() } else { Duration::from_millis(TICK_MS) };
             tokio::select! {
                 biased;
                 changed = leading.changed() => if changed.is_err() { return },
-                () = self.detector.heard() => {}
-                changed = decided(&mut states, &state) => match changed {
+                () = self.detector.wait_for_report() => {}
+                changed = next_change(&mut states, &state) => match changed {
                     Some(()) => sleep(Duration::from_millis(GATHER_MS)).await,
                     None => return,
                 },
@@ -113,20 +113,19 @@ impl LeaderLoop {
     /// Runs one reconciliation pass and commits its changes. `idle` holds the last pass if it changed nothing.
     ///
     /// Returns whether there was nothing to change and every worker has a verdict.
-    async fn pass(&self, state: &Arc<ClusterState>, term: u64, calm: &mut Option<CalmPass>) -> bool {
+    async fn pass(&self, state: &Arc<ClusterState>, term: u64, idle: &mut Option<IdlePass>) -> bool {
         let began = Instant::now();
         let workers = self.detector.verdicts(state, began);
-        let is_news = |id, verdict: &Liveness| {
+        let is_newly_lost = |id, verdict: &Liveness| {
             let known = state.workers.get(id).map(|worker| worker.status);
             matches!(verdict, Liveness::Gone(_)) && known != Some(WorkerStatus::Unhealthy)
         };
-        let lost = workers.iter().filter(|(id, verdict)| is_news(*id, verdict)).count();
+        let lost = workers.iter().filter(|(id, verdict)| is_newly_lost(*id, verdict)).count();
         self.detector.swept(HealthSweep { checked: workers.len(), lost, took_us: began.elapsed().as_micros() as u64 });
         let are_known = !workers.values().any(|verdict| *verdict == Liveness::Unknown);
-        if calm
-            .as_ref()
-            .is_some_and(|calm| began < calm.until && calm.workers == workers && state.is_as_decided(&calm.state))
-        {
+        if idle.as_ref().is_some_and(|idle| {
+            began < idle.until && idle.workers == workers && state.eq_ignoring_checkpoints(&idle.state)
+        }) {
             return are_known;
         }
         let observed = Observations { workers, rates: self.detector.rates(began) };
@@ -136,12 +135,12 @@ impl LeaderLoop {
         };
         let changes = reconcile(state, &observed, self.clock.now_ms(), &mut draw);
         let pipelines: usize = state.groups.values().map(|group| group.pipelines.len()).sum();
-        let until = began + Duration::from_millis(pipelines.min(CALM_MS) as u64);
-        let is_calm = changes.is_empty() && pipelines > FEW_PIPELINES;
-        *calm = is_calm.then(|| CalmPass { state: state.clone(), workers: observed.workers, until });
+        let until = began + Duration::from_millis(pipelines.min(MAX_IDLE_MS) as u64);
+        let is_idle = changes.is_empty() && pipelines > FEW_PIPELINES;
+        *idle = is_idle.then(|| IdlePass { state: state.clone(), workers: observed.workers, until });
         let is_settled = are_known && changes.is_empty();
         for change in changes {
-            if !self.leads(term) || !self.decide(change).await {
+            if !self.leads(term) || !self.commit(change).await {
                 break;
             }
         }
@@ -149,8 +148,8 @@ impl LeaderLoop {
     }
 
     /// Commits a change on this node without waiting for a leader. Returns whether it succeeded.
-    async fn decide(&self, change: Change) -> bool {
-        tell(&change);
+    async fn commit(&self, change: Change) -> bool {
+        log_change(&change);
         match self.consensus.submit(change, Duration::ZERO).await {
             Ok(outcome) => {
                 tracing::debug!(?outcome, "decided");
@@ -158,7 +157,7 @@ impl LeaderLoop {
             }
             Err(error) => {
                 tracing::info!(%error, "cannot commit a decision of this leader");
-                sleep(Duration::from_millis(AGAIN_MS)).await;
+                sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
                 false
             }
         }
@@ -171,7 +170,7 @@ impl LeaderLoop {
     }
 }
 
-fn tell(change: &Change) {
+fn log_change(change: &Change) {
     match change {
         Change::WorkerStatus { worker, status, reason, moves, .. } => {
             let reason = reason.as_deref().unwrap_or_default();

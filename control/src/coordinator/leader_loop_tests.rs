@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::coordinator::liveness_report::{ContactKind, LivenessReport, WorkerContact};
-use crate::coordinator::testing::{CAPACITY, ConsensusOfOne, Counting, DEADLINES, Still, formed, key};
+use crate::coordinator::testing::{CAPACITY, ConsensusOfOne, Counting, DEADLINES, FrozenTestClock, formed, key};
 use crate::model::ids::{Uuid, WorkerId};
 use crate::wire::{PROTOCOL, WorkerMetrics};
 
@@ -34,7 +34,7 @@ impl LeaderBench {
         let leader_loop = LeaderLoop {
             consensus: consensus.clone(),
             detector: detector.clone(),
-            clock: Arc::new(Still),
+            clock: Arc::new(FrozenTestClock),
             entropy: Arc::new(Counting::default()),
         };
         tokio::spawn(async move { leader_loop.run().await });
@@ -60,7 +60,7 @@ impl LeaderBench {
                 contacts: contacts.collect(),
                 is_brief: false,
             };
-            self.detector.hear(report, term, Instant::now());
+            self.detector.record_report(report, term, Instant::now());
             sleep(Duration::from_millis(100)).await;
         }
     }

@@ -68,11 +68,11 @@ pub fn check_text(what: &str, text: &str) -> Result<(), String> {
 pub fn check_address(address: &str) -> Result<(), String> {
     check_text("the address", address)?;
     let fits = |uri: Uri| {
-        let says_how = match uri.scheme_str() {
+        let has_scheme_or_port = match uri.scheme_str() {
             Some(scheme) => matches!(scheme, "http" | "https"),
             None => uri.port_u16().is_some(),
         };
-        says_how && uri.host().is_some_and(|host| !host.is_empty())
+        has_scheme_or_port && uri.host().is_some_and(|host| !host.is_empty())
     };
     if address.parse().is_ok_and(fits) { Ok(()) } else { Err("the address must have the form http://host:port".into()) }
 }

@@ -33,7 +33,7 @@ pub const REPORT_MS: u64 = 250;
 /// The request timeout.
 const POST_MS: u64 = 500;
 
-const AGAIN_MS: u64 = 50;
+const RETRY_DELAY_MS: u64 = 50;
 
 /// The maximum size of a report.
 const BODY_LIMIT_BYTES: usize = 16 << 20;
@@ -61,7 +61,7 @@ pub struct LivenessReporter {
 impl LivenessReporter {
     /// The endpoint for other coordinators.
     pub fn routes(&self) -> RouteTable {
-        RouteTable::new(vec![post(REPORT_PATH, Access::Servers, take)], self.clone())
+        RouteTable::new(vec![post(REPORT_PATH, Access::Servers, receive_report)], self.clone())
     }
 
     /// Posts until the gateway is closed.
@@ -73,20 +73,20 @@ impl LivenessReporter {
         loop {
             sockets.mark_unchanged();
             let now = leading.borrow_and_update().clone();
-            let is_told = tokio::select! {
+            let is_delivered = tokio::select! {
                 biased;
                 () = self.gateway.closed() => return,
-                is_told = self.post(&now, &mut details) => is_told,
+                is_delivered = self.post(&now, &mut details) => is_delivered,
                 changed = leading.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
             };
             let pause = async {
-                if is_told {
+                if is_delivered {
                     beats.tick().await
                 } else {
-                    sleep(Duration::from_millis(AGAIN_MS)).await;
+                    sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
                     Instant::now()
                 }
             };
@@ -94,7 +94,7 @@ impl LivenessReporter {
                 biased;
                 () = self.gateway.closed() => return,
                 changed = leading.changed() => if changed.is_err() { return },
-                _ = sockets.changed(), if is_told => {}
+                _ = sockets.changed(), if is_delivered => {}
                 _ = pause => {}
             }
         }
@@ -109,15 +109,15 @@ impl LivenessReporter {
         details.pipelines = known.workers.values().map(|worker| worker.metrics.pipelines.len()).sum();
         let (report, revision) = self.gateway.report(now, is_understood && details.may_be_brief(now));
         let health = if leader == self.node {
-            Some(self.detector.hear(report, leading.term, now))
+            Some(self.detector.record_report(report, leading.term, now))
         } else {
             self.send(leading, &report).await
         };
-        let is_told = health.is_some();
+        let is_delivered = health.is_some();
         if let Some(health) = health {
-            self.gateway.told(health, revision);
+            self.gateway.report_acknowledged(health, revision);
         }
-        is_told
+        is_delivered
     }
 
     async fn send(&self, leading: &Leadership, report: &LivenessReport) -> Option<ClusterHealth> {
@@ -128,12 +128,12 @@ impl LivenessReporter {
         if let Some(key) = &self.key {
             headers.push((KEY_HEADER, key.expose()));
         }
-        let patience = Duration::from_millis(POST_MS);
-        let answer = self.http.request(url, Method::POST, REPORT_PATH, &headers, body.into(), patience).await;
-        match answer {
-            Ok(answer) if answer.status == StatusCode::OK => serde_json::from_slice(&answer.body).ok(),
-            Ok(answer) => {
-                tracing::debug!(leader, status = %answer.status, "a liveness report was rejected");
+        let timeout = Duration::from_millis(POST_MS);
+        let response = self.http.request(url, Method::POST, REPORT_PATH, &headers, body.into(), timeout).await;
+        match response {
+            Ok(response) if response.status == StatusCode::OK => serde_json::from_slice(&response.body).ok(),
+            Ok(response) => {
+                tracing::debug!(leader, status = %response.status, "a liveness report was rejected");
                 None
             }
             Err(error) => {
@@ -145,12 +145,12 @@ impl LivenessReporter {
 }
 
 impl ClusterKeyHolder for LivenessReporter {
-    fn is_shown(&self, given: Option<&str>) -> bool {
+    fn accepts_key(&self, given: Option<&str>) -> bool {
         (self.is_peer)(given)
     }
 }
 
-async fn take(
+async fn receive_report(
     _: ServerProof,
     State(reporter): State<LivenessReporter>,
     RawBody(body): RawBody<BODY_LIMIT_BYTES>,
@@ -163,7 +163,7 @@ async fn take(
     if leading.leader != Some(reporter.node) {
         return refusal(StatusCode::MISDIRECTED_REQUEST, "not_leader", "this coordinator is not the leader");
     }
-    Json(reporter.detector.hear(report, leading.term, Instant::now())).into_response()
+    Json(reporter.detector.record_report(report, leading.term, Instant::now())).into_response()
 }
 
 fn refusal(status: StatusCode, code: &'static str, message: &str) -> Response {

@@ -25,7 +25,7 @@ impl ConsensusMonitor for Consensus {
     }
 
     fn given_up(&self) -> Option<String> {
-        Consensus::given_up(self)
+        Consensus::fatal_error(self)
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const SPAN_S: u64 = 1;
 
 /// The time after which an unreported pipeline is evicted.
-const MEMORY_S: u64 = 10;
+const EXPIRY_S: u64 = 10;
 
 /// The load of each pipeline, in records per second.
 #[derive(Debug, Default)]
@@ -28,28 +28,28 @@ struct Sample {
     since: Instant,
     /// The start by the worker's clock, if reported. A counter may be sampled a second before it is received.
     counted_ms: u64,
-    heard: Instant,
+    last_seen: Instant,
     per_second: f64,
 }
 
 impl Rates {
     /// Records the counters from a worker's report.
-    pub fn hear(&mut self, pipelines: &[PipelineMetrics], now: Instant) {
+    pub fn record(&mut self, pipelines: &[PipelineMetrics], now: Instant) {
         for it in pipelines {
             let first = Sample {
                 epoch: it.load.epoch,
                 events: it.events_in,
                 since: now,
                 counted_ms: it.load.at_ms,
-                heard: now,
+                last_seen: now,
                 per_second: 0.0,
             };
             let sample = self.samples.entry(it.pipeline.clone()).or_insert(first);
-            sample.heard = now;
+            sample.last_seen = now;
             let counted = it.load.at_ms.checked_sub(sample.counted_ms).filter(|_| sample.counted_ms > 0);
             let span = counted.map_or(now.saturating_duration_since(sample.since), Duration::from_millis);
-            let goes_on = it.load.epoch == sample.epoch;
-            let Some(more) = it.events_in.checked_sub(sample.events).filter(|_| goes_on) else {
+            let is_same_placement = it.load.epoch == sample.epoch;
+            let Some(more) = it.events_in.checked_sub(sample.events).filter(|_| is_same_placement) else {
                 *sample = first;
                 continue;
             };
@@ -62,8 +62,8 @@ impl Rates {
 
     /// Returns the records per second of all recently reported pipelines.
     pub fn per_second(&mut self, now: Instant) -> BTreeMap<PipelineKey, f64> {
-        let memory = Duration::from_secs(MEMORY_S);
-        self.samples.retain(|_, sample| now.saturating_duration_since(sample.heard) < memory);
+        let memory = Duration::from_secs(EXPIRY_S);
+        self.samples.retain(|_, sample| now.saturating_duration_since(sample.last_seen) < memory);
         let known = self.samples.iter().filter(|(_, sample)| sample.per_second > 0.0);
         known.map(|(pipeline, sample)| (pipeline.clone(), sample.per_second)).collect()
     }
@@ -96,7 +96,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let mut rates = Rates::default();
         let mut rate = |events, ms| {
-            rates.hear(&metrics(events), at(ms));
+            rates.record(&metrics(events), at(ms));
             rates.per_second(at(ms)).get(&key).copied()
         };
         assert_eq!(rate(100, 0), None);

@@ -18,9 +18,9 @@ pub trait ReplicatedState: Send + Sync {
     /// Subscribes to leadership changes.
     fn watch_leader(&self) -> watch::Receiver<Leadership>;
     /// Commits a change through the leader.
-    fn submit(&self, change: Change, patience: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>>;
+    fn submit(&self, change: Change, timeout: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>>;
     /// Performs a linearizable read. Returns `None` on timeout.
-    fn read(&self, patience: Duration) -> Pending<'static, Option<Arc<ClusterState>>>;
+    fn read(&self, timeout: Duration) -> Pending<'static, Option<Arc<ClusterState>>>;
     /// Returns whether a quorum has responded within `limit`.
     fn has_quorum_within(&self, limit: Duration) -> bool;
 }
@@ -34,14 +34,14 @@ impl ReplicatedState for Consensus {
         self.watch_leadership()
     }
 
-    fn submit(&self, change: Change, patience: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>> {
+    fn submit(&self, change: Change, timeout: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>> {
         let consensus = self.clone();
-        Box::pin(async move { Consensus::submit(&consensus, change, patience).await })
+        Box::pin(async move { Consensus::submit(&consensus, change, timeout).await })
     }
 
-    fn read(&self, patience: Duration) -> Pending<'static, Option<Arc<ClusterState>>> {
+    fn read(&self, timeout: Duration) -> Pending<'static, Option<Arc<ClusterState>>> {
         let consensus = self.clone();
-        Box::pin(async move { Consensus::read(&consensus, patience).await.ok() })
+        Box::pin(async move { Consensus::read(&consensus, timeout).await.ok() })
     }
 
     fn has_quorum_within(&self, limit: Duration) -> bool {

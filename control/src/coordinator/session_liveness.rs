@@ -10,7 +10,7 @@ use tokio::time::Instant;
 #[derive(Clone, Debug)]
 pub struct SessionLiveness {
     deadline: Duration,
-    heard: Instant,
+    last_seen: Instant,
     ticked: Instant,
     silent: bool,
 }
@@ -18,12 +18,12 @@ pub struct SessionLiveness {
 impl SessionLiveness {
     /// Starts tracking at the first message.
     pub fn new(deadline: Duration, now: Instant) -> SessionLiveness {
-        SessionLiveness { deadline, heard: now, ticked: now, silent: false }
+        SessionLiveness { deadline, last_seen: now, ticked: now, silent: false }
     }
 
     /// Records a message. Returns whether it ended a silence.
-    pub fn heard(&mut self, now: Instant) -> bool {
-        self.heard = now;
+    pub fn record_activity(&mut self, now: Instant) -> bool {
+        self.last_seen = now;
         std::mem::take(&mut self.silent)
     }
 
@@ -36,15 +36,15 @@ impl SessionLiveness {
             return false;
         }
         if gap > self.deadline / 2 {
-            self.heard = now;
+            self.last_seen = now;
         }
-        self.silent = now.saturating_duration_since(self.heard) > self.deadline;
+        self.silent = now.saturating_duration_since(self.last_seen) > self.deadline;
         self.silent
     }
 
     /// Returns when a tick will find the session silent, unless it is silent already.
     pub fn expiry(&self) -> Option<Instant> {
-        (!self.silent).then(|| self.heard + self.deadline + Duration::from_millis(1))
+        (!self.silent).then(|| self.last_seen + self.deadline + Duration::from_millis(1))
     }
 
     /// Returns whether the worker has missed its deadline.
@@ -54,7 +54,7 @@ impl SessionLiveness {
 
     /// Returns the time since the last message.
     pub fn age(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.heard)
+        now.saturating_duration_since(self.last_seen)
     }
 }
 
@@ -95,9 +95,9 @@ mod tests {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
         assert_eq!(ticks(&mut liveness, start, 0..700), [0u64; 0]);
-        assert!(!liveness.heard(start + ms(700)));
+        assert!(!liveness.record_activity(start + ms(700)));
         assert_eq!(ticks(&mut liveness, start, 700..2500), [1750]);
-        assert!(liveness.heard(start + ms(2500)));
+        assert!(liveness.record_activity(start + ms(2500)));
         assert!(!liveness.is_silent());
         assert_eq!(ticks(&mut liveness, start, 2500..5000), [3550]);
     }

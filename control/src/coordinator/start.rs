@@ -199,13 +199,13 @@ impl Coordinator {
             scaling: Mutex::default(),
         });
         let (stop, stopped) = watch::channel(false);
-        let overview = Overview::stored_on(Some(seams.disk), rest.clone(), rest.clock.clone());
+        let overview = Overview::with_disk(Some(seams.disk), rest.clone(), rest.clock.clone());
         let served = around(router(rest.clone(), others.and(overview.routes()).and(editor(&rest, rules, trials))));
         let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
         let loops = vec![
             tokio::spawn(async move { reporter.post_all().await }),
-            tokio::spawn(overview.clone().keep_observing()),
+            tokio::spawn(overview.clone().run()),
             tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling)),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
@@ -245,7 +245,7 @@ impl Coordinator {
 
     /// Waits until a disk failure stops the Raft node, and returns the error. Recovery requires a restart.
     pub async fn until_given_up(&self) -> String {
-        self.consensus.until_given_up().await
+        self.consensus.wait_for_fatal_error().await
     }
 
     /// Disconnects workers, transfers leadership, completes in-flight requests, and stops.

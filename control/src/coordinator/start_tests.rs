@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A temporary directory that is removed on drop.
 struct Folder(PathBuf);
@@ -44,7 +44,7 @@ impl Client {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.key.map(|key| ("x-api-key", key)));
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
-        self.http.request(&self.url, method, path, &headers, body, PATIENCE).await.expect("the request succeeds")
+        self.http.request(&self.url, method, path, &headers, body, TIMEOUT).await.expect("the request succeeds")
     }
 
     async fn get(&self, path: &str) -> (u16, Value) {
@@ -53,7 +53,7 @@ impl Client {
     }
 
     async fn until_ready(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.get("/ready").await.0 != 200 {
             assert!(Instant::now() < deadline, "{} does not become ready", self.url);
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -68,7 +68,7 @@ impl Client {
 
 async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
     // The tasks of a coordinator that has just stopped may briefly hold the directory lock.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let seams = loop {
         match seams(&folder.0) {
             Ok(seams) => break seams,
@@ -114,7 +114,7 @@ async fn disk_failure_is_fatal_and_reported() {
     assert_eq!(client.get("/health").await.0, 200);
     disk.fail_at(disk.writes());
     assert_eq!(client.connect("c").await, 503, "it is not stored");
-    let why = tokio::time::timeout(PATIENCE, coordinator.until_given_up()).await.expect("it gives up");
+    let why = tokio::time::timeout(TIMEOUT, coordinator.until_given_up()).await.expect("it gives up");
     let (status, health) = client.get("/health").await;
     assert_eq!((status, &health["code"], &health["error"]), (503, &json!("given_up"), &json!(why)));
     coordinator.shutdown().await;
@@ -184,7 +184,7 @@ async fn non_http_input_is_rejected() {
         _ = stream.write_all(garbage).await;
         _ = stream.shutdown().await;
         let mut answer = Vec::new();
-        _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await.expect("it is cut off");
+        _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await.expect("it is cut off");
         assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.1 4"), "{}", String::from_utf8_lossy(&answer));
     }
     let client = Client::of(coordinator.address(), None);
@@ -212,7 +212,7 @@ async fn key_is_checked_before_body_is_read() {
         let head = "host: here\r\ncontent-type: application/json\r\ncontent-length: 1000000\r\n\r\n";
         stream.write_all(format!("{method} {path} HTTP/1.1\r\n{head}").as_bytes()).await.expect("the write succeeds");
         let mut status = [0; 12];
-        let answer = tokio::time::timeout(PATIENCE, stream.read_exact(&mut status)).await;
+        let answer = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut status)).await;
         answer.unwrap_or_else(|_| panic!("{method} {path} waits for the body")).expect("the request succeeds");
         assert_eq!(&status, b"HTTP/1.1 401", "{method} {path}");
     }
@@ -255,13 +255,13 @@ async fn health_does_not_wait_for_a_compiler() {
         })
         .collect();
     let client = Client::of(&address, None);
-    let mut asked = 0;
+    let mut probes = 0;
     while !compiling.iter().any(|task| task.is_finished()) {
-        let answer = tokio::time::timeout(PATIENCE, client.get("/health")).await;
+        let answer = tokio::time::timeout(TIMEOUT, client.get("/health")).await;
         assert_eq!(answer.expect("the request succeeds").0, 200);
-        asked += usize::from(!compiling.iter().any(|task| task.is_finished()));
+        probes += usize::from(!compiling.iter().any(|task| task.is_finished()));
     }
-    assert!(asked > 0, "health does not block");
+    assert!(probes > 0, "health does not block");
     for task in compiling {
         assert_eq!(task.await.expect("no panic").as_u16(), 200);
     }
@@ -282,7 +282,7 @@ async fn worker_sockets_reject_cross_origin_upgrades() {
             );
             stream.write_all(request.as_bytes()).await.expect("the read succeeds");
             let mut answer = [0; 12];
-            let read = tokio::time::timeout(PATIENCE, stream.read_exact(&mut answer)).await;
+            let read = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut answer)).await;
             read.expect("the request succeeds").expect("a whole status");
             assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {status}"), "{path} {origin}");
         }

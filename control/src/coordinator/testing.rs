@@ -108,9 +108,9 @@ impl ReplicatedState for ConsensusOfOne {
 /// The fixed Unix time of the tests.
 const NOW_MS: u64 = 1_000_000;
 
-pub(super) struct Still;
+pub(super) struct FrozenTestClock;
 
-impl Clock for Still {
+impl Clock for FrozenTestClock {
     fn now_ms(&self) -> u64 {
         NOW_MS
     }

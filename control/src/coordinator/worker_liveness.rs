@@ -47,9 +47,9 @@ pub struct WorkerLiveness {
 struct ReportingCoordinator {
     boot: u64,
     number: u64,
-    heard: Instant,
+    last_seen: Instant,
     /// When the report arrived. Unlike `last_seen`, it is not reset after a pause.
-    came: Instant,
+    received_at: Instant,
     contacts: Vec<WorkerContact>,
 }
 
@@ -63,7 +63,7 @@ impl ReportingCoordinator {
 
     /// Returns whether `contact` is a REST contact, such as from a registration, without a heartbeat since `then`.
     fn is_older(&self, contact: &WorkerContact, then: Instant) -> bool {
-        contact.kind == ContactKind::Rest && self.came <= then + Duration::from_millis(contact.age_ms)
+        contact.kind == ContactKind::Rest && self.received_at <= then + Duration::from_millis(contact.age_ms)
     }
 }
 
@@ -80,7 +80,7 @@ impl WorkerLiveness {
         }
     }
 
-    pub fn hear(&mut self, mut report: LivenessReport, now: Instant) {
+    pub fn record_report(&mut self, mut report: LivenessReport, now: Instant) {
         for contact in report.contacts.iter_mut().filter(|contact| contact.metrics.is_brief) {
             let mut known = self.nodes.values().flat_map(|node| &node.contacts);
             let before = known.find(|known| known.worker == contact.worker && known.instance == contact.instance);
@@ -89,8 +89,8 @@ impl WorkerLiveness {
         let node = ReportingCoordinator {
             boot: report.boot,
             number: report.number,
-            heard: now,
-            came: now,
+            last_seen: now,
+            received_at: now,
             contacts: report.contacts,
         };
         let live: BTreeSet<_> = node.sockets().collect();
@@ -102,7 +102,7 @@ impl WorkerLiveness {
                 let ended = before.sockets().filter(|socket| !live.contains(socket));
                 self.ended.extend(ended.map(|socket| (socket, now)));
             } else {
-                let until = before.heard + 2 * self.deadlines.ping;
+                let until = before.last_seen + 2 * self.deadlines.ping;
                 self.moving.extend(before.sockets().map(|socket| (socket, until)));
             }
         }
@@ -118,8 +118,8 @@ impl WorkerLiveness {
         if gap > self.deadlines.ping / 2 {
             self.resume(now);
         }
-        let patience = 2 * self.deadlines.ping;
-        self.nodes.retain(|_, node| now.saturating_duration_since(node.heard) <= patience);
+        let timeout = 2 * self.deadlines.ping;
+        self.nodes.retain(|_, node| now.saturating_duration_since(node.last_seen) <= timeout);
         self.moving.retain(|_, until| *until > now);
         self.registered.retain(|id, _| state.workers.contains_key(id));
         for (id, worker) in &state.workers {
@@ -135,7 +135,7 @@ impl WorkerLiveness {
     fn resume(&mut self, now: Instant) {
         self.since = now;
         for node in self.nodes.values_mut() {
-            node.heard = now;
+            node.last_seen = now;
         }
     }
 
@@ -153,11 +153,11 @@ impl WorkerLiveness {
         let mut silent_ms = None;
         let mut stale = false;
         for node in self.nodes.values() {
-            let is_over = |contact: &&WorkerContact| ended.is_some_and(|ended| node.is_older(contact, *ended));
-            for contact in node.contacts.iter().filter(ours).filter(|contact| !is_over(contact)) {
+            let is_obsolete = |contact: &&WorkerContact| ended.is_some_and(|ended| node.is_older(contact, *ended));
+            for contact in node.contacts.iter().filter(ours).filter(|contact| !is_obsolete(contact)) {
                 if contact.silent {
                     silent_ms = silent_ms.max(Some(contact.age_ms));
-                } else if now.saturating_duration_since(node.heard) <= self.deadlines.ping {
+                } else if now.saturating_duration_since(node.last_seen) <= self.deadlines.ping {
                     return Liveness::Alive;
                 } else {
                     stale = true;
@@ -188,7 +188,7 @@ impl WorkerLiveness {
     pub fn health(&self, leader: CoordinatorId, sweep: HealthSweep, now: Instant) -> ClusterHealth {
         let mut workers: BTreeMap<WorkerId, WorkerHealth> = BTreeMap::new();
         for (home, node) in &self.nodes {
-            let more_ms = now.saturating_duration_since(node.heard).as_millis() as u64;
+            let more_ms = now.saturating_duration_since(node.last_seen).as_millis() as u64;
             for contact in &node.contacts {
                 let seen = WorkerHealth {
                     instance: contact.instance,
@@ -207,7 +207,8 @@ impl WorkerLiveness {
         let contacts = self.nodes.values().flat_map(|node| &node.contacts);
         let agents = contacts.filter(|contact| contact.kind == ContactKind::Agent);
         let connected = agents.filter_map(|contact| Some((contact.worker.clone(), contact.instance?))).collect();
-        let ages = self.nodes.iter().map(|(id, n)| (*id, now.saturating_duration_since(n.heard).as_millis() as u64));
+        let ages =
+            self.nodes.iter().map(|(id, n)| (*id, now.saturating_duration_since(n.last_seen).as_millis() as u64));
         ClusterHealth {
             leader: Some(leader),
             workers,

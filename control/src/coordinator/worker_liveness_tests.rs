@@ -55,7 +55,7 @@ impl LivenessBench {
     fn report(&mut self, node: CoordinatorId, boot: u64, contacts: &[WorkerContact]) {
         let number = self.numbers.entry(node).or_default();
         *number += 1;
-        self.liveness.hear(
+        self.liveness.record_report(
             LivenessReport { node, boot, number: *number, contacts: contacts.to_vec(), is_brief: false },
             self.now,
         );
@@ -248,8 +248,8 @@ fn out_of_order_report_is_dropped() {
         contacts: contacts.to_vec(),
         is_brief: false,
     };
-    bench.liveness.hear(report(2, &[contact("w", 1, ContactKind::Agent)]), bench.now);
-    bench.liveness.hear(report(1, &[]), bench.now);
+    bench.liveness.record_report(report(2, &[contact("w", 1, ContactKind::Agent)]), bench.now);
+    bench.liveness.record_report(report(1, &[]), bench.now);
     assert_eq!(bench.verdict("w"), Liveness::Alive);
 }
 

@@ -26,19 +26,19 @@ impl HttpClient {
         base_url: &str,
         path_and_query: &str,
         headers: &[(&str, &str)],
-        patience: Duration,
+        head_timeout: Duration,
     ) -> Result<StreamedResponse, HttpError> {
         let url = format!("{}{path_and_query}", base_url.trim_end_matches('/'));
         let not_sent = |reason: String| HttpError::NotSent { url: url.clone(), reason };
         let unknown = |reason: String| HttpError::Unknown { url: url.clone(), reason };
         let target = ServerUrl::parse(base_url).map_err(not_sent)?;
         let request = build(&target, Method::GET, path_and_query, headers, Bytes::new()).map_err(not_sent)?;
-        let connecting = timeout(patience.min(self.connect_timeout), self.begin(&target));
+        let connecting = timeout(head_timeout.min(self.connect_timeout), self.establish(&target));
         let connected = connecting.await.unwrap_or_else(|_| Err("no connection in time".into()));
         let mut sender = connected.map_err(not_sent)?;
-        let answer = timeout(patience, sender.requests.send_request(request)).await;
-        let answer = answer.map_err(|_| unknown("no response in time".into()))?;
-        let (head, body) = answer.map_err(|error| unknown(sender.reason(&error)))?.into_parts();
+        let response = timeout(head_timeout, sender.requests.send_request(request)).await;
+        let response = response.map_err(|_| unknown("no response in time".into()))?;
+        let (head, body) = response.map_err(|error| unknown(sender.reason(&error)))?.into_parts();
         Ok(StreamedResponse { status: head.status, url, body, _sender: sender })
     }
 }

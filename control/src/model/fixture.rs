@@ -128,7 +128,7 @@ impl Fixture {
     }
 
     /// Returns the worker name of each pipeline.
-    pub fn where_are(&self, keys: &[PipelineKey]) -> Vec<String> {
+    pub fn workers_of(&self, keys: &[PipelineKey]) -> Vec<String> {
         keys.iter().map(|key| self.placement(key).worker.to_string()).collect()
     }
 

@@ -51,8 +51,8 @@ impl ClusterState {
     /// support the agent protocol.
     pub fn state_keeper(&self, key: &PipelineKey) -> Option<&WorkerId> {
         let run = self.pipeline(key)?.last_run.as_ref().filter(|run| run.has_let_go)?;
-        let is_it = |worker: &&WorkerRecord| worker.instance == run.instance && worker.protocol > 0;
-        let worker = self.workers.get(&run.worker).filter(is_it)?;
+        let is_same_agent = |worker: &&WorkerRecord| worker.instance == run.instance && worker.protocol > 0;
+        let worker = self.workers.get(&run.worker).filter(is_same_agent)?;
         matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining).then_some(&run.worker)
     }
 
@@ -62,7 +62,7 @@ impl ClusterState {
     }
 
     /// Returns whether two states differ at most in checkpoints, in which case no reconciliation is needed.
-    pub fn is_as_decided(&self, other: &ClusterState) -> bool {
+    pub fn eq_ignoring_checkpoints(&self, other: &ClusterState) -> bool {
         let same_group = |(a, b): (&Arc<PipelineGroup>, &Arc<PipelineGroup>)| Arc::ptr_eq(a, b);
         self.groups.len() == other.groups.len()
             && self.groups.values().zip(other.groups.values()).all(same_group)

@@ -88,7 +88,7 @@ pub fn client_id(pipeline: Uuid, incarnation: u64, connector: &str, end: Pipelin
 }
 
 /// The connector parameters that make up a broker's address.
-pub const PLACE: [&str; 5] = ["host", "url", "brokers", "servers", "port"];
+pub const ADDRESS_PARAMS: [&str; 5] = ["host", "url", "brokers", "servers", "port"];
 
 /// Returns a session name: the client ID and the broker address from the connector's parameters.
 ///
@@ -102,7 +102,8 @@ pub const PLACE: [&str; 5] = ["host", "url", "brokers", "servers", "port"];
 /// assert_eq!(client_of("rarog-x@plant:1883"), "rarog-x");
 /// ```
 pub fn session(client_id: &str, connector: &ConnectorSpec) -> String {
-    let place: Vec<&str> = PLACE.iter().filter_map(|name| connector.params.get(*name)).map(String::as_str).collect();
+    let place: Vec<&str> =
+        ADDRESS_PARAMS.iter().filter_map(|name| connector.params.get(*name)).map(String::as_str).collect();
     format!("{client_id}@{}", place.join(":"))
 }
 

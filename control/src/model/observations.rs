@@ -26,7 +26,7 @@ pub struct Observations {
 
 impl Observations {
     /// Assumes that all registered workers are alive, for user-requested rebalances.
-    pub fn trusting(state: &ClusterState, rates: BTreeMap<PipelineKey, f64>) -> Observations {
+    pub fn all_alive(state: &ClusterState, rates: BTreeMap<PipelineKey, f64>) -> Observations {
         let workers = state.workers.keys().map(|id| (id.clone(), Liveness::Alive)).collect();
         Observations { workers, rates }
     }

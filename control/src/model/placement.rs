@@ -41,7 +41,7 @@ impl<'a> Occupancy<'a> {
     /// current worker's load.
     pub fn target(&self, key: &PipelineKey, allowed: &dyn Fn(&WorkerId) -> bool) -> Option<WorkerId> {
         let workers = self.state.workers.iter();
-        let fit = workers.filter(|(id, worker)| worker.takes_pipelines() && self.has_room(id) && allowed(id));
+        let fit = workers.filter(|(id, worker)| worker.accepts_pipelines() && self.has_room(id) && allowed(id));
         let candidates: Vec<_> = fit.filter(|(id, _)| self.state.supports_routing(id, key)).collect();
         let affinity = self.state.spec_of(key).and_then(|spec| spec.worker_affinity.as_deref());
         let wanted = candidates.iter().find(|(id, _)| affinity == Some(id.as_str()));
@@ -142,8 +142,8 @@ mod tests {
         fixture.deploy(1, group("x", vec![pipeline("x")]));
         let replicated = PipelineSpec { replicas: 4, partition_key: Some("k".into()), ..pipeline("a") };
         fixture.deploy(9, group("g", vec![replicated, pipeline("b")]));
-        assert_eq!(fixture.where_are(&keys("a", 4)), ["worker-2", "worker-3", "worker-1", "worker-2"]);
-        assert_eq!(fixture.where_are(&keys("b", 1)), ["worker-3"]);
+        assert_eq!(fixture.workers_of(&keys("a", 4)), ["worker-2", "worker-3", "worker-1", "worker-2"]);
+        assert_eq!(fixture.workers_of(&keys("b", 1)), ["worker-3"]);
     }
 
     #[test]
@@ -154,7 +154,7 @@ mod tests {
         fixture.set_status(2, WorkerStatus::Draining);
         fixture.deploy(9, group("g", all));
         let keys: Vec<_> = ["a", "b", "c", "d"].map(|name| key(9, name, 0)).into();
-        assert_eq!(fixture.where_are(&keys), ["worker-3", "worker-3", "worker-1", "worker-1"]);
+        assert_eq!(fixture.workers_of(&keys), ["worker-3", "worker-3", "worker-1", "worker-1"]);
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         fixture.deploy_filters(6);
         let keys: Vec<_> = (1..=6).map(|n| fixture.filter(n)).collect();
         let expected = ["worker-1", "worker-2", "worker-1", "worker-1", "worker-1", "worker-2"];
-        assert_eq!(fixture.where_are(&keys), expected);
+        assert_eq!(fixture.workers_of(&keys), expected);
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl CommandHistory {
             let previous = before.pipeline(key).and_then(|it| it.placement.as_ref());
             let is_new = pipeline.epoch > old && previous.is_none_or(|it| it.worker != placement.worker);
             let has_state = before.state_keeper(key) == Some(&placement.worker);
-            assert!(!is_new || target.takes_pipelines() || has_state, "{key} was placed on {target:?}");
+            assert!(!is_new || target.accepts_pipelines() || has_state, "{key} was placed on {target:?}");
         }
         self.gone.extend(self.epochs.keys().filter(|key| !now.contains(*key)).cloned());
     }
@@ -345,12 +345,12 @@ fn check_targets(state: &ClusterState, observed: &Observations, change: &Change)
             state.pipeline(&it.pipeline).and_then(|it| it.placement.as_ref()).is_some_and(|it| it.worker == to);
         assert!(observed.is_alive(&to), "{to} is not known to live: {change:?}");
         let has_state = state.state_keeper(&it.pipeline) == Some(&to);
-        assert!(state.workers[&to].takes_pipelines() || has_it || has_state, "{to} takes no pipelines: {change:?}");
+        assert!(state.workers[&to].accepts_pipelines() || has_it || has_state, "{to} takes no pipelines: {change:?}");
     }
 }
 
 /// Simulates live workers, which release and run pipelines as ordered.
-fn obey(state: &mut ClusterState, observed: &Observations, now_ms: u64) {
+fn simulate_workers(state: &mut ClusterState, observed: &Observations, now_ms: u64) {
     let pipelines = state.pipelines_in_order().into_iter();
     let reports: Vec<Change> = pipelines
         .filter_map(|(key, pipeline)| {
@@ -425,14 +425,14 @@ proptest! {
             if pass_at(&mut history, &observed, now_ms) > 0 {
                 last = second;
             }
-            obey(&mut history.state, &observed, now_ms);
+            simulate_workers(&mut history.state, &observed, now_ms);
             now_ms += 1_000;
         }
         prop_assert!(last < 60, "the last change came after {last} s");
         let observed = settled(&history.state, seen);
         prop_assert!(!history.state.migrations.values().any(|it| it.status == MigrationStatus::Pending));
         let room: u64 = history.state.workers.iter()
-            .filter(|(id, worker)| worker.takes_pipelines() && observed.is_alive(id))
+            .filter(|(id, worker)| worker.accepts_pipelines() && observed.is_alive(id))
             .map(|(id, worker)| u64::from(worker.capacity.max_pipelines).saturating_sub(history.state.placed_on(id).len() as u64))
             .sum();
         for (key, pipeline) in history.state.pipelines_in_order() {

@@ -140,8 +140,8 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
                 secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && token.line != line));
             } else if word == "fn" {
                 // The body consists of the following indented lines.
-                let is_over = |token: &Token| token.line != line && indent(token) <= indent(&pair[0]);
-                secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && is_over(token)));
+                let is_end = |token: &Token| token.line != line && indent(token) <= indent(&pair[0]);
+                secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && is_end(token)));
             }
         }
         names.extend(new);
@@ -153,9 +153,9 @@ fn expression(tokens: &[Token], from: usize, ends: impl Fn(&Token, usize) -> boo
     let mut depth = 0_usize;
     let end = tokens.iter().enumerate().skip(from).find(|(_, token)| {
         let closes = matches!(token.kind, TokenKind::CloseParen | TokenKind::CloseBracket | TokenKind::CloseBrace);
-        let is_over = (closes && depth == 0) || ends(token, depth);
+        let is_end = (closes && depth == 0) || ends(token, depth);
         depth = nested(depth, token.kind);
-        is_over
+        is_end
     });
     from..end.map_or(tokens.len(), |(index, _)| index)
 }

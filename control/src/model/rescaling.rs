@@ -60,8 +60,8 @@ impl ClusterState {
     fn has_never_run(&self, key: &PipelineKey, pipeline: &PipelineState) -> bool {
         let has_failed = matches!(&pipeline.placement, Some(Placement { phase: Phase::Failed { .. }, .. }));
         // If it has predecessors, its state is still in their checkpoints.
-        let begins_anew = self.predecessors(key).is_empty();
-        has_failed && begins_anew && pipeline.last_run.is_none() && !self.checkpoints.contains_key(key)
+        let has_no_predecessors = self.predecessors(key).is_empty();
+        has_failed && has_no_predecessors && pipeline.last_run.is_none() && !self.checkpoints.contains_key(key)
     }
 
     /// Returns a failed predecessor and its error. Proceeding without it would lose its queued broker messages.
@@ -75,7 +75,7 @@ impl ClusterState {
     /// Returns whether a replica must not be placed yet, because others have to subscribe first.
     pub fn is_held_back(&self, key: &PipelineKey) -> bool {
         let phase = |pipeline: &PipelineState| pipeline.placement.as_ref().map(|placement| placement.phase.clone());
-        let hears = |(key, pipeline): &(&PipelineKey, &PipelineState)| {
+        let is_subscribed = |(key, pipeline): &(&PipelineKey, &PipelineState)| {
             matches!(phase(pipeline), Some(Phase::Running | Phase::Released)) || self.has_never_run(key, pipeline)
         };
         let predecessors = self.predecessors(key);
@@ -84,7 +84,7 @@ impl ClusterState {
         }
         // The first replica publishes the marker, and later messages would miss any session that does not exist yet.
         let marks = key.replica == 0 && !self.has_predecessors_states(key);
-        !predecessors.iter().all(hears) || (marks && self.not_subscribed(key).next().is_some())
+        !predecessors.iter().all(is_subscribed) || (marks && self.not_subscribed(key).next().is_some())
     }
 
     /// Returns the other replicas of the same incarnation that have not subscribed.

@@ -26,8 +26,8 @@ impl ClusterState {
 
     /// Returns a worker with an earlier protocol that new pipelines may need. Workers that are not ready count only if none is.
     pub fn worker_before(&self, protocol: u16) -> Option<&WorkerId> {
-        let is_any_ready = self.workers.values().any(WorkerRecord::takes_pipelines);
-        let mut needed = self.workers.iter().filter(|(_, worker)| worker.takes_pipelines() || !is_any_ready);
+        let is_any_ready = self.workers.values().any(WorkerRecord::accepts_pipelines);
+        let mut needed = self.workers.iter().filter(|(_, worker)| worker.accepts_pipelines() || !is_any_ready);
         needed.find(|(_, worker)| (1..protocol).contains(&worker.protocol)).map(|(id, _)| id)
     }
 }

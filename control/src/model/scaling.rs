@@ -94,7 +94,7 @@ impl ScalingPolicy {
         let down = self.down_threshold;
         let for_pipelines = (pipelines as f64 / up).ceil() as usize;
         let floor = ((busy_workers / CPU_LOW).ceil() as usize).max(for_pipelines).max(load.widest);
-        let (wanted, why) = if workers == 0 {
+        let (wanted, reason) = if workers == 0 {
             (1, "no worker is ready".into())
         } else if average > up {
             (for_pipelines, format!("{average:.1} pipelines per worker is above the threshold of {up}"))
@@ -114,9 +114,9 @@ impl ScalingPolicy {
             (workers, "the number of workers matches the load".into())
         };
         match wanted.clamp(self.min_workers, self.max_workers) {
-            bounded if bounded == wanted => (wanted, why),
+            bounded if bounded == wanted => (wanted, reason),
             bounded => {
-                (bounded, format!("{why}; the policy allows {} to {} workers", self.min_workers, self.max_workers))
+                (bounded, format!("{reason}; the policy allows {} to {} workers", self.min_workers, self.max_workers))
             }
         }
     }

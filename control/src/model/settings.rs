@@ -236,8 +236,11 @@ mod tests {
             assert_eq!(String::from(interval), text);
         }
         for wrong in ["", "5", "-5s", "0s", "99ms", "601s", "1d", "5 s"] {
-            let why = read(wrong).expect_err(wrong).to_string();
-            assert!(why.contains(&format!("{wrong:?}")) && why.contains("from 100ms to 10m, such as 5s"), "{why}");
+            let message = read(wrong).expect_err(wrong).to_string();
+            assert!(
+                message.contains(&format!("{wrong:?}")) && message.contains("from 100ms to 10m, such as 5s"),
+                "{message}"
+            );
         }
     }
 
@@ -267,7 +270,7 @@ mod tests {
             (check(3, 86, 1), "between 1 and 85"),
             (check(2, 1, 2), "cannot be combined"),
         ] {
-            assert!(refused.as_ref().is_err_and(|why| why.contains(cause)), "{refused:?}");
+            assert!(refused.as_ref().is_err_and(|message| message.contains(cause)), "{refused:?}");
         }
     }
 
@@ -280,8 +283,8 @@ mod tests {
             assert_eq!((size.0, String::from(size)), (bytes, text.to_owned()));
         }
         for wrong in ["", "512", "512M", "0GiB", "-1GB", "1.5GiB", "MiB", "99999999999999TiB"] {
-            let why = read(wrong).expect_err(wrong).to_string();
-            assert!(why.contains(&format!("{wrong:?}")) && why.contains("such as 512MiB"), "{why}");
+            let message = read(wrong).expect_err(wrong).to_string();
+            assert!(message.contains(&format!("{wrong:?}")) && message.contains("such as 512MiB"), "{message}");
         }
     }
 }

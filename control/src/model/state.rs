@@ -117,7 +117,7 @@ pub struct WorkerRecord {
 
 impl WorkerRecord {
     /// Returns whether it can be assigned pipelines, according to the replicated state.
-    pub fn takes_pipelines(&self) -> bool {
+    pub fn accepts_pipelines(&self) -> bool {
         self.status == WorkerStatus::Ready && self.protocol > 0
     }
 }

@@ -10,10 +10,10 @@ use crate::wire::PipelineMetrics;
 use std::collections::BTreeMap;
 
 /// The maximum number of pipelines and topics listed per connector.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Remedies, keyed by lowercase substrings of the error message. The first match wins.
-const WAYS_OUT: [(&[&str], &str); 9] = [
+const REMEDIES: [(&[&str], &str); 9] = [
     (&["superseded", "taken over"], "another client uses the same client id: stop that client, or rename this one"),
     (&["support mqtt 5"], "check whether the broker expects TLS; if it lacks MQTT 5, set protocol: \"3.1.1\""),
     (&["certificate", "tls"], "check that both sides use TLS and that ca_file contains the server's CA certificate"),
@@ -37,14 +37,15 @@ const WAYS_OUT: [(&[&str], &str); 9] = [
     ),
 ];
 
-fn way_out(error: &str) -> &'static str {
+fn hint(error: &str) -> &'static str {
     // Ignore addresses, URLs and paths, which the user chose: a host named tls.example.com does not indicate a TLS
     // error.
     let is_location = |word: &str| word.trim_end_matches([':', '.']).contains(['.', '/']);
     let words: Vec<&str> = error.split(' ').filter(|word| !is_location(word)).collect();
     let error = words.join(" ").to_lowercase();
-    let known = WAYS_OUT.iter().find(|(signs, _)| signs.iter().any(|sign| error.contains(sign)));
-    known.map_or("check that the server is running, and read its log; rarog retries automatically", |(_, way)| way)
+    let known = REMEDIES.iter().find(|(patterns, _)| patterns.iter().any(|pattern| error.contains(pattern)));
+    known
+        .map_or("check that the server is running, and read its log; rarog retries automatically", |(_, advice)| advice)
 }
 
 /// Returns one problem per connector with failing requests, attributed to the first affected pipeline.
@@ -54,7 +55,7 @@ pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
         for server in pipeline.metrics.iter().flat_map(|metrics| &metrics.requests) {
             let (name, Some(error)) = (&server.connector_name, &server.last_error) else { continue };
             let problem =
-                || Problem { pipeline_id: Some(pipeline.id), ..Problem::requests_fail(name, error, way_out(error)) };
+                || Problem { pipeline_id: Some(pipeline.id), ..Problem::requests_fail(name, error, hint(error)) };
             problems.entry(name).or_insert_with(problem);
         }
     }
@@ -63,12 +64,12 @@ pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
 
 /// Returns a connector's server address or file path, with secrets redacted.
 pub(super) fn address(param: impl Fn(&str) -> Option<String>) -> String {
-    let place = ["url", "base_url", "brokers", "servers", "host"].into_iter().find_map(&param);
-    let has_file = place.is_none() && param("port").is_none();
-    let place = if has_file { param("path") } else { place };
-    let address = match (place, param("port")) {
+    let location = ["url", "base_url", "brokers", "servers", "host"].into_iter().find_map(&param);
+    let has_file = location.is_none() && param("port").is_none();
+    let location = if has_file { param("path") } else { location };
+    let address = match (location, param("port")) {
         (Some(host), Some(port)) if !host.contains('/') => format!("{host}:{port}"),
-        (Some(place), _) => place,
+        (Some(location), _) => location,
         (None, port) => port.map(|port| format!("port {port}")).unwrap_or_default(),
     };
     match address.rsplit_once('@') {
@@ -131,15 +132,15 @@ fn add(summary: &mut ConnectorSummary, pipeline: &PipelineSnapshot, connector: &
     if let Some((what, at)) = pipeline.errors.get(&connector.name)
         && summary.last_error.as_ref().is_none_or(|known| known.at < *at)
     {
-        summary.last_error = Some(ConnectorError { at: *at, what: what.clone(), to_do: way_out(what).into() });
+        summary.last_error = Some(ConnectorError { at: *at, what: what.clone(), to_do: hint(what).into() });
     }
     for topic in &connector.topics {
-        if summary.topics.len() < NAMED && !summary.topics.contains(topic) {
+        if summary.topics.len() < MAX_LISTED && !summary.topics.contains(topic) {
             summary.topics.push(topic.clone());
         }
     }
     summary.pipeline_count += 1;
-    if summary.pipelines.len() < NAMED {
+    if summary.pipelines.len() < MAX_LISTED {
         summary.pipelines.push(pipeline.observed.named());
     }
 }
@@ -165,7 +166,7 @@ mod tests {
 
     #[test]
     fn errors_map_to_remedies() {
-        for (error, way) in [
+        for (error, advice) in [
             ("I/O: Connection refused (os error 111)", "nothing listens"),
             ("the broker refused the connection: NotAuthorized", "denied access"),
             ("I/O: failed to lookup address information: Name or service not known", "DNS"),
@@ -176,7 +177,7 @@ mod tests {
             ("it may expect TLS (tls); if the broker does not support MQTT 5, set protocol", "3.1.1"),
             ("the server answered 403 Forbidden", "denied access"),
         ] {
-            assert!(way_out(error).contains(way), "{error}");
+            assert!(hint(error).contains(advice), "{error}");
         }
     }
 }

@@ -18,7 +18,7 @@ const STALE_MS: u64 = 3_500;
 pub(super) struct CounterWindow {
     readings: VecDeque<CounterReading>,
     /// When the latest reading arrived, Unix time.
-    came_ms: u64,
+    received_ms: u64,
 }
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ struct CounterReading {
 
 impl CounterWindow {
     /// Records the latest metrics, ignoring duplicates.
-    pub fn take(&mut self, metrics: &PipelineMetrics, now_ms: u64) {
+    pub fn record(&mut self, metrics: &PipelineMetrics, now_ms: u64) {
         // Older workers do not timestamp their metrics.
         let at_ms = if metrics.load.at_ms == 0 { now_ms } else { metrics.load.at_ms };
         if let Some(last) = self.readings.back() {
@@ -46,7 +46,7 @@ impl CounterWindow {
                 self.readings.clear();
             }
         }
-        self.came_ms = now_ms;
+        self.received_ms = now_ms;
         self.readings.push_back(CounterReading {
             at_ms,
             events_in: metrics.events_in,
@@ -64,8 +64,8 @@ impl CounterWindow {
     fn rate(&self, now_ms: u64, counter: impl Fn(&CounterReading) -> u64) -> Option<f64> {
         let first = self.readings.front()?;
         let last = self.readings.back()?;
-        let pace_ms = last.at_ms - self.readings.iter().nth_back(1)?.at_ms;
-        let is_known = now_ms.saturating_sub(self.came_ms) < STALE_MS.max(pace_ms.saturating_mul(2));
+        let interval_ms = last.at_ms - self.readings.iter().nth_back(1)?.at_ms;
+        let is_known = now_ms.saturating_sub(self.received_ms) < STALE_MS.max(interval_ms.saturating_mul(2));
         is_known.then(|| counter(last).saturating_sub(counter(first)) as f64 * 1e3 / (last.at_ms - first.at_ms) as f64)
     }
 
@@ -80,7 +80,8 @@ impl CounterWindow {
 
     /// Returns the messages per second received and sent by the connector at this index in the metrics.
     pub fn messages(&self, connector: usize, now_ms: u64) -> [f64; 2] {
-        let count = |reading: &CounterReading, way: usize| reading.messages.get(connector).map_or(0, |of| of[way]);
-        [0, 1].map(|way| self.rate(now_ms, |reading| count(reading, way)).unwrap_or(0.0))
+        let count =
+            |reading: &CounterReading, direction: usize| reading.messages.get(connector).map_or(0, |of| of[direction]);
+        [0, 1].map(|direction| self.rate(now_ms, |reading| count(reading, direction)).unwrap_or(0.0))
     }
 }

@@ -54,11 +54,11 @@ pub struct Overview {
 impl Overview {
     /// Creates an overview and takes the first observation.
     pub fn new(source: Arc<dyn OverviewSource>, clock: Arc<dyn Clock>) -> Arc<Overview> {
-        Overview::stored_on(None, source, clock)
+        Overview::with_disk(None, source, clock)
     }
 
     /// Like `new`, but persists the timeline on `disk`. An unreadable timeline is discarded.
-    pub fn stored_on(
+    pub fn with_disk(
         disk: Option<Arc<dyn Disk>>,
         source: Arc<dyn OverviewSource>,
         clock: Arc<dyn Clock>,
@@ -72,7 +72,7 @@ impl Overview {
     }
 
     /// Takes observations periodically until the future is dropped.
-    pub async fn keep_observing(self: Arc<Overview>) {
+    pub async fn run(self: Arc<Overview>) {
         let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
         let mut stored = Timeline::default();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -108,7 +108,7 @@ impl Overview {
 
     fn observe(&self) {
         let observation = self.source.observe();
-        self.tracker.lock().take(observation, self.clock.now_ms());
+        self.tracker.lock().update(observation, self.clock.now_ms());
     }
 
     fn snapshot(&self) -> Arc<Snapshot> {

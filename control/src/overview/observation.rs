@@ -91,5 +91,5 @@ pub struct ObservedMove {
     /// When it ended.
     pub at: Moment,
     /// The text shown after the pipeline's name, such as `moved from a to b (failover)`.
-    pub what: String,
+    pub description: String,
 }

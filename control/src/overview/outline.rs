@@ -12,7 +12,7 @@ use std::sync::Arc;
 const TEXT_CHARS: usize = 240;
 
 /// The maximum number of sources or sinks listed. The rest are only counted.
-const ENDS: usize = 6;
+const MAX_ENDPOINTS: usize = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct ProgramOutline {
@@ -59,9 +59,9 @@ impl ProgramOutline {
         ProgramOutline {
             source,
             about,
-            reads: few(plan.subscriptions.iter().map(|of| end(plan, of.connector, &of.params))),
-            writes: few(plan.nodes.iter().filter_map(|node| match &node.op {
-                Op::Send { connector, params, .. } => Some(end(plan, *connector, params)),
+            reads: abbreviate(plan.subscriptions.iter().map(|of| endpoint(plan, of.connector, &of.params))),
+            writes: abbreviate(plan.nodes.iter().filter_map(|node| match &node.op {
+                Op::Send { connector, params, .. } => Some(endpoint(plan, *connector, params)),
                 Op::Alert { webhook: Some(url), .. } => Some(redaction::without_url_secrets(url)),
                 _ => None,
             })),
@@ -95,20 +95,20 @@ fn topic(connector: &Connector, params: &[(Arc<str>, Value)]) -> Option<String> 
 }
 
 /// Describes a source or sink, such as `mqtt sensors/#`. Uses the connector name if there is no topic.
-fn end(plan: &Plan, connector: u32, params: &[(Arc<str>, Value)]) -> String {
+fn endpoint(plan: &Plan, connector: u32, params: &[(Arc<str>, Value)]) -> String {
     let Some(connector) = plan.connectors.get(connector as usize) else { return String::new() };
     format!("{} {}", connector.kind, topic(connector, params).unwrap_or_else(|| connector.name.to_string()))
 }
 
 /// Returns the first few distinct endpoints and a count of the rest.
-fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
+fn abbreviate(endpoints: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let mut ends: Vec<String> = ends.filter(|end| seen.insert(end.clone())).collect();
-    if ends.len() > ENDS {
-        ends.truncate(ENDS - 1);
-        ends.push(format!("and {} more", seen.len() - ends.len()));
+    let mut endpoints: Vec<String> = endpoints.filter(|end| seen.insert(end.clone())).collect();
+    if endpoints.len() > MAX_ENDPOINTS {
+        endpoints.truncate(MAX_ENDPOINTS - 1);
+        endpoints.push(format!("and {} more", seen.len() - endpoints.len()));
     }
-    ends
+    endpoints
 }
 
 fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn long_endpoint_lists_are_abbreviated() {
-        assert_eq!(few(["a", "b", "a"].map(String::from).into_iter()), ["a", "b"]);
-        assert_eq!(few((0..9).map(|end| end.to_string())), ["0", "1", "2", "3", "4", "and 4 more"]);
+        assert_eq!(abbreviate(["a", "b", "a"].map(String::from).into_iter()), ["a", "b"]);
+        assert_eq!(abbreviate((0..9).map(|end| end.to_string())), ["0", "1", "2", "3", "4", "and 4 more"]);
     }
 }

@@ -46,7 +46,7 @@ impl Problem {
     }
 
     /// A coordinator is unreachable.
-    pub fn coordinator_away(id: u64, address: &str) -> Problem {
+    pub fn coordinator_unreachable(id: u64, address: &str) -> Problem {
         let to_do = "restart it: losing another coordinator may leave the cluster without a quorum";
         Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
     }
@@ -62,12 +62,12 @@ impl Problem {
     }
 
     /// A pipeline runs on fewer workers than configured.
-    pub fn missing_workers(pipeline: &str, why: &str) -> Problem {
+    pub fn missing_workers(pipeline: &str, reason: &str) -> Problem {
         let to_do = format!(
             "it takes up further workers as soon as they are ready and reachable; to settle for fewer, run `rarog rescale \
              {pipeline} --workers N`"
         );
-        Problem::new(format!("pipeline {pipeline} lacks workers"), &format!(": {why}"), to_do)
+        Problem::new(format!("pipeline {pipeline} lacks workers"), &format!(": {reason}"), to_do)
     }
 
     /// A worker cannot reach any coordinator.
@@ -95,8 +95,8 @@ impl Problem {
     }
 
     /// The requests of an `.enrich` are failing.
-    pub(super) fn requests_fail(connector: &str, error: &str, way_out: &str) -> Problem {
-        Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), way_out)
+    pub(super) fn requests_fail(connector: &str, error: &str, hint: &str) -> Problem {
+        Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), hint)
     }
 
     /// A pipeline has an unhealthy status. `because` is `: reason` or empty.

@@ -11,7 +11,7 @@ use crate::api::types::{
     Activity, ConnectorList, History, PipelineDetail, PipelineLetterCount, PipelineList, PipelineOrder, PipelineQuery,
     PipelineStatus, PipelineSummary, ProgramText, ServerKind, StatusSummary, TableList, TableSummary, WorkerSummary,
 };
-use crate::api::{ApiRoute, CLUSTER_BASE, below, get};
+use crate::api::{ApiRoute, CLUSTER_BASE, get, with_prefix};
 use crate::model::ids::Uuid;
 use axum::Json;
 use axum::extract::State;
@@ -23,46 +23,48 @@ use std::sync::Arc;
 pub const OVERVIEW_BASE: &str = "/api/v1/overview";
 
 /// The maximum number of problems listed. The rest are only counted.
-const PROBLEMS: usize = 20;
+const MAX_PROBLEMS: usize = 20;
 
 /// The maximum number of pipelines listed per worker and in the dead letter summary.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 type OverviewState = State<Arc<Overview>>;
 
 pub(super) fn routes() -> Vec<ApiRoute<Arc<Overview>>> {
     let routes = vec![
-        get("", Viewer, status).says("Get problems, load and servers at a glance").gives::<StatusSummary>(200),
+        get("", Viewer, status)
+            .summary("Get problems, load and servers at a glance")
+            .json_response::<StatusSummary>(200),
         get("/history", Viewer, history)
-            .says("Get the rates, lag, dead letters and timeline of the last hour")
-            .gives::<History>(200),
+            .summary("Get the rates, lag, dead letters and timeline of the last hour")
+            .json_response::<History>(200),
         get("/pipelines", Viewer, pipelines)
-            .says("List pipelines with their rates, those with problems first")
-            .asks::<PipelineQuery>()
-            .asks::<Page>()
-            .gives::<PipelineList>(200),
+            .summary("List pipelines with their rates, those with problems first")
+            .query::<PipelineQuery>()
+            .query::<Page>()
+            .json_response::<PipelineList>(200),
         get("/pipelines/{id}", Viewer, pipeline)
-            .says("Get a pipeline with its checkpoint, connectors and tables")
-            .gives::<PipelineDetail>(200)
-            .fails(&[404]),
+            .summary("Get a pipeline with its checkpoint, connectors and tables")
+            .json_response::<PipelineDetail>(200)
+            .errors(&[404]),
         get("/pipelines/{id}/history", Viewer, pipeline_history)
-            .says("Get the last hour of a pipeline")
-            .gives::<History>(200)
-            .fails(&[404]),
+            .summary("Get the last hour of a pipeline")
+            .json_response::<History>(200)
+            .errors(&[404]),
         get("/pipelines/{id}/program", Viewer, program)
-            .says("Get the program of a pipeline, with secrets redacted")
-            .gives::<ProgramText>(200)
-            .fails(&[404]),
+            .summary("Get the program of a pipeline, with secrets redacted")
+            .json_response::<ProgramText>(200)
+            .errors(&[404]),
         get("/connectors", Viewer, all_connectors)
-            .says("List connectors with their state, rates and last error")
-            .asks::<Page>()
-            .gives::<ConnectorList>(200),
+            .summary("List connectors with their state, rates and last error")
+            .query::<Page>()
+            .json_response::<ConnectorList>(200),
         get("/tables", Viewer, all_tables)
-            .says("List the tables and views of all pipelines")
-            .asks::<Page>()
-            .gives::<TableList>(200),
+            .summary("List the tables and views of all pipelines")
+            .query::<Page>()
+            .json_response::<TableList>(200),
     ];
-    below(OVERVIEW_BASE, routes)
+    with_prefix(OVERVIEW_BASE, routes)
 }
 
 impl Overview {
@@ -77,7 +79,7 @@ impl Overview {
             id: observed.id,
             name: observed.full_name(),
             path: match kind {
-                ServerKind::Coordinator => format!("{CLUSTER_BASE}/pipelines/{}/{}", observed.group, in_url(of)),
+                ServerKind::Coordinator => format!("{CLUSTER_BASE}/pipelines/{}/{}", observed.group, url_name(of)),
                 ServerKind::Worker | ServerKind::Run => format!("/api/v1/pipelines/{}", observed.id),
             },
             about: outline.about.clone(),
@@ -104,7 +106,7 @@ impl Overview {
             pipeline: of.observed.named(),
             path: match kind {
                 ServerKind::Coordinator => {
-                    format!("/api/v1/groups/{}/tables/{}?pipeline={}", of.observed.group, table.name, in_url(of))
+                    format!("/api/v1/groups/{}/tables/{}?pipeline={}", of.observed.group, table.name, url_name(of))
                 }
                 ServerKind::Worker | ServerKind::Run => {
                     format!("/api/v1/pipelines/{}/tables/{}", of.observed.id, table.name)
@@ -115,7 +117,7 @@ impl Overview {
 }
 
 /// Escapes a cluster pipeline's name for a URL. Only the `#` before the replica number needs escaping.
-fn in_url(pipeline: &PipelineSnapshot) -> String {
+fn url_name(pipeline: &PipelineSnapshot) -> String {
     pipeline.observed.name.replace('#', "%23")
 }
 
@@ -139,9 +141,9 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
     let Snapshot { at, server, pipelines, activity, dead_letters } = &*overview.snapshot();
     let count = |is: fn(PipelineStatus) -> bool| pipelines.iter().filter(|of| is(of.observed.status)).count();
     let problems = server.problems.iter().cloned().chain(pipelines.iter().filter_map(|of| problem(server.kind, of)));
-    let mut with_letters: Vec<&PipelineSnapshot> = pipelines.iter().filter(|of| of.dead_letters.0 > 0).collect();
-    with_letters.sort_by_key(|of| Reverse(of.dead_letters.0));
-    let letters = |of: &&PipelineSnapshot| {
+    let mut with_dead_letters: Vec<&PipelineSnapshot> = pipelines.iter().filter(|of| of.dead_letters.0 > 0).collect();
+    with_dead_letters.sort_by_key(|of| Reverse(of.dead_letters.0));
+    let dead_letter_count = |of: &&PipelineSnapshot| {
         let (count, last) = of.dead_letters;
         let example = of.observed.metrics.as_ref().and_then(|metrics| metrics.dead_letter_example.clone());
         PipelineLetterCount { pipeline: of.observed.named(), count, last, example }
@@ -153,7 +155,7 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         version: env!("CARGO_PKG_VERSION").into(),
         has_key: server.has_key,
         problem_count: server.problems.len() + count(PipelineStatus::is_problem),
-        problems: problems.take(PROBLEMS).collect(),
+        problems: problems.take(MAX_PROBLEMS).collect(),
         pipeline_count: pipelines.len(),
         distinct_pipeline_count: Some(
             pipelines.iter().map(|of| of.observed.without_replica()).collect::<BTreeSet<_>>().len(),
@@ -161,7 +163,7 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
         activity: *activity,
         dead_letters_last_hour: *dead_letters,
-        with_dead_letters: with_letters.iter().take(NAMED).map(letters).collect(),
+        with_dead_letters: with_dead_letters.iter().take(MAX_LISTED).map(dead_letter_count).collect(),
         coordinators: server.coordinators.clone(),
         workers: workers(server.workers.clone(), pipelines),
     })
@@ -174,7 +176,7 @@ fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> V
         let Some(worker) = observed.worker.as_ref().and_then(|name| by_name.get_mut(name)) else { continue };
         worker.pipeline_count += 1;
         worker.activity += activity.unwrap_or_default();
-        if worker.pipelines.len() < NAMED {
+        if worker.pipelines.len() < MAX_LISTED {
             worker.pipelines.push(observed.named());
         }
     }
@@ -200,7 +202,7 @@ async fn pipelines(
 ) -> Result<Json<PipelineList>, ApiError> {
     let snapshot = overview.snapshot();
     let filter = filter.trim().to_lowercase();
-    let is_meant = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
+    let matches_query = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
         (filter.is_empty() || observed.full_name().to_lowercase().contains(&filter))
             && (worker.is_none() || observed.worker == worker)
     };
@@ -217,10 +219,10 @@ async fn pipelines(
             PipelineOrder::Name => 0,
         })
     };
-    let mut meant: Vec<&PipelineSnapshot> = snapshot.pipelines.iter().filter(is_meant).collect();
+    let mut matching: Vec<&PipelineSnapshot> = snapshot.pipelines.iter().filter(matches_query).collect();
     // The snapshot is already sorted by name.
-    meant.sort_by_cached_key(|of| (!of.observed.status.is_problem(), rank(of)));
-    let (pipelines, pagination) = page.of(meant.into_iter(), |of| overview.summary(snapshot.server.kind, of))?;
+    matching.sort_by_cached_key(|of| (!of.observed.status.is_problem(), rank(of)));
+    let (pipelines, pagination) = page.of(matching.into_iter(), |of| overview.summary(snapshot.server.kind, of))?;
     Ok(Json(PipelineList { pipelines, total: pagination.total, pagination }))
 }
 

@@ -131,7 +131,7 @@ mod tests {
 
     const START_MS: u64 = 1_800_000_003_000;
 
-    fn doing(events_in_per_second: f64) -> Activity {
+    fn activity(events_in_per_second: f64) -> Activity {
         Activity { events_in_per_second, lag_ms: Some(events_in_per_second as i64), ..Activity::default() }
     }
 
@@ -140,7 +140,7 @@ mod tests {
         let mut series = Series::new(START_MS);
         for second in 0..3 * 3600 {
             let now_ms = START_MS + second * 1000;
-            series.add(now_ms, Some(&doing(second as f64)), 1);
+            series.add(now_ms, Some(&activity(second as f64)), 1);
             if ![10, 460, 1000, 3000, 10_000].contains(&second) {
                 continue;
             }
@@ -161,13 +161,13 @@ mod tests {
     #[test]
     fn handles_gaps_and_clock_jumps() {
         let mut series = Series::new(START_MS);
-        series.add(START_MS, Some(&doing(1.0)), 0);
+        series.add(START_MS, Some(&activity(1.0)), 0);
         series.add(START_MS + 2000, None, 0);
-        series.add(START_MS + 6000, Some(&doing(2.0)), 5);
-        series.add(START_MS + 1000, Some(&doing(4.0)), 0);
+        series.add(START_MS + 6000, Some(&activity(2.0)), 5);
+        series.add(START_MS + 1000, Some(&activity(4.0)), 0);
         assert_eq!(series.history(Moment(0)).events_in_per_second, [Some(1.0), None, None, Some(3.0)]);
         for leap in [START_MS + 400 * HISTORY_MS, 5000] {
-            series.add(leap, Some(&doing(7.0)), 0);
+            series.add(leap, Some(&activity(7.0)), 0);
             assert_eq!((series.history(Moment(0)).events_in_per_second, series.dead_letters()), (vec![Some(7.0)], 0));
         }
     }

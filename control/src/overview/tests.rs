@@ -21,9 +21,9 @@ const PROGRAM: &str = "# Hot ones.\nconnector plant = mqtt(url: \"mqtt://u:SECRE
     stream Hot = Reading\n    .from(plant, topic: \"in\")\n    .to(plant, topic: \"out\")\ntable Last = Hot\n    .key(id)\n";
 
 /// The next observation and the current time.
-struct Staged(Mutex<(Observation, u64)>);
+struct ScriptedOverviewSource(Mutex<(Observation, u64)>);
 
-impl OverviewSource for Staged {
+impl OverviewSource for ScriptedOverviewSource {
     fn observe(&self) -> Observation {
         self.0.lock().0.clone()
     }
@@ -33,13 +33,13 @@ impl OverviewSource for Staged {
     }
 }
 
-impl Clock for Staged {
+impl Clock for ScriptedOverviewSource {
     fn now_ms(&self) -> u64 {
         self.0.lock().1
     }
 }
 
-struct Watched(Arc<Staged>, Arc<Overview>);
+struct OverviewFixture(Arc<ScriptedOverviewSource>, Arc<Overview>);
 
 fn pipeline(number: u128) -> ObservedPipeline {
     let connector = ConnectorHealth {
@@ -79,8 +79,8 @@ fn pipeline(number: u128) -> ObservedPipeline {
     }
 }
 
-fn metrics(observation: &mut Observation, place: usize) -> &mut PipelineMetrics {
-    observation.pipelines[place].metrics.as_mut().expect("metrics are present")
+fn metrics(observation: &mut Observation, index: usize) -> &mut PipelineMetrics {
+    observation.pipelines[index].metrics.as_mut().expect("metrics are present")
 }
 
 /// Advances each pipeline's clock by `ms`. Pipeline n receives 10 * n events per second and emits a tenth of them.
@@ -94,8 +94,8 @@ fn work(observation: &mut Observation, ms: u64) {
     }
 }
 
-impl Watched {
-    fn new(pipelines: u128) -> Watched {
+impl OverviewFixture {
+    fn new(pipelines: u128) -> OverviewFixture {
         let id = "w".to_owned();
         let address = "http://w".to_owned();
         let worker = WorkerSummary {
@@ -128,21 +128,21 @@ impl Watched {
             registered: vec![spare],
             ..Observation::default()
         };
-        let staged = Arc::new(Staged(Mutex::new((first, START_MS))));
-        Watched(staged.clone(), Overview::new(staged.clone(), staged))
+        let source = Arc::new(ScriptedOverviewSource(Mutex::new((first, START_MS))));
+        OverviewFixture(source.clone(), Overview::new(source.clone(), source))
     }
 
     /// Applies `change`, advances the clock by one second and takes an observation.
-    fn second(&self, change: impl FnOnce(&mut Observation)) {
-        let mut staged = self.0.0.lock();
-        change(&mut staged.0);
-        staged.1 += 1000;
-        drop(staged);
+    fn tick(&self, change: impl FnOnce(&mut Observation)) {
+        let mut source = self.0.0.lock();
+        change(&mut source.0);
+        source.1 += 1000;
+        drop(source);
         self.1.observe();
     }
 
-    async fn get(&self, below: &str) -> Value {
-        let path = format!("{OVERVIEW_BASE}{below}");
+    async fn get(&self, suffix: &str) -> Value {
+        let path = format!("{OVERVIEW_BASE}{suffix}");
         let request = Request::get(&path).body(Body::empty()).expect("a valid request");
         let Ok(response) = self.1.routes().into_router().oneshot(request).await;
         let status = response.status().as_u16();
@@ -153,9 +153,9 @@ impl Watched {
         body
     }
 
-    async fn timeline(&self, below: &str) -> Vec<String> {
+    async fn timeline(&self, suffix: &str) -> Vec<String> {
         let history: History =
-            serde_json::from_value(self.get(&format!("{below}/history")).await).expect("the response deserializes");
+            serde_json::from_value(self.get(&format!("{suffix}/history")).await).expect("the response deserializes");
         history
             .timeline
             .iter()
@@ -164,17 +164,17 @@ impl Watched {
     }
 }
 
-fn of(number: u128) -> String {
+fn pipeline_path(number: u128) -> String {
     format!("/pipelines/{}", Uuid::from_u128(number))
 }
 
 #[tokio::test]
 async fn rates_use_worker_clock_and_expire() {
-    let watched = Watched::new(2);
-    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
+    let fixture = OverviewFixture::new(2);
+    assert_eq!(fixture.get(&pipeline_path(1)).await["pipeline"]["activity"], Value::Null);
     for ms in [700, 1300, 0, 2000, 1000] {
-        watched.second(|observation| work(observation, ms));
-        let status = watched.get("").await;
+        fixture.tick(|observation| work(observation, ms));
+        let status = fixture.get("").await;
         assert_eq!(
             (&status["activity"]["events_in_per_second"], &status["activity"]["cpu"]),
             (&json!(30.0), &json!(0.2)),
@@ -182,72 +182,72 @@ async fn rates_use_worker_clock_and_expire() {
         );
         assert_eq!(status["workers"][0]["activity"], status["activity"]);
     }
-    let connectors = watched.get("/connectors").await["connectors"].take();
-    let shown = |place: usize| {
-        ["name", "address", "state", "received_per_second", "pipeline_count"].map(|it| connectors[place][it].clone())
+    let connectors = fixture.get("/connectors").await["connectors"].take();
+    let shown = |index: usize| {
+        ["name", "address", "state", "received_per_second", "pipeline_count"].map(|it| connectors[index][it].clone())
     };
     assert_eq!(
         json!([shown(0), shown(1)]),
         json!([["plant", "mqtt://***@h:1", "connected", 30.0, 2], ["spare", "", "unused", 0.0, 0]])
     );
-    assert_eq!(watched.get("/history").await["events_in_per_second"], json!([30.0, 30.0, 30.0]));
+    assert_eq!(fixture.get("/history").await["events_in_per_second"], json!([30.0, 30.0, 30.0]));
     for _ in 0..4 {
-        watched.second(|_| ());
+        fixture.tick(|_| ());
     }
-    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
-    assert_eq!(watched.get("").await["activity"], Value::Null);
-    watched.second(|observation| {
+    assert_eq!(fixture.get(&pipeline_path(1)).await["pipeline"]["activity"], Value::Null);
+    assert_eq!(fixture.get("").await["activity"], Value::Null);
+    fixture.tick(|observation| {
         for of in &mut observation.pipelines {
             of.status = PipelineStatus::Failed;
         }
     });
-    assert_eq!(watched.get("").await["activity"]["events_in_per_second"], 0.0);
+    assert_eq!(fixture.get("").await["activity"]["events_in_per_second"], 0.0);
 }
 
 #[tokio::test]
 async fn new_placement_keeps_dead_letters_and_resets_rates() {
-    let watched = Watched::new(1);
-    watched.second(|observation| {
+    let fixture = OverviewFixture::new(1);
+    fixture.tick(|observation| {
         work(observation, 1000);
         metrics(observation, 0).dead_letters = 2;
     });
-    watched.second(|observation| {
+    fixture.tick(|observation| {
         work(observation, 1000);
         let next = metrics(observation, 0);
         (next.load.epoch, next.dead_letters, next.events_in) = (2, 3, 9000);
     });
-    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
-    watched.second(|observation| work(observation, 1000));
-    let status = watched.get("").await;
+    assert_eq!(fixture.get(&pipeline_path(1)).await["pipeline"]["activity"], Value::Null);
+    fixture.tick(|observation| work(observation, 1000));
+    let status = fixture.get("").await;
     assert_eq!(
         (&status["activity"]["events_in_per_second"], &status["with_dead_letters"][0]["count"]),
         (&json!(10.0), &json!(5))
     );
     assert_eq!(
-        watched.timeline("").await,
+        fixture.timeline("").await,
         ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: started producing dead letters"]
     );
 }
 
 #[tokio::test]
 async fn timeline_merges_events_and_skips_transient_problems() {
-    let watched = Watched::new(30);
-    watched.second(|observation| observation.problems = vec![Problem::no_leader()]);
-    assert_eq!(watched.get("").await["problem_count"], 0);
-    watched.second(|observation| {
+    let fixture = OverviewFixture::new(30);
+    fixture.tick(|observation| observation.problems = vec![Problem::no_leader()]);
+    assert_eq!(fixture.get("").await["problem_count"], 0);
+    fixture.tick(|observation| {
         observation.coordinators[0].id = 2;
         observation.problems = vec![Problem::worker_unhealthy("w", ": gone").since(Some(Moment(START_MS + 2000)))];
         for of in &mut observation.pipelines {
             (of.status, of.reason) = (PipelineStatus::Degraded, Some("why".into()));
         }
     });
-    let status = watched.get("").await;
+    let status = fixture.get("").await;
     assert_eq!((&status["problem_count"], status["problems"].as_array().map(Vec::len)), (&json!(31), Some(20)));
     assert_eq!(
         (&status["problems"][1]["what"], &status["problems"][1]["since"]),
         (&json!("pipeline g/p#1 is degraded: why"), &json!(Moment(START_MS + 2000)))
     );
-    watched.second(|observation| {
+    fixture.tick(|observation| {
         observation.problems.clear();
         for of in &mut observation.pipelines {
             of.status = PipelineStatus::Running;
@@ -256,11 +256,11 @@ async fn timeline_merges_events_and_skips_transient_problems() {
             id: of.id,
             pipeline: of.id,
             at: Moment(START_MS + 3000),
-            what: "moved".into(),
+            description: "moved".into(),
         };
         observation.moves = observation.pipelines.iter().map(moved).collect();
     });
-    watched.second(|observation| {
+    fixture.tick(|observation| {
         observation.pipelines[0].source = "# Other".into();
         observation.pipelines.truncate(29);
     });
@@ -276,23 +276,23 @@ async fn timeline_merges_events_and_skips_transient_problems() {
         "4 Deployment g/p#1: program changed".into(),
         "4 Deployment g/p#30: deleted".into(),
     ];
-    assert_eq!(watched.timeline("").await, expected);
+    assert_eq!(fixture.timeline("").await, expected);
     assert_eq!(
-        watched.timeline(&of(7)).await,
+        fixture.timeline(&pipeline_path(7)).await,
         expected[..7].iter().map(|entry| entry.replace(all, "g/p#7")).collect::<Vec<_>>()
     );
-    assert_eq!(watched.get(&of(1)).await["pipeline"]["about"], "Other");
-    assert_eq!(watched.get(&format!("{}/history", of(30))).await["code"], "pipeline_not_found");
+    assert_eq!(fixture.get(&pipeline_path(1)).await["pipeline"]["about"], "Other");
+    assert_eq!(fixture.get(&format!("{}/history", pipeline_path(30))).await["code"], "pipeline_not_found");
     for _ in 0..3601 {
-        watched.second(|_| ());
+        fixture.tick(|_| ());
     }
-    assert_eq!(watched.timeline("").await, [""; 0]);
+    assert_eq!(fixture.timeline("").await, [""; 0]);
 }
 
 #[tokio::test]
 async fn lists_put_problems_first_and_link_to_details() {
-    let watched = Watched::new(3);
-    watched.second(|observation| {
+    let fixture = OverviewFixture::new(3);
+    fixture.tick(|observation| {
         work(observation, 1000);
         observation.pipelines[1].status = PipelineStatus::Degraded;
         let connector = &mut metrics(observation, 1).connectors[0];
@@ -305,24 +305,31 @@ async fn lists_put_problems_first_and_link_to_details() {
         ("filter=G/P%231", json!(["g/p#1"])),
         ("worker=other", json!([])),
     ] {
-        let list = watched.get(&format!("/pipelines?{query}")).await;
+        let list = fixture.get(&format!("/pipelines?{query}")).await;
         assert_eq!(
             list["pipelines"].as_array().into_iter().flatten().map(|of| of["name"].clone()).collect::<Value>(),
             expected,
             "{query}"
         );
     }
-    assert_eq!(watched.get("/pipelines?sort=colour").await["code"], "bad_request");
-    let detail = watched.get(&of(2)).await;
+    assert_eq!(fixture.get("/pipelines?sort=colour").await["code"], "bad_request");
+    let detail = fixture.get(&pipeline_path(2)).await;
     let shown = ["path", "about", "reads", "writes"].map(|member| &detail["pipeline"][member]);
     assert_eq!(json!(shown), json!(["/api/v1/cluster/pipelines/g/p%232", "Hot ones.", ["mqtt in"], ["mqtt out"]]));
-    assert_eq!(watched.get("/tables").await["tables"][1]["path"], "/api/v1/groups/g/tables/Last?pipeline=p%232");
-    assert_eq!(watched.get(&format!("{}/program", of(2))).await["source"], PROGRAM.replace("u:SECRET", "***"));
-    assert_eq!(watched.get("/connectors").await["connectors"][0]["state"], "disconnected");
-    watched.second(|observation| *metrics(observation, 1) = metrics(observation, 0).clone());
-    watched.second(|observation| metrics(observation, 2).connectors[0].connected = false);
-    assert_eq!(watched.get(&of(3)).await["connectors"][0]["state"], "connecting", "it waits for something else");
-    let connector = watched.get("/connectors").await["connectors"][0].take();
+    assert_eq!(fixture.get("/tables").await["tables"][1]["path"], "/api/v1/groups/g/tables/Last?pipeline=p%232");
+    assert_eq!(
+        fixture.get(&format!("{}/program", pipeline_path(2))).await["source"],
+        PROGRAM.replace("u:SECRET", "***")
+    );
+    assert_eq!(fixture.get("/connectors").await["connectors"][0]["state"], "disconnected");
+    fixture.tick(|observation| *metrics(observation, 1) = metrics(observation, 0).clone());
+    fixture.tick(|observation| metrics(observation, 2).connectors[0].connected = false);
+    assert_eq!(
+        fixture.get(&pipeline_path(3)).await["connectors"][0]["state"],
+        "connecting",
+        "it waits for something else"
+    );
+    let connector = fixture.get("/connectors").await["connectors"][0].take();
     assert_eq!(
         (&connector["state"], &connector["last_error"]["what"]),
         (&json!("connected"), &json!("Connection refused"))
@@ -331,42 +338,42 @@ async fn lists_put_problems_first_and_link_to_details() {
 
 #[tokio::test]
 async fn failing_requests_are_one_problem_per_connector() {
-    let watched = Watched::new(2);
+    let fixture = OverviewFixture::new(2);
     let fail = |observation: &mut Observation| {
-        for place in [0, 1] {
-            let metrics = metrics(observation, place);
+        for index in [0, 1] {
+            let metrics = metrics(observation, index);
             let last_error = Some("Connection refused".into());
             metrics.requests = vec![ConnectorHealth { connected: false, last_error, ..metrics.connectors[0].clone() }];
         }
     };
     for _ in 0..3 {
-        watched.second(fail);
+        fixture.tick(fail);
     }
-    let status = watched.get("").await;
+    let status = fixture.get("").await;
     assert_eq!(
         (&status["problem_count"], &status["problems"][0]["what"]),
         (&json!(1), &json!("requests from .enrich to plant are failing: Connection refused"))
     );
-    assert_eq!(watched.get(&of(2)).await["problem"]["to_do"], status["problems"][0]["to_do"]);
+    assert_eq!(fixture.get(&pipeline_path(2)).await["problem"]["to_do"], status["problems"][0]["to_do"]);
 }
 
 #[tokio::test]
 async fn dead_letters_before_coordinator_start_are_not_counted() {
-    let staged = Arc::new(Staged(Mutex::new((
+    let source = Arc::new(ScriptedOverviewSource(Mutex::new((
         Observation { kind: ServerKind::Coordinator, ..Observation::default() },
         START_MS,
     ))));
-    let watched = Watched(staged.clone(), Overview::new(staged.clone(), staged));
+    let fixture = OverviewFixture(source.clone(), Overview::new(source.clone(), source));
     for _ in 0..20 {
-        watched.second(|_| ());
+        fixture.tick(|_| ());
     }
-    watched.second(|observation| {
-        *observation = Watched::new(1).0.observe();
+    fixture.tick(|observation| {
+        *observation = OverviewFixture::new(1).0.observe();
         metrics(observation, 0).dead_letters = 500;
     });
     for epoch in [0, 1] {
-        watched.second(|observation| metrics(observation, 0).load.epoch = epoch);
+        fixture.tick(|observation| metrics(observation, 0).load.epoch = epoch);
     }
-    assert_eq!(watched.get("").await["dead_letters_last_hour"], 0);
-    assert_eq!(watched.timeline("").await, ["0 Deployment g/p#1: deployed"]);
+    assert_eq!(fixture.get("").await["dead_letters_last_hour"], 0);
+    assert_eq!(fixture.timeline("").await, ["0 Deployment g/p#1: deployed"]);
 }

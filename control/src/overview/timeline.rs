@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// The oldest entries are evicted beyond this limit.
-const ENTRIES: usize = 500;
+const MAX_ENTRIES: usize = 500;
 
 /// Identical events within this period are merged.
-const TOGETHER_MS: u64 = 5_000;
+const MERGE_WINDOW_MS: u64 = 5_000;
 
 /// The maximum number of pipelines listed per entry. The rest are only counted.
-const NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// The maximum length of an entry, in characters.
 const TEXT_CHARS: usize = 400;
@@ -45,16 +45,16 @@ impl Timeline {
     pub fn add(&mut self, at: Moment, kind: TimelineKind, pipeline: Option<PipelineName>, what: &str) {
         let what: String = what.chars().take(TEXT_CHARS).collect();
         let is_same = |other: &&mut Occurrence| {
-            other.kind == kind && other.at.0.abs_diff(at.0) <= TOGETHER_MS && other.what == what
+            other.kind == kind && other.at.0.abs_diff(at.0) <= MERGE_WINDOW_MS && other.what == what
         };
         match (pipeline, self.0.iter_mut().rev().find(is_same)) {
             (pipeline, Some(same))
                 if same.is_restored && pipeline.as_ref().is_none_or(|it| same.pipelines.contains(it)) => {}
             (Some(pipeline), Some(same)) if same.pipelines.last() != Some(&pipeline) => same.pipelines.push(pipeline),
             (pipeline, _) => {
-                let place = self.0.partition_point(|other| other.at <= at);
+                let index = self.0.partition_point(|other| other.at <= at);
                 self.0.insert(
-                    place,
+                    index,
                     Occurrence { at, kind, what, pipelines: Vec::from_iter(pipeline), is_restored: false },
                 );
             }
@@ -63,7 +63,7 @@ impl Timeline {
 
     /// Drops expired and excess entries.
     pub fn trim(&mut self, now_ms: u64) {
-        while self.0.len() > ENTRIES || self.0.front().is_some_and(|first| first.at.0 + HISTORY_MS < now_ms) {
+        while self.0.len() > MAX_ENTRIES || self.0.front().is_some_and(|first| first.at.0 + HISTORY_MS < now_ms) {
             self.0.pop_front();
         }
     }
@@ -77,11 +77,11 @@ impl Timeline {
                 }
                 _ => &of.pipelines,
             };
-            let names: Vec<&str> = named.iter().take(NAMED).map(|it| &*it.name).collect();
+            let names: Vec<&str> = named.iter().take(MAX_LISTED).map(|it| &*it.name).collect();
             let what = match named.len() {
                 0 => of.what.clone(),
-                1..=NAMED => format!("{}: {}", names.join(", "), of.what),
-                all => format!("{} and {} more: {}", names.join(", "), all - NAMED, of.what),
+                1..=MAX_LISTED => format!("{}: {}", names.join(", "), of.what),
+                all => format!("{} and {} more: {}", names.join(", "), all - MAX_LISTED, of.what),
             };
             Some(TimelineEntry { at: of.at, kind: of.kind, what, pipeline_id: (named.len() == 1).then(|| named[0].id) })
         };

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 /// The delay before a server problem without a start time is reported. Elections and restarts finish sooner.
-const PATIENCE_MS: u64 = 1_500;
+const GRACE_PERIOD_MS: u64 = 1_500;
 
 /// The first dead letter after this long without any creates a timeline entry.
 const QUIET_MS: u64 = 300_000;
@@ -90,27 +90,28 @@ impl Tracker {
             moves: BTreeSet::new(),
             leader: None,
         };
-        tracker.take(first, now_ms);
+        tracker.update(first, now_ms);
         tracker
     }
 
     /// Processes the next observation.
-    pub fn take(&mut self, mut server: Observation, now_ms: u64) {
+    pub fn update(&mut self, mut server: Observation, now_ms: u64) {
         let now = Moment(now_ms);
         if server.kind == ServerKind::Coordinator && self.leader.is_none() {
             // Until it has seen a leader, a coordinator may not know about existing pipelines.
             self.began = now;
         }
         server.problems.extend(connectors::failing_requests(&server.pipelines));
-        self.follow_problems(&mut server.problems, now);
-        self.follow_leader(&server, now);
+        self.track_problems(&mut server.problems, now);
+        self.track_leader(&server, now);
         let mut before = std::mem::take(&mut self.pipelines);
         let mut pipelines = Vec::new();
         let mut all = None::<Activity>;
         let mut dead_letters = 0;
         for mut observed in std::mem::take(&mut server.pipelines) {
-            let mut tracked = before.remove(&observed.id).unwrap_or_else(|| self.meet(&observed, server.kind, now));
-            tracked.follow(&mut observed, &mut self.timeline, now);
+            let mut tracked =
+                before.remove(&observed.id).unwrap_or_else(|| self.start_tracking(&observed, server.kind, now));
+            tracked.track_changes(&mut observed, &mut self.timeline, now);
             dead_letters += tracked.count(&observed, &mut self.timeline, now);
             let snapshot = tracked.snapshot(observed, now);
             if let Some(activity) = snapshot.activity {
@@ -124,7 +125,7 @@ impl Tracker {
         for tracked in before.into_values() {
             self.timeline.add(now, TimelineKind::Deployment, Some(tracked.name), gone);
         }
-        self.follow_moves(std::mem::take(&mut server.moves));
+        self.track_moves(std::mem::take(&mut server.moves));
         self.timeline.trim(now_ms);
         // If pipelines are running but not reporting, the activity is unknown rather than zero.
         let none_runs = pipelines.iter().all(|of| of.observed.status != PipelineStatus::Running);
@@ -144,10 +145,10 @@ impl Tracker {
     }
 
     /// Starts tracking a newly observed pipeline.
-    fn meet(&mut self, observed: &ObservedPipeline, kind: ServerKind, now: Moment) -> TrackedPipeline {
+    fn start_tracking(&mut self, observed: &ObservedPipeline, kind: ServerKind, now: Moment) -> TrackedPipeline {
         // A cluster knows when a group was deployed, not when a pipeline was added to it.
-        let is_new = now.0 > self.began.0 + 4 * PATIENCE_MS || observed.deployed >= self.began;
-        let at = if is_new && observed.deployed.0 + 4 * PATIENCE_MS < now.0 { now } else { observed.deployed };
+        let is_new = now.0 > self.began.0 + 4 * GRACE_PERIOD_MS || observed.deployed >= self.began;
+        let at = if is_new && observed.deployed.0 + 4 * GRACE_PERIOD_MS < now.0 { now } else { observed.deployed };
         let what = if kind == ServerKind::Coordinator { "deployed" } else { "started" };
         self.timeline.add(at, TimelineKind::Deployment, Some(observed.named()), what);
         TrackedPipeline {
@@ -167,24 +168,24 @@ impl Tracker {
     }
 
     /// Sets the start time of server problems and removes those that may be transient.
-    fn follow_problems(&mut self, problems: &mut Vec<Problem>, now: Moment) {
+    fn track_problems(&mut self, problems: &mut Vec<Problem>, now: Moment) {
         let mut before = std::mem::take(&mut self.problems);
         problems.retain_mut(|problem| {
-            let (since, is_said) = before.remove(&problem.subject).unwrap_or((problem.since.unwrap_or(now), false));
-            let counts = is_said || problem.since.is_some() || now.0 >= since.0 + PATIENCE_MS;
-            if counts && !is_said {
+            let (since, is_reported) = before.remove(&problem.subject).unwrap_or((problem.since.unwrap_or(now), false));
+            let counts = is_reported || problem.since.is_some() || now.0 >= since.0 + GRACE_PERIOD_MS;
+            if counts && !is_reported {
                 self.timeline.add(since, TimelineKind::Fault, None, &problem.what);
             }
             problem.since = Some(since);
             self.problems.insert(problem.subject.clone(), (since, counts));
             counts
         });
-        for (subject, _) in before.into_iter().filter(|(_, (_, is_said))| *is_said) {
+        for (subject, _) in before.into_iter().filter(|(_, (_, is_reported))| *is_reported) {
             self.timeline.add(now, TimelineKind::Recovery, None, &format!("resolved: {subject}"));
         }
     }
 
-    fn follow_leader(&mut self, server: &Observation, now: Moment) {
+    fn track_leader(&mut self, server: &Observation, now: Moment) {
         let Some(leader) = server.coordinators.iter().find(|coordinator| coordinator.is_leader) else { return };
         if let Some(before) = self.leader.replace(leader.id).filter(|before| *before != leader.id) {
             let what = format!("coordinator {} replaced coordinator {before} as leader", leader.id);
@@ -192,9 +193,9 @@ impl Tracker {
         }
     }
 
-    fn follow_moves(&mut self, moves: Vec<ObservedMove>) {
+    fn track_moves(&mut self, moves: Vec<ObservedMove>) {
         let known = std::mem::replace(&mut self.moves, moves.iter().map(|of| of.id).collect());
-        for ObservedMove { at, pipeline, what, .. } in moves.iter().filter(|of| !known.contains(&of.id)) {
+        for ObservedMove { at, pipeline, description: what, .. } in moves.iter().filter(|of| !known.contains(&of.id)) {
             if let Some(tracked) = self.pipelines.get(pipeline) {
                 self.timeline.add(*at, TimelineKind::Move, Some(tracked.name.clone()), what);
             }
@@ -204,7 +205,7 @@ impl Tracker {
 
 impl TrackedPipeline {
     /// Records changes to the program and status.
-    fn follow(&mut self, observed: &mut ObservedPipeline, timeline: &mut Timeline, now: Moment) {
+    fn track_changes(&mut self, observed: &mut ObservedPipeline, timeline: &mut Timeline, now: Moment) {
         if !Arc::ptr_eq(&self.source, &observed.source) {
             if self.source != observed.source {
                 timeline.add(now, TimelineKind::Deployment, Some(observed.named()), "program changed");
@@ -240,7 +241,7 @@ impl TrackedPipeline {
             if epochs[0] != epochs[1] && !epochs.contains(&0) {
                 (self.counters, self.dead_letters) = (CounterWindow::default(), self.dead_letters.map(|_| 0));
             }
-            self.counters.take(metrics, now.0);
+            self.counters.record(metrics, now.0);
             let before = self.dead_letters.replace(metrics.dead_letters).unwrap_or(metrics.dead_letters);
             dead_letters = metrics.dead_letters.checked_sub(before).unwrap_or(metrics.dead_letters);
             for connector in metrics.all_connectors() {

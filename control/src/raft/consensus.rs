@@ -169,7 +169,7 @@ pub(super) struct RaftNode {
     /// Whether shutdown was requested.
     pub(super) closing: watch::Sender<bool>,
     /// The fatal error that stopped the node, if any.
-    pub(super) given_up: watch::Sender<Option<String>>,
+    pub(super) fatal_error: watch::Sender<Option<String>>,
     raft: Mutex<Option<RaftHandle>>,
     /// The time of the last contact with a leader, and the age of that leader's last quorum acknowledgement at the
     /// time.
@@ -201,14 +201,14 @@ impl Consensus {
             published: Arc::default(),
             leadership: watch::Sender::new(Leadership::default()),
             closing: watch::Sender::new(false),
-            given_up: watch::Sender::new(None),
+            fatal_error: watch::Sender::new(None),
             raft: Mutex::default(),
             contact: Mutex::default(),
             watches_leader: AtomicBool::new(false),
         });
         inner.launch().await?;
         if inner.is_alone() && !inner.identity.is_member() {
-            formation::found_alone(&inner).await?;
+            formation::bootstrap_single_node(&inner).await?;
         }
         tokio::spawn(leadership::watch_leadership(inner.clone()));
         tokio::spawn(leadership::lead(inner.clone()));
@@ -259,19 +259,19 @@ impl Consensus {
         if let Some(age) = self.inner.peer_client.quorum_age() {
             return age <= limit;
         }
-        self.inner.contact().is_some_and(|(heard, before)| heard.elapsed() + before <= limit)
+        self.inner.contact().is_some_and(|(last_contact, before)| last_contact.elapsed() + before <= limit)
     }
 
     /// Returns the fatal error (a disk failure) that stopped this node, if any. Recovery requires a restart.
-    pub fn given_up(&self) -> Option<String> {
-        self.inner.given_up.borrow().clone()
+    pub fn fatal_error(&self) -> Option<String> {
+        self.inner.fatal_error.borrow().clone()
     }
 
     /// Waits for a fatal error and returns it.
-    pub async fn until_given_up(&self) -> String {
-        let mut given_up = self.inner.given_up.subscribe();
-        let why = given_up.wait_for(Option::is_some).await.expect("its sender lives as long as this node");
-        why.clone().unwrap_or_default()
+    pub async fn wait_for_fatal_error(&self) -> String {
+        let mut fatal_error = self.inner.fatal_error.subscribe();
+        let reason = fatal_error.wait_for(Option::is_some).await.expect("its sender lives as long as this node");
+        reason.clone().unwrap_or_default()
     }
 
     pub fn metrics(&self) -> RaftMetrics {
@@ -281,14 +281,14 @@ impl Consensus {
     /// Transfers leadership if this node is the leader, then stops Raft.
     pub async fn shutdown(&self) {
         if let Some(raft) = self.inner.raft() {
-            self.hand_over(&raft).await;
+            self.transfer_leadership(&raft).await;
         }
         self.inner.closing.send_replace(true);
         self.inner.halt().await;
     }
 
     /// Transfers leadership to the most up-to-date voter and waits for the transfer to complete.
-    async fn hand_over(&self, raft: &RaftHandle) {
+    async fn transfer_leadership(&self, raft: &RaftHandle) {
         let metrics = raft.metrics().borrow_watched().clone();
         let voters: Vec<CoordinatorId> = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect();
         let matched = metrics.replication.unwrap_or_default();
@@ -360,7 +360,7 @@ impl RaftNode {
     }
 
     /// Records contact with a leader.
-    pub(super) fn heard_leader(&self, quorum_age: Duration) {
+    pub(super) fn record_leader_contact(&self, quorum_age: Duration) {
         *self.contact.lock() = Some((Instant::now(), quorum_age));
     }
 
@@ -372,7 +372,7 @@ impl RaftNode {
 
     pub(super) fn metrics(&self) -> RaftMetrics {
         let leadership = self.leadership.borrow().clone();
-        let mut shown = RaftMetrics {
+        let mut report = RaftMetrics {
             id: self.config.node,
             state: "Shutdown".into(),
             current_term: leadership.term,
@@ -386,23 +386,23 @@ impl RaftNode {
             cluster: self.identity.lineage().map(|lineage| lineage.cluster),
             problem: self.peer_client.problem(),
         };
-        let Some(raft) = self.raft() else { return shown };
+        let Some(raft) = self.raft() else { return report };
         let receiver = raft.metrics();
         let metrics = receiver.borrow_watched();
         let index = |position: &Option<LogId>| position.as_ref().map(|position| position.index);
-        shown.state = format!("{:?}", metrics.state);
-        shown.current_term = metrics.current_term;
-        shown.last_applied = index(&metrics.last_applied);
-        shown.last_log_index = metrics.last_log_index;
-        shown.committed = index(&metrics.local_committed);
-        shown.snapshot = index(&metrics.snapshot);
-        shown.membership = super::members::list(self, &metrics.committed_membership_config);
+        report.state = format!("{:?}", metrics.state);
+        report.current_term = metrics.current_term;
+        report.last_applied = index(&metrics.last_applied);
+        report.last_log_index = metrics.last_log_index;
+        report.committed = index(&metrics.local_committed);
+        report.snapshot = index(&metrics.snapshot);
+        report.membership = super::members::list(self, &metrics.committed_membership_config);
         let last = metrics.last_log_index.map_or(0, |last| last + 1);
         for (peer, matched) in metrics.replication.iter().flatten().filter(|(peer, _)| **peer != metrics.id) {
             let matched = index(matched);
             let lag = last.saturating_sub(matched.map_or(0, |matched| matched + 1));
-            shown.peers.insert(*peer, PeerLag { matched, lag });
+            report.peers.insert(*peer, PeerLag { matched, lag });
         }
-        shown
+        report
     }
 }

@@ -31,7 +31,7 @@ const PAUSE_MS: u64 = 10;
 const ATTEMPTS: u32 = 8;
 
 /// Delay before probing the leader again after an inconclusive result.
-const AGAIN_MS: u64 = 500;
+const RETRY_MS: u64 = 500;
 
 /// Monitors the current leader's process.
 pub(super) async fn watch(inner: Arc<RaftNode>) {
@@ -48,7 +48,7 @@ async fn follow(inner: &RaftNode) {
     loop {
         inner.watches_leader.store(false, Relaxed);
         let now = leadership.borrow_and_update().clone();
-        let Some((leader, url)) = other(inner, now) else {
+        let Some((leader, url)) = remote_leader(inner, now) else {
             if leadership.changed().await.is_err() {
                 return;
             }
@@ -60,14 +60,14 @@ async fn follow(inner: &RaftNode) {
             is_gone = is_gone(inner, &url) => is_gone,
         };
         if is_gone {
-            stand(inner, leader).await;
+            campaign(inner, leader).await;
         }
-        sleep(Duration::from_millis(AGAIN_MS)).await;
+        sleep(Duration::from_millis(RETRY_MS)).await;
     }
 }
 
 /// Returns the leader's id and URL, unless this node is the leader.
-fn other(inner: &RaftNode, now: Leadership) -> Option<(CoordinatorId, String)> {
+fn remote_leader(inner: &RaftNode, now: Leadership) -> Option<(CoordinatorId, String)> {
     now.leader.filter(|leader| *leader != inner.config.node).zip(now.url)
 }
 
@@ -90,7 +90,7 @@ async fn is_gone(inner: &RaftNode, url: &str) -> bool {
 
 /// Campaigns after the voters with lower ids have had their turn, and retries while there is no leader. A candidate
 /// with a stale log cannot win and must leave time for the others.
-async fn stand(inner: &RaftNode, gone: CoordinatorId) {
+async fn campaign(inner: &RaftNode, gone: CoordinatorId) {
     let Some(raft) = inner.raft() else { return };
     let metrics = raft.metrics().borrow_watched().clone();
     let mut others = metrics.membership_config.voter_ids().filter(|voter| *voter != gone);

@@ -31,14 +31,14 @@ use tokio::time::{Instant, sleep};
 const ROUND_MS: u64 = 100;
 
 /// Timeout for a peer's response.
-const ANSWER_MS: u64 = 500;
+const RESPONSE_TIMEOUT_MS: u64 = 500;
 
 /// How long an admitted node waits for contact from the leader before it repeats its join request.
 const ADMITTED_MS: u64 = 10_000;
 
 /// Bootstraps a single-node cluster.
-pub(super) async fn found_alone(inner: &RaftNode) -> Result<(), RaftStartError> {
-    let cluster = draw(inner);
+pub(super) async fn bootstrap_single_node(inner: &RaftNode) -> Result<(), RaftStartError> {
+    let cluster = random_cluster_id(inner);
     let failed = |reason: &dyn std::fmt::Display| RaftStartError::Raft(reason.to_string());
     let found = FoundRequest { cluster, initiator: inner.config.node, boot: inner.boot };
     inner.identity.bind(&found).map_err(|error| failed(&error))?;
@@ -48,9 +48,9 @@ pub(super) async fn found_alone(inner: &RaftNode) -> Result<(), RaftStartError> 
 /// Runs until this node is a member of a formed cluster.
 pub(super) async fn run(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
-    let mut round = FormationRound { heard: BTreeMap::new(), began: Instant::now(), admitted: None };
+    let mut round = FormationRound { last_seen: BTreeMap::new(), began: Instant::now(), admitted: None };
     while !round.is_settled(&inner) {
-        round.take(&inner).await;
+        round.run_once(&inner).await;
         // Jitter desynchronizes nodes that started together.
         let jitter = inner.seams.entropy.next_u64() % (ROUND_MS / 2);
         tokio::select! {
@@ -65,7 +65,7 @@ pub(super) async fn run(inner: Arc<RaftNode>) {
 /// State carried between polling rounds.
 struct FormationRound {
     /// The time of each peer's last response.
-    heard: BTreeMap<CoordinatorId, Instant>,
+    last_seen: BTreeMap<CoordinatorId, Instant>,
     began: Instant,
     /// When a leader admitted this node.
     admitted: Option<Instant>,
@@ -77,13 +77,13 @@ impl FormationRound {
         inner.identity.is_member() && (is_formed || inner.log.has_led())
     }
 
-    async fn take(&mut self, inner: &RaftNode) {
+    async fn run_once(&mut self, inner: &RaftNode) {
         if inner.is_alone() {
             return;
         }
-        let answers = ask(inner).await;
+        let answers = poll_peers(inner).await;
         for node in answers.keys() {
-            self.heard.insert(*node, Instant::now());
+            self.last_seen.insert(*node, Instant::now());
         }
         let clusters = formed(&answers);
         if clusters.len() > 1 {
@@ -95,7 +95,7 @@ impl FormationRound {
         let own = inner.identity.lineage();
         match clusters.into_iter().next() {
             Some((_, cluster)) if own == Some(cluster) && inner.identity.origin() != MemberOrigin::Admitted => {}
-            Some((_, cluster)) if inner.identity.is_member() && own != Some(cluster) => give_up(inner, cluster).await,
+            Some((_, cluster)) if inner.identity.is_member() && own != Some(cluster) => abandon(inner, cluster).await,
             Some((_, cluster)) if self.may_join() => self.join(inner, cluster, &answers).await,
             Some(_) => {}
             // Only this node can have been elected in its cluster, so peers that lost their binding can safely be
@@ -106,7 +106,7 @@ impl FormationRound {
                 }
             }
             None if inner.identity.is_member() || answers.values().any(NodeStatus::is_member) => {}
-            None => self.found(inner, &answers).await,
+            None => self.bootstrap(inner, &answers).await,
         }
     }
 
@@ -117,7 +117,7 @@ impl FormationRound {
     /// Sends a join request.
     async fn join(&mut self, inner: &RaftNode, cluster: Lineage, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
         let change = MemberChange::Join { node: inner.config.node, url: inner.own_url() };
-        let wait = Duration::from_millis(CHANGE_MS + ANSWER_MS);
+        let wait = Duration::from_millis(CHANGE_MS + RESPONSE_TIMEOUT_MS);
         for node in answers.iter().filter(|(_, peer)| peer.is_member()).map(|(node, _)| *node) {
             let Some(url) = inner.peer_client.url(node, None) else { continue };
             let call = inner.peer_client.call_in(cluster, node, &url, "/raft/members", change.clone(), wait);
@@ -138,7 +138,7 @@ impl FormationRound {
     }
 
     /// Bootstraps a cluster once every peer has responded or timed out, if this node has the lowest id.
-    async fn found(&mut self, inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
+    async fn bootstrap(&mut self, inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
         let listed: BTreeSet<CoordinatorId> = inner.config.peers.keys().copied().collect();
         for peer in answers.values() {
             if !peer.peers.iter().eq(&listed) {
@@ -151,7 +151,7 @@ impl FormationRound {
             }
         }
         let is_absent = |node: &CoordinatorId| {
-            let silent_since = self.heard.get(node).copied().unwrap_or(self.began);
+            let silent_since = self.last_seen.get(node).copied().unwrap_or(self.began);
             silent_since.elapsed() >= Duration::from_millis(inner.config.timings.absent_ms)
         };
         let is_here = |node: &CoordinatorId| *node == inner.config.node || answers.contains_key(node);
@@ -160,15 +160,15 @@ impl FormationRound {
         if !is_time || here.len() < majority(inner) || here.first() != Some(&inner.config.node) {
             return;
         }
-        if let Err(reason) = try_found(inner, answers).await {
+        if let Err(reason) = try_bootstrap(inner, answers).await {
             tracing::warn!(node = inner.config.node, reason, "no cluster was founded yet");
         }
     }
 }
 
 /// Bootstraps a cluster with the peers that responded.
-async fn try_found(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> Result<(), String> {
-    let cluster = draw(inner);
+async fn try_bootstrap(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> Result<(), String> {
+    let cluster = random_cluster_id(inner);
     let initiator = inner.config.node;
     let own = FoundRequest { cluster, initiator, boot: inner.boot };
     if !inner.identity.bind(&own).map_err(|error| error.to_string())? {
@@ -184,13 +184,13 @@ async fn try_found(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatu
 /// Asks all non-member peers to bind to `cluster`. Returns how many did.
 async fn bind(inner: &RaftNode, cluster: Uuid, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> usize {
     let blank = answers.values().filter(|peer| !peer.is_member());
-    let asking = blank.map(async |peer| {
+    let requests = blank.map(async |peer| {
         let Some(url) = inner.peer_client.url(peer.node, None) else { return false };
         let found = FoundRequest { cluster, initiator: inner.config.node, boot: peer.boot };
-        let wait = Duration::from_millis(ANSWER_MS);
+        let wait = Duration::from_millis(RESPONSE_TIMEOUT_MS);
         inner.peer_client.post(&url, "/raft/found", &found, wait).await.unwrap_or(false)
     });
-    join_all(asking).await.into_iter().filter(|bound| *bound).count()
+    join_all(requests).await.into_iter().filter(|bound| *bound).count()
 }
 
 /// Returns whether this node bootstrapped a cluster but was never elected in it.
@@ -214,7 +214,7 @@ async fn initialize(inner: &RaftNode, cluster: Uuid) -> Result<(), String> {
 }
 
 /// Abandons a cluster that never formed, because the same peers have formed another.
-async fn give_up(inner: &RaftNode, formed: Lineage) {
+async fn abandon(inner: &RaftNode, formed: Lineage) {
     let own = inner.identity.lineage().map(|own| own.cluster.to_string()).unwrap_or_default();
     if inner.log.has_led() || inner.identity.origin() == MemberOrigin::Admitted {
         let problem = format!(
@@ -242,11 +242,11 @@ async fn give_up(inner: &RaftNode, formed: Lineage) {
 }
 
 /// Returns the status of every peer that responds.
-async fn ask(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
+async fn poll_peers(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
     let inquiry = StatusRequest { from: inner.config.node, peers: inner.config.peers.keys().copied().collect() };
     let others = inner.config.peers.iter().filter(|(node, _)| **node != inner.config.node);
-    let asking = others.map(async |(node, url)| {
-        let wait = Duration::from_millis(ANSWER_MS);
+    let requests = others.map(async |(node, url)| {
+        let wait = Duration::from_millis(RESPONSE_TIMEOUT_MS);
         let answer: Result<NodeStatus, _> = inner.peer_client.post(url, "/raft/status", &inquiry, wait).await;
         match answer {
             Ok(status) if status.node == *node => {
@@ -266,7 +266,7 @@ async fn ask(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
             }
         }
     });
-    join_all(asking).await.into_iter().flatten().collect()
+    join_all(requests).await.into_iter().flatten().collect()
 }
 
 /// The clusters that have formed, each with one of its nodes.
@@ -292,7 +292,7 @@ fn majority(inner: &RaftNode) -> usize {
     inner.config.peers.len() / 2 + 1
 }
 
-fn draw(inner: &RaftNode) -> Uuid {
+fn random_cluster_id(inner: &RaftNode) -> Uuid {
     let high = inner.seams.entropy.next_u64();
     let low = inner.seams.entropy.next_u64();
     uuid::Builder::from_random_bytes(((u128::from(high) << 64) | u128::from(low)).to_be_bytes()).into_uuid()

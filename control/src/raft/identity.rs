@@ -118,7 +118,7 @@ struct IdentityState {
 impl NodeIdentity {
     /// Reads the identity file, creating it if it is missing.
     pub(super) fn open(disk: Arc<dyn Disk>, log: RaftLog, node: CoordinatorId) -> Result<NodeIdentity, IdentityError> {
-        let place = format!("{}/{META}", disk.place());
+        let place = format!("{}/{META}", disk.location());
         let failed = |source| IdentityError::Io { place: place.clone(), source };
         let damaged = |reason: String| IdentityError::Damaged { place: place.clone(), reason };
         let meta = match disk.read(META).map_err(failed)? {
@@ -140,7 +140,7 @@ impl NodeIdentity {
             return Err(damaged(format!("it has format {}, but this version reads {FORMAT}", meta.format)));
         }
         if meta.node != node {
-            return Err(IdentityError::OtherNode { place: disk.place(), known: meta.node, given: node });
+            return Err(IdentityError::OtherNode { place: disk.location(), known: meta.node, given: node });
         }
         if meta.cluster.is_none() && !log.is_blank() {
             return Err(damaged("it names no cluster, although a Raft log exists".into()));

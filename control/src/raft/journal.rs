@@ -77,7 +77,7 @@ pub(super) struct JournalFrame {
 
 /// Reads a journal, creating it if it is missing. Truncates a torn write at the end.
 pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, JournalError> {
-    let place = || format!("{}/{name}", disk.place());
+    let place = || format!("{}/{name}", disk.location());
     let failed = |source| JournalError::Io { place: place(), source };
     let damaged = |offset, what: &str| JournalError::Damaged { place: place(), offset, what: what.into() };
     let Some(bytes) = disk.read(name).map_err(failed)? else {
@@ -150,7 +150,7 @@ enum JournalTarget {
 impl JournalWriter {
     /// Opens a journal for appending. [`read`] must have validated it first.
     pub(super) fn new(disk: Arc<dyn Disk>, name: &'static str, flush: Flush) -> io::Result<JournalWriter> {
-        let mut sink = JournalFile { disk, name, held: Vec::new(), has_failed: false };
+        let mut sink = JournalFile { disk, name, buffered: Vec::new(), has_failed: false };
         if flush == Flush::Inline {
             return Ok(JournalWriter(JournalTarget::Inline(Mutex::new(sink))));
         }
@@ -194,7 +194,7 @@ struct JournalFile {
     disk: Arc<dyn Disk>,
     name: &'static str,
     /// Buffered records that have no completion callback.
-    held: Vec<u8>,
+    buffered: Vec<u8>,
     /// After an error the file's contents are unknown, so further writes are rejected.
     has_failed: bool,
 }
@@ -212,8 +212,8 @@ impl JournalFile {
             let mut records = records;
             let mut waiting: Vec<WriteCallback> = done.into_iter().collect();
             while records.len() < FRAME_LIMIT_BYTES {
-                let patience = Duration::from_millis(if waiting.is_empty() { LAZY_MS } else { 0 });
-                match receiver.recv_timeout(patience) {
+                let linger = Duration::from_millis(if waiting.is_empty() { LAZY_MS } else { 0 });
+                match receiver.recv_timeout(linger) {
                     Ok(WriteJob::Append { records: more, done }) => {
                         records.extend_from_slice(&more);
                         waiting.extend(done);
@@ -232,17 +232,17 @@ impl JournalFile {
 
     fn perform(&mut self, job: WriteJob) {
         match job {
-            WriteJob::Append { records, done: None } => self.held.extend_from_slice(&records),
+            WriteJob::Append { records, done: None } => self.buffered.extend_from_slice(&records),
             WriteJob::Append { mut records, done: Some(done) } => {
-                if !self.held.is_empty() {
-                    let mut all = std::mem::take(&mut self.held);
+                if !self.buffered.is_empty() {
+                    let mut all = std::mem::take(&mut self.buffered);
                     all.append(&mut records);
                     records = all;
                 }
                 done(self.write(&records));
             }
             WriteJob::Rewrite { records, done } => {
-                self.held.clear();
+                self.buffered.clear();
                 let result = self.rewrite(&records);
                 finish(done.into_iter().collect(), &result);
             }

@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Interval at which leadership is rechecked even if nothing has changed.
-const LOOK_MS: u64 = 50;
+const POLL_INTERVAL_MS: u64 = 50;
 
 /// Maximum sleep while the metrics are unchanged.
 const IDLE_MS: u64 = 5_000;
 
 /// Interval between membership reconciliations on the leader.
-const TEND_MS: u64 = 200;
+const RECONCILE_INTERVAL_MS: u64 = 200;
 
 /// Timeout for one reconciliation step.
 const STEP_MS: u64 = 5_000;
@@ -40,11 +40,11 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
     loop {
         let Some(raft) = inner.raft() else {
             announce(&inner, Leadership::default());
-            inner.peer_client.set_quorum_heard(None);
+            inner.peer_client.set_quorum_acked_at(None);
             tokio::select! {
                 biased;
                 _ = closing.wait_for(|closing| *closing) => return,
-                () = sleep(Duration::from_millis(LOOK_MS)) => continue,
+                () = sleep(Duration::from_millis(POLL_INTERVAL_MS)) => continue,
             }
         };
         let mut metrics = raft.metrics();
@@ -52,7 +52,7 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
         loop {
             let duty = {
                 let metrics = metrics.borrow_watched();
-                look(&inner, &metrics);
+                update_leadership(&inner, &metrics);
                 TimerDuty::of(&inner, &metrics)
             };
             raft.runtime_config().tick(duty == TimerDuty::Tick);
@@ -64,7 +64,7 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 _ = timeout(interval, raft.trigger().heartbeat()).await;
             }
             let next = match duty {
-                TimerDuty::Tick => now + Duration::from_millis(LOOK_MS),
+                TimerDuty::Tick => now + Duration::from_millis(POLL_INTERVAL_MS),
                 TimerDuty::SendHeartbeats => heartbeat_due,
                 TimerDuty::IdleUntil(until) => until,
             };
@@ -79,7 +79,7 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 () = sleep_until(next) => inner.raft().is_none(),
             };
             if has_ended {
-                sleep(Duration::from_millis(LOOK_MS)).await;
+                sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
                 break;
             }
         }
@@ -99,8 +99,8 @@ impl TimerDuty {
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
         let is_alone = memberships.iter().all(|members| members.nodes().map(|(id, _)| *id).eq([metrics.id]));
         let now = Instant::now();
-        let patience = Duration::from_millis(inner.config.timings.election_min_ms);
-        let earliest_election = inner.contact().map(|(contact, _)| contact + patience).filter(|at| *at > now);
+        let election_timeout = Duration::from_millis(inner.config.timings.election_min_ms);
+        let earliest_election = inner.contact().map(|(contact, _)| contact + election_timeout).filter(|at| *at > now);
         match metrics.state {
             _ if metrics.running_state.is_err() => TimerDuty::Tick,
             ServerState::Leader if is_alone => TimerDuty::IdleUntil(now + Duration::from_millis(IDLE_MS)),
@@ -114,20 +114,21 @@ impl TimerDuty {
 }
 
 /// Derives the current leader from the metrics and publishes it.
-fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
+fn update_leadership(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
     if let Err(fatal) = &metrics.running_state {
-        inner.peer_client.set_quorum_heard(None);
+        inner.peer_client.set_quorum_acked_at(None);
         announce(inner, Leadership { term: metrics.current_term, ..Leadership::default() });
         if !matches!(fatal, Fatal::Stopped) {
-            let why = format!("this coordinator no longer participates in the cluster until it is restarted: {fatal}");
-            inner.peer_client.set_problem(Some(why.clone()));
-            inner.given_up.send_if_modified(|known| known.replace(why).is_none());
+            let reason =
+                format!("this coordinator no longer participates in the cluster until it is restarted: {fatal}");
+            inner.peer_client.set_problem(Some(reason.clone()));
+            inner.fatal_error.send_if_modified(|known| known.replace(reason).is_none());
         }
         return;
     }
     let leads = metrics.state.is_leader();
     let is_only_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
-    let heard = match metrics.last_quorum_acked {
+    let acked_at = match metrics.last_quorum_acked {
         _ if !leads => None,
         // A single voter is its own majority, so the quorum age stays zero until the next poll.
         _ if is_only_voter => Some(Instant::now() + Duration::from_millis(IDLE_MS)),
@@ -135,7 +136,7 @@ fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
         // It was elected a moment ago, by a majority.
         None => Some(Instant::now() - inner.peer_client.quorum_age().unwrap_or_default()),
     };
-    inner.peer_client.set_quorum_heard(heard);
+    inner.peer_client.set_quorum_acked_at(acked_at);
     let stale = Duration::from_millis(inner.config.timings.election_max_ms * 2);
     let age = match inner.peer_client.quorum_age() {
         Some(age) => Some(age),
@@ -168,23 +169,23 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
             leads = leadership.wait_for(|now| now.is_self) => if leads.is_err() { return },
         }
         let Some(raft) = inner.raft() else {
-            sleep(Duration::from_millis(TEND_MS)).await;
+            sleep(Duration::from_millis(RECONCILE_INTERVAL_MS)).await;
             continue;
         };
         let mut receiver = raft.metrics();
         let metrics = receiver.borrow_and_update().clone();
-        if timeout(Duration::from_millis(STEP_MS), tend(&inner, &raft, &metrics)).await.is_err() {
+        if timeout(Duration::from_millis(STEP_MS), reconcile(&inner, &raft, &metrics)).await.is_err() {
             tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
         }
         drop(raft);
-        sleep(Duration::from_millis(TEND_MS)).await;
+        sleep(Duration::from_millis(RECONCILE_INTERVAL_MS)).await;
         _ = timeout(Duration::from_millis(IDLE_MS), receiver.changed()).await;
     }
 }
 
 /// Runs one reconciliation step: records membership changes, promotes learners and triggers snapshots.
-async fn tend(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>) {
-    for change in overdue(inner, metrics) {
+async fn reconcile(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>) {
+    for change in pending_changes(inner, metrics) {
         let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change };
         if let Err(error) = raft.client_write(Proposal(Arc::new(command))).await {
             tracing::debug!(node = metrics.id, %error, "deferring a change to the cluster's own configuration");
@@ -206,7 +207,7 @@ async fn tend(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeCon
 }
 
 /// Returns the changes that bring the cluster id and the coordinator list in the state up to date.
-fn overdue(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<Change> {
+fn pending_changes(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<Change> {
     let state = inner.published.state.borrow().clone();
     let mut changes = Vec::new();
     if state.cluster.is_none()

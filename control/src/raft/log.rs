@@ -65,12 +65,12 @@ impl RaftLog {
         let mut memory = LogContents::default();
         for frame in journal::read(&*disk, LOG)? {
             memory.replay(&frame.payload).map_err(|what| JournalError::Damaged {
-                place: format!("{}/{LOG}", disk.place()),
+                place: format!("{}/{LOG}", disk.location()),
                 offset: frame.offset,
                 what,
             })?;
         }
-        let place = disk.place();
+        let place = disk.location();
         let writer = JournalWriter::new(disk, LOG, flush).map_err(|source| JournalError::Io { place, source })?;
         Ok(RaftLog { shared: Arc::new(SharedLog { memory: Mutex::new(memory), writer }) })
     }

@@ -102,7 +102,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if stored.is_none_or(|(stored, _)| stored != *meta) {
             let disk = self.disk.clone();
             let meta = meta.clone();
-            aside(self.flush, move || snapshot::store(&*disk, &meta, &data)).await?;
+            run_blocking(self.flush, move || snapshot::store(&*disk, &meta, &data)).await?;
         }
         self.state = Arc::new(state);
         self.applied = meta.last_log_id;
@@ -144,7 +144,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotWriter {
         let disk = self.disk.clone();
         let meta = self.meta.clone();
         let state = self.state.clone();
-        aside(self.flush, move || {
+        run_blocking(self.flush, move || {
             // The leader may have installed a newer snapshot in the meantime.
             if let Some((stored, snapshot)) = snapshot::load(&*disk).map_err(io::Error::other)?
                 && stored.last_log_id > meta.last_log_id
@@ -160,7 +160,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotWriter {
 }
 
 /// Runs blocking work on a new thread, or inline if execution must be deterministic.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     flush: Flush,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(super) const CHANGE_MS: u64 = 10_000;
 
 /// Interval between checks of whether a new node has caught up.
-const LOOK_MS: u64 = 50;
+const POLL_INTERVAL_MS: u64 = 50;
 
 /// A member of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -75,16 +75,16 @@ impl Consensus {
 
 /// Applies a membership change, forwarding it to the leader if necessary.
 pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(), MemberError> {
-    let deadline = Instant::now() + Duration::from_millis(super::DEFAULT_PATIENCE_MS);
+    let deadline = Instant::now() + Duration::from_millis(super::DEFAULT_LEADER_TIMEOUT_MS);
     loop {
         let leadership = inner.leadership.borrow().clone();
         let answer = match (leadership.leader, leadership.url) {
-            (Some(leader), _) if leader == inner.config.node => Some(carry_out(inner, change.clone()).await),
+            (Some(leader), _) if leader == inner.config.node => Some(apply_on_leader(inner, change.clone()).await),
             (Some(leader), Some(url)) => {
                 let wait = Duration::from_millis(CHANGE_MS + CHANGE_MS);
                 let call = inner.peer_client.call(leader, &url, "/raft/members", change.clone(), wait).await;
                 if let Err(error) = &call
-                    && error.may_have_been_taken()
+                    && error.may_have_been_processed()
                 {
                     return Err(MemberError::Refused(format!("the outcome of the change is unknown: {error}")));
                 }
@@ -96,7 +96,7 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
             Some(MemberAnswer::Done(_)) => return Ok(()),
             Some(MemberAnswer::Refused(reason)) => return Err(MemberError::Refused(reason)),
             Some(MemberAnswer::NotLeader) | None if Instant::now() < deadline => {
-                sleep(Duration::from_millis(LOOK_MS)).await;
+                sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
             }
             Some(MemberAnswer::NotLeader) | None => return Err(MemberError::NoLeader),
         }
@@ -104,12 +104,12 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
 }
 
 /// Applies a membership change if this node is the leader.
-pub(super) async fn carry_out(inner: &RaftNode, change: MemberChange) -> MemberAnswer {
+pub(super) async fn apply_on_leader(inner: &RaftNode, change: MemberChange) -> MemberAnswer {
     let (Some(raft), Some(lineage)) = (inner.raft(), inner.identity.lineage()) else {
         return MemberAnswer::NotLeader;
     };
-    let carrying = timeout(Duration::from_millis(CHANGE_MS), steps(inner, &raft, lineage, change));
-    carrying.await.unwrap_or_else(|_| {
+    let applying = timeout(Duration::from_millis(CHANGE_MS), steps(inner, &raft, lineage, change));
+    applying.await.unwrap_or_else(|_| {
         MemberAnswer::Refused(
             "the membership change timed out: check that a majority of the coordinators is reachable".into(),
         )
@@ -173,7 +173,7 @@ async fn add(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), 
         if matched.is_some() && matched >= last {
             break;
         }
-        sleep(Duration::from_millis(LOOK_MS)).await;
+        sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
     if votes() {
         return Ok(());

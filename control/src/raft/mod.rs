@@ -40,5 +40,5 @@ pub use identity::IdentityError;
 pub use journal::{Flush, JournalError};
 pub use members::{ClusterMember, MemberError};
 pub use recovery::Recovery;
-pub use routes::calls_of_people;
-pub use submit::{COMMAND_LIMIT_BYTES, DEFAULT_PATIENCE_MS, ReadError, SubmitError};
+pub use routes::admin_operations;
+pub use submit::{COMMAND_LIMIT_BYTES, DEFAULT_LEADER_TIMEOUT_MS, ReadError, SubmitError};

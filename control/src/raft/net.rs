@@ -54,7 +54,7 @@ pub(super) enum CallError {
 
 impl CallError {
     /// Returns whether the peer may have processed the call.
-    pub(super) fn may_have_been_taken(&self) -> bool {
+    pub(super) fn may_have_been_processed(&self) -> bool {
         match self {
             CallError::Http(error) => error.may_have_been_sent(),
             CallError::Refused(_) => false,
@@ -77,11 +77,11 @@ struct PeerClientState {
     peers: BTreeMap<CoordinatorId, String>,
     identity: Arc<NodeIdentity>,
     /// The time of the last quorum acknowledgement, if this node is the leader.
-    quorum_heard: Mutex<Option<Instant>>,
+    quorum_acked_at: Mutex<Option<Instant>>,
     /// Human-readable problems that prevent participation, keyed by the node concerned.
     problems: Mutex<BTreeMap<CoordinatorId, String>>,
     /// Unreachable members, with the time of the first failure and whether it has been logged.
-    silent: Mutex<BTreeMap<CoordinatorId, (Instant, bool)>>,
+    unreachable: Mutex<BTreeMap<CoordinatorId, (Instant, bool)>>,
 }
 
 impl PeerClient {
@@ -92,9 +92,18 @@ impl PeerClient {
         peers: BTreeMap<CoordinatorId, String>,
         identity: Arc<NodeIdentity>,
     ) -> PeerClient {
-        let (quorum_heard, problems, silent) = Default::default();
+        let (quorum_acked_at, problems, unreachable) = Default::default();
         PeerClient {
-            shared: Arc::new(PeerClientState { node, client, key, peers, identity, quorum_heard, problems, silent }),
+            shared: Arc::new(PeerClientState {
+                node,
+                client,
+                key,
+                peers,
+                identity,
+                quorum_acked_at,
+                problems,
+                unreachable,
+            }),
         }
     }
 
@@ -104,14 +113,14 @@ impl PeerClient {
     }
 
     /// Records the time of the last quorum acknowledgement, or `None` if this node is not the leader.
-    pub(super) fn set_quorum_heard(&self, heard: Option<Instant>) {
-        *self.shared.quorum_heard.lock() = heard;
+    pub(super) fn set_quorum_acked_at(&self, acked_at: Option<Instant>) {
+        *self.shared.quorum_acked_at.lock() = acked_at;
     }
 
     /// Returns the time since the last quorum acknowledgement, if this node is the leader.
     pub(super) fn quorum_age(&self) -> Option<Duration> {
-        let heard = self.shared.quorum_heard.lock();
-        heard.map(|heard| heard.elapsed())
+        let acked_at = self.shared.quorum_acked_at.lock();
+        acked_at.map(|acked_at| acked_at.elapsed())
     }
 
     /// Returns a problem that prevents this node from participating, if any.
@@ -144,17 +153,17 @@ impl PeerClient {
     }
 
     /// Logs one line when a member has been unreachable for a while, and one when it answers again.
-    fn note_answer(&self, peer: CoordinatorId, error: Option<&CallError>) {
-        const PATIENCE: Duration = Duration::from_secs(1);
-        let mut silent = self.shared.silent.lock();
+    fn track_reachability(&self, peer: CoordinatorId, error: Option<&CallError>) {
+        const WARN_AFTER: Duration = Duration::from_secs(1);
+        let mut unreachable = self.shared.unreachable.lock();
         let Some(error) = error else {
-            if silent.remove(&peer).is_some_and(|(_, is_logged)| is_logged) {
+            if unreachable.remove(&peer).is_some_and(|(_, is_logged)| is_logged) {
                 tracing::info!("coordinator {peer} is reachable again");
             }
             return;
         };
-        let (since, is_logged) = silent.entry(peer).or_insert_with(|| (Instant::now(), false));
-        if since.elapsed() >= PATIENCE && !std::mem::replace(is_logged, true) {
+        let (since, is_logged) = unreachable.entry(peer).or_insert_with(|| (Instant::now(), false));
+        if since.elapsed() >= WARN_AFTER && !std::mem::replace(is_logged, true) {
             tracing::warn!("coordinator {peer} is unreachable: {error}");
         }
     }
@@ -221,7 +230,7 @@ impl PeerClient {
     ) -> Result<R, CallError> {
         let envelope = MemberMessage { lineage, from: self.shared.node, to, message };
         let reply = self.post(url, path, &envelope, timeout).await;
-        self.note_answer(to, reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_))));
+        self.track_reachability(to, reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_))));
         match reply? {
             MemberReply::Done(answer) => {
                 self.set_problem_with(to, None);

@@ -39,7 +39,7 @@ impl Consensus {
     pub async fn recover_force(&self) -> Result<Recovery, RaftStartError> {
         let RaftNode { config, seams, log, identity, .. } = &*self.inner;
         if log.is_blank() {
-            return Err(RaftStartError::NothingToRecover(seams.disk.place()));
+            return Err(RaftStartError::NothingToRecover(seams.disk.location()));
         }
         self.inner.halt().await;
         let result = rewrite(seams, log, identity, config.node, &self.inner.own_url()).await;
@@ -52,7 +52,7 @@ impl Consensus {
     pub async fn recover_offline(config: &RaftConfig, seams: &Seams) -> Result<Recovery, RaftStartError> {
         let log = RaftLog::open(seams.disk.clone(), config.flush)?;
         if log.is_blank() {
-            return Err(RaftStartError::NothingToRecover(seams.disk.place()));
+            return Err(RaftStartError::NothingToRecover(seams.disk.location()));
         }
         let identity = NodeIdentity::open(seams.disk.clone(), log.clone(), config.node)?;
         let url = config.peers.get(&config.node).cloned().unwrap_or_default();
@@ -69,7 +69,7 @@ async fn rewrite(
 ) -> Result<Recovery, RaftStartError> {
     let disk = &*seams.disk;
     let now_ms = seams.clock.now_ms();
-    let failed = |source| JournalError::Io { place: format!("{}/{SNAPSHOT}", disk.place()), source };
+    let failed = |source| JournalError::Io { place: format!("{}/{SNAPSHOT}", disk.location()), source };
     let mut state = Arc::<ClusterState>::default();
     let mut last = None;
     if let Some((meta, bytes)) = snapshot::load(disk)? {
@@ -81,7 +81,7 @@ async fn rewrite(
         apply_entry(&mut state, entry.payload);
     }
     let (Some(last), Some(_)) = (last, identity.lineage()) else {
-        return Err(RaftStartError::NothingToRecover(disk.place()));
+        return Err(RaftStartError::NothingToRecover(disk.location()));
     };
     renew_placements(Arc::make_mut(&mut state), now_ms);
     identity.count_recovery().map_err(failed)?;

@@ -51,12 +51,12 @@ impl Consensus {
     /// Returns the routes to serve at this node's address.
     pub fn routes(&self) -> RouteTable {
         let keyed = from_fn_with_state(self.inner.clone(), check_key);
-        let of_members = RouteTable::new(of_members(), self.inner.clone()).behind(|router| router.layer(keyed));
-        RouteTable::new(of_people(), self.inner.clone()).and(of_members)
+        let peer_routes = RouteTable::new(peer_routes(), self.inner.clone()).with_layer(|router| router.layer(keyed));
+        RouteTable::new(admin_routes(), self.inner.clone()).and(peer_routes)
     }
 }
 
-fn of_members() -> Vec<ApiRoute<Arc<RaftNode>>> {
+fn peer_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
         post("/raft/append", Servers, append),
         post("/raft/vote", Servers, vote),
@@ -71,32 +71,34 @@ fn of_members() -> Vec<ApiRoute<Arc<RaftNode>>> {
     ]
 }
 
-fn of_people() -> Vec<ApiRoute<Arc<RaftNode>>> {
+fn admin_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
-        get("/raft/metrics", Open, metrics).says("Get the Raft state of this coordinator").gives::<RaftMetrics>(200),
+        get("/raft/metrics", Open, metrics)
+            .summary("Get the Raft state of this coordinator")
+            .json_response::<RaftMetrics>(200),
         post("/raft/init", Admin, init)
-            .says("Check that the cluster has formed with these members; it forms automatically")
-            .takes::<InitRequest>()
-            .gives::<MembersChanged>(200),
+            .summary("Check that the cluster has formed with these members; it forms automatically")
+            .body::<InitRequest>()
+            .json_response::<MembersChanged>(200),
         post("/raft/add-learner", Admin, add_learner)
-            .says("Add a non-voting coordinator")
-            .takes::<LearnerRequest>()
-            .gives::<MembersChanged>(200),
+            .summary("Add a non-voting coordinator")
+            .body::<LearnerRequest>()
+            .json_response::<MembersChanged>(200),
         post("/raft/change-membership", Admin, change_membership)
-            .says("Set the voting coordinators")
-            .takes::<VotersRequest>()
-            .gives::<MembersChanged>(200),
+            .summary("Set the voting coordinators")
+            .body::<VotersRequest>()
+            .json_response::<MembersChanged>(200),
         post("/raft/recover", Admin, recover)
-            .says("Recover from this coordinator's state after a majority has lost its data")
-            .takes::<RecoverRequest>()
-            .gives::<RecoveryReport>(200)
-            .fails(&[409]),
+            .summary("Recover from this coordinator's state after a majority has lost its data")
+            .body::<RecoverRequest>()
+            .json_response::<RecoveryReport>(200)
+            .errors(&[409]),
     ]
 }
 
 /// Returns the admin operations, for the OpenAPI document.
-pub fn calls_of_people() -> impl Iterator<Item = api::Operation> {
-    of_people().into_iter().map(|route| route.call)
+pub fn admin_operations() -> impl Iterator<Item = api::Operation> {
+    admin_routes().into_iter().map(|route| route.call)
 }
 
 async fn check_key(State(inner): NodeState, headers: HeaderMap, request: Request, next: Next) -> Response {
@@ -160,7 +162,7 @@ async fn append(State(inner): NodeState, RawBody(body): MessageBody) -> Response
     member_call(&inner, body, CallKind::Lead, async |raft, append: AppendRequest| {
         let answer = raft.append_entries(append.rpc).await;
         if matches!(&answer, Ok(answer) if !matches!(answer, openraft::raft::AppendEntriesResponse::HigherVote(_))) {
-            inner.heard_leader(Duration::from_millis(append.quorum_age_ms));
+            inner.record_leader_contact(Duration::from_millis(append.quorum_age_ms));
         }
         reply(answer)
     })
@@ -194,18 +196,19 @@ async fn transfer(State(inner): NodeState, RawBody(body): MessageBody) -> Respon
 async fn submit(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     member_call(&inner, body, CallKind::Other, async |_, submit: SubmitRequest| {
         let wait = Duration::from_millis(submit.wait_ms.min(SUBMIT_LIMIT_MS));
-        MemberReply::Done(inner.decide(submit.command, wait).await)
+        MemberReply::Done(inner.commit(submit.command, wait).await)
     })
     .await
 }
 
 async fn read_index(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    member_call(&inner, body, CallKind::Other, async |_, (): ()| MemberReply::Done(inner.confirm_lead().await)).await
+    member_call(&inner, body, CallKind::Other, async |_, (): ()| MemberReply::Done(inner.confirm_leadership().await))
+        .await
 }
 
 async fn members(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     member_call(&inner, body, CallKind::Other, async |_, change: MemberChange| {
-        let answer: MemberAnswer = super::members::carry_out(&inner, change).await;
+        let answer: MemberAnswer = super::members::apply_on_leader(&inner, change).await;
         MemberReply::Done(answer)
     })
     .await
@@ -262,8 +265,8 @@ async fn change_membership(State(inner): NodeState, JsonBody(change): JsonBody<V
 }
 
 /// Makes this node a cluster of one: see [`Consensus::recover_force`].
-async fn recover(State(inner): NodeState, JsonBody(asked): JsonBody<RecoverRequest>) -> Response {
-    if !asked.force {
+async fn recover(State(inner): NodeState, JsonBody(request): JsonBody<RecoverRequest>) -> Response {
+    if !request.force {
         let text = "this makes this coordinator the only member of the cluster, using its local state: confirm with \
          {\"force\": true}";
         return ApiError::new(StatusCode::BAD_REQUEST, "invalid_operation", text).into_response();

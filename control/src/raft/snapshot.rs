@@ -59,7 +59,7 @@ pub(super) fn store(disk: &dyn Disk, meta: &SnapshotMeta, state: &[u8]) -> io::R
 
 /// Loads the stored snapshot, if there is one.
 pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, JournalError> {
-    let place = || format!("{}/{SNAPSHOT}", disk.place());
+    let place = || format!("{}/{SNAPSHOT}", disk.location());
     let read = disk.read(SNAPSHOT).map_err(|source| JournalError::Io { place: place(), source })?;
     let Some(file) = read.map(Bytes::from) else { return Ok(None) };
     let damaged = |what: &str| JournalError::Damaged { place: place(), offset: 0, what: what.into() };

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Default timeout for waiting for a leader.
-pub const DEFAULT_PATIENCE_MS: u64 = 2_000;
+pub const DEFAULT_LEADER_TIMEOUT_MS: u64 = 2_000;
 
 /// Maximum size of a command.
 pub const COMMAND_LIMIT_BYTES: usize = 8 << 20;
@@ -62,13 +62,13 @@ pub enum ReadError {
 impl Consensus {
     /// Commits a change through the leader. Waits up to `max_wait` for a leader, plus two seconds for the commit. On
     /// return, [`Consensus::state`] reflects the change, unless this node lags far behind.
-    pub async fn submit(&self, change: Change, patience: Duration) -> Result<CommandOutcome, SubmitError> {
+    pub async fn submit(&self, change: Change, max_wait: Duration) -> Result<CommandOutcome, SubmitError> {
         let command = ModelCommand { at_ms: self.inner.seams.clock.now_ms(), change };
         let bytes = super::message::encode(&command).len();
         if bytes > COMMAND_LIMIT_BYTES {
             return Err(SubmitError::TooLarge { bytes });
         }
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + max_wait;
         loop {
             let leadership = self.leader(deadline).await.ok_or(SubmitError::NoLeader)?;
             match self.attempt(&leadership, &command).await {
@@ -91,12 +91,12 @@ impl Consensus {
     }
 
     /// Performs a linearizable read: the state includes every change committed before this call.
-    pub async fn read(&self, patience: Duration) -> Result<Arc<ClusterState>, ReadError> {
-        let deadline = Instant::now() + patience;
+    pub async fn read(&self, attempt_deadline: Duration) -> Result<Arc<ClusterState>, ReadError> {
+        let deadline = Instant::now() + attempt_deadline;
         loop {
             let leadership = self.leader(deadline).await.ok_or(ReadError::NoLeader)?;
-            let patience = deadline.min(Instant::now() + Duration::from_millis(READ_ATTEMPT_MS));
-            if let Ok(Some(index)) = timeout_at(patience, self.read_index(&leadership)).await {
+            let attempt_deadline = deadline.min(Instant::now() + Duration::from_millis(READ_ATTEMPT_MS));
+            if let Ok(Some(index)) = timeout_at(attempt_deadline, self.read_index(&leadership)).await {
                 if !self.inner.wait_applied(index, deadline).await {
                     return Err(ReadError::Behind);
                 }
@@ -120,14 +120,14 @@ impl Consensus {
         let Some(leader) = leadership.leader else { return SubmitAnswer::NotTaken };
         let wait = Duration::from_millis(COMMIT_MS);
         if leader == self.node() {
-            return self.inner.decide(command.clone(), wait).await;
+            return self.inner.commit(command.clone(), wait).await;
         }
         let Some(url) = &leadership.url else { return SubmitAnswer::NotTaken };
         let submit = SubmitRequest { command: command.clone(), wait_ms: COMMIT_MS };
-        let patience = wait + Duration::from_millis(CALL_MARGIN_MS);
-        match self.inner.peer_client.call(leader, url, "/raft/submit", submit, patience).await {
+        let max_wait = wait + Duration::from_millis(CALL_MARGIN_MS);
+        match self.inner.peer_client.call(leader, url, "/raft/submit", submit, max_wait).await {
             Ok(submitted) => submitted,
-            Err(error) if error.may_have_been_taken() => {
+            Err(error) if error.may_have_been_processed() => {
                 tracing::warn!(node = self.node(), leader, %error, "the outcome of a change is unknown");
                 SubmitAnswer::Unknown
             }
@@ -139,7 +139,7 @@ impl Consensus {
     async fn read_index(&self, leadership: &Leadership) -> Option<Option<u64>> {
         let leader = leadership.leader?;
         let answer = if leader == self.node() {
-            self.inner.confirm_lead().await
+            self.inner.confirm_leadership().await
         } else {
             let wait = Duration::from_millis(READ_ATTEMPT_MS);
             self.inner.peer_client.call(leader, leadership.url.as_ref()?, "/raft/read-index", (), wait).await.ok()?
@@ -153,7 +153,7 @@ impl Consensus {
 
 impl RaftNode {
     /// Commits a command if this node is the leader.
-    pub(super) async fn decide(&self, command: ModelCommand, wait: Duration) -> SubmitAnswer {
+    pub(super) async fn commit(&self, command: ModelCommand, wait: Duration) -> SubmitAnswer {
         let Some(raft) = self.raft() else { return SubmitAnswer::NotTaken };
         match timeout(wait, raft.client_write(Proposal(Arc::new(command)))).await {
             Ok(Ok(response)) => SubmitAnswer::Decided { outcome: response.data.0, index: response.log_id.index },
@@ -167,7 +167,7 @@ impl RaftNode {
     }
 
     /// Confirms this node's leadership with a quorum and returns the read index.
-    pub(super) async fn confirm_lead(&self) -> ReadIndex {
+    pub(super) async fn confirm_leadership(&self) -> ReadIndex {
         let Some(raft) = self.raft() else { return ReadIndex::NotLeader };
         match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => ReadIndex::At(Some(*linearizer.read_log_id().log_id())),

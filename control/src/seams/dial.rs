@@ -15,10 +15,10 @@ use tokio::time::sleep;
 const HEAD_START_MS: u64 = 250;
 
 pub(super) async fn dial(address: &str) -> io::Result<TcpStream> {
-    first_of(lookup_host(address).await?.collect()).await
+    connect_any(lookup_host(address).await?.collect()).await
 }
 
-async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut left = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut refusal = None;
@@ -46,10 +46,10 @@ mod tests {
         let living = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let living_address = living.local_addr().expect("it is bound");
         let silent = SilentPort::new();
-        let connected = first_of(vec![silent.address(), silent.address(), living_address]).await;
+        let connected = connect_any(vec![silent.address(), silent.address(), living_address]).await;
         assert_eq!(connected.and_then(|stream| stream.peer_addr()).ok(), Some(living_address));
         drop(living);
-        let refused = first_of(vec![living_address, living_address]).await.expect_err("nobody listens");
+        let refused = connect_any(vec![living_address, living_address]).await.expect_err("nobody listens");
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -129,8 +129,8 @@ impl FolderDisk {
     }
 
     /// Writes and syncs the temporary file that will replace `name`.
-    fn write_unfinished(&self, name: &str, number: u64, bytes: &[u8]) -> io::Result<()> {
-        let path = self.unfinished(name, number);
+    fn write_temp(&self, name: &str, number: u64, bytes: &[u8]) -> io::Result<()> {
+        let path = self.temp_path(name, number);
         let file = private::options().create(true).truncate(true).write(true).open(path);
         let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
         written.inspect_err(|error| *self.failure.lock() = Some((Instant::now(), error.to_string())))
@@ -138,16 +138,16 @@ impl FolderDisk {
 
     /// Writes and removes a file. Without a sync, its content normally never reaches the device.
     fn probe(&self) -> io::Result<()> {
-        let written = private::write(&self.unfinished("probe", 0), &[0; PROBE_BYTES]);
+        let written = private::write(&self.temp_path("probe", 0), &[0; PROBE_BYTES]);
         self.discard("probe", 0);
         written
     }
 
     /// Renames the temporary file to `name`. Durable once the directory is synced.
-    fn put_in_place(&self, name: &str, number: u64) -> io::Result<()> {
+    fn rename_temp(&self, name: &str, number: u64) -> io::Result<()> {
         // The old file must not be appended to any more.
         self.open.lock().remove(name);
-        fs::rename(self.unfinished(name, number), self.path(name))
+        fs::rename(self.temp_path(name, number), self.path(name))
     }
 
     /// Removes a file if it exists. Durable once the directory is synced.
@@ -160,14 +160,14 @@ impl FolderDisk {
         }
     }
 
-    fn unfinished(&self, name: &str, number: u64) -> PathBuf {
+    fn temp_path(&self, name: &str, number: u64) -> PathBuf {
         self.folder.join(format!("{name}.{number}{UNFINISHED}"))
     }
 
     /// Removes a temporary file to free its space.
     fn discard(&self, name: &str, number: u64) {
         // It may already have been renamed, or never been created.
-        _ = fs::remove_file(self.unfinished(name, number));
+        _ = fs::remove_file(self.temp_path(name, number));
     }
 
     fn sync_folder(&self) -> io::Result<()> {
@@ -181,7 +181,7 @@ impl FolderDisk {
             written.extend(content.as_deref().map(|bytes| ((name.as_str(), number), bytes)));
         }
         let write = |files: &[((&str, u64), &[u8])]| {
-            files.iter().try_for_each(|((name, number), bytes)| self.write_unfinished(name, *number, bytes))
+            files.iter().try_for_each(|((name, number), bytes)| self.write_temp(name, *number, bytes))
         };
         // Concurrent flushes let the disk batch their work.
         let mut shares = written.chunks(written.len().div_ceil(FLUSHES).max(1));
@@ -195,7 +195,7 @@ impl FolderDisk {
         })?;
         for (number, (name, content)) in (first..).zip(files) {
             match content {
-                Some(_) => self.put_in_place(name, number)?,
+                Some(_) => self.rename_temp(name, number)?,
                 None => _ = self.unlink(name)?,
             }
         }
@@ -204,7 +204,7 @@ impl FolderDisk {
 }
 
 impl Disk for FolderDisk {
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.folder.display().to_string()
     }
 
@@ -232,7 +232,7 @@ impl Disk for FolderDisk {
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let replaced = self.write_unfinished(name, number, bytes).and_then(|()| self.put_in_place(name, number));
+        let replaced = self.write_temp(name, number, bytes).and_then(|()| self.rename_temp(name, number));
         if replaced.is_err() {
             self.discard(name, number);
         }
@@ -257,7 +257,7 @@ impl Disk for FolderDisk {
     fn problem(&self) -> Option<String> {
         let recent = self.failure.lock().clone().filter(|(at, _)| at.elapsed() < FAILURE_MEMORY);
         let error = recent.map(|(_, error)| error).or_else(|| Some(self.probe().err()?.to_string()))?;
-        Some(format!("{}: {error}", self.place()))
+        Some(format!("{}: {error}", self.location()))
     }
 
     fn blocks(&self) -> bool {

@@ -54,16 +54,16 @@ impl MemoryDisk {
 
     /// Simulates a power failure, which may lose unsynced data, and clears the injected failure.
     pub fn crash(&self, seed: u64) {
-        let mut draw = SplitMix(seed);
+        let mut rng = SplitMix(seed);
         let mut inner = self.inner.lock();
         inner.fails_at = None;
         for file in inner.files.values_mut() {
             let unsynced = file.bytes.len() - file.durable;
-            let kept = draw.below(unsynced as u64 + 1) as usize;
+            let kept = rng.below(unsynced as u64 + 1) as usize;
             file.bytes.truncate(file.durable + kept);
-            if kept > 0 && draw.below(2) == 0 {
-                let at = file.durable + draw.below(kept as u64) as usize;
-                file.bytes[at] ^= 1 << draw.below(8);
+            if kept > 0 && rng.below(2) == 0 {
+                let at = file.durable + rng.below(kept as u64) as usize;
+                file.bytes[at] ^= 1 << rng.below(8);
             }
             file.durable = file.bytes.len();
         }
@@ -82,7 +82,7 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "memory".into()
     }
 

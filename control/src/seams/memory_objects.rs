@@ -15,23 +15,23 @@ use tokio::time::sleep;
 pub enum StoreCondition {
     /// Requests succeed.
     #[default]
-    Well,
+    Healthy,
     /// Requests fail as unreachable and have no effect.
-    Away,
+    Unreachable,
     /// Requests take effect, but their responses are lost.
-    Mute,
+    DropsResponses,
 }
 
 #[derive(Default)]
 pub struct MemoryObjects {
     objects: Mutex<BTreeMap<String, Bytes>>,
-    trouble: Mutex<(StoreCondition, Duration)>,
+    fault: Mutex<(StoreCondition, Duration)>,
 }
 
 impl MemoryObjects {
     /// Sets the fault mode and the one-way latency.
     pub fn set_condition(&self, condition: StoreCondition, delay: Duration) {
-        *self.trouble.lock() = (condition, delay);
+        *self.fault.lock() = (condition, delay);
     }
 
     /// The names of all objects.
@@ -53,11 +53,11 @@ impl MemoryObjects {
         work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T + Send + 'a,
     ) -> Pending<'a, io::Result<T>> {
         Box::pin(async move {
-            let (condition, delay) = *self.trouble.lock();
+            let (condition, delay) = *self.fault.lock();
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            if condition == StoreCondition::Away {
+            if condition == StoreCondition::Unreachable {
                 return Err(io::Error::new(io::ErrorKind::NotConnected, "it is away"));
             }
             let done = work(&mut self.objects.lock());
@@ -65,7 +65,7 @@ impl MemoryObjects {
                 sleep(delay).await;
             }
             match condition {
-                StoreCondition::Mute => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")),
+                StoreCondition::DropsResponses => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")),
                 _ => Ok(done),
             }
         })

@@ -68,7 +68,7 @@ pub trait Entropy: Send + Sync {
 /// The files of one directory. All calls block, and are durable on return unless documented otherwise.
 pub trait Disk: Send + Sync {
     /// The directory's location, for error messages.
-    fn place(&self) -> String;
+    fn location(&self) -> String;
     /// Reads a whole file, or returns `None` if it does not exist.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
     /// Appends to a file, creating it if it is missing. Durable after [`Disk::sync`].

@@ -26,7 +26,7 @@ pub fn folder(path: &Path) -> io::Result<()> {
 }
 
 /// Restricts a directory that only rarog uses to its owner.
-pub fn close_folder(path: &Path) -> io::Result<()> {
+pub fn restrict_folder(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
     Ok(())

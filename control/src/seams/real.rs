@@ -111,9 +111,9 @@ mod tests {
     async fn user_timeout_applies_only_to_outbound_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let (called, calling) = tokio::join!(connect(&address), accept(&listener));
+        let (outbound, inbound) = tokio::join!(connect(&address), accept(&listener));
         let limit = |stream: &TcpStream| SockRef::from(stream).tcp_user_timeout().expect("it is a socket");
-        assert_eq!(limit(&called.expect("it listens")), Some(Duration::from_millis(USER_TIMEOUT_MS)));
-        assert_eq!(limit(&calling.expect("it listens").0).unwrap_or_default(), Duration::ZERO);
+        assert_eq!(limit(&outbound.expect("it listens")), Some(Duration::from_millis(USER_TIMEOUT_MS)));
+        assert_eq!(limit(&inbound.expect("it listens").0).unwrap_or_default(), Duration::ZERO);
     }
 }

@@ -24,17 +24,17 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 const HANDSHAKE: u8 = 0x16;
 
 /// The response to a plain HTTP request on a TLS port.
-const ADVICE: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: 87\r\nconnection: close\r\n\r\n\
+const USE_TLS_RESPONSE: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: 87\r\nconnection: close\r\n\r\n\
     {\"error\":\"this port speaks TLS: call it with https:// instead of http://\",\"code\":\"400\"}";
 
 /// Provides the TLS identity and trust roots. Queried for every connection, so that they can be rotated.
 pub trait Certificates: Send + Sync {
     /// The configuration for outbound connections.
     fn client(&self) -> io::Result<Arc<ClientConfig>>;
-    /// The configuration for inbound connections. Called only if [`Certificates::are_shown`].
+    /// The configuration for inbound connections. Called only if [`Certificates::serves_tls`].
     fn server(&self) -> io::Result<Arc<ServerConfig>>;
     /// Returns whether listeners use TLS.
-    fn are_shown(&self) -> bool;
+    fn serves_tls(&self) -> bool;
     /// Adds a suggested fix to an error on the connection to `with`, if it is a TLS error.
     fn explain(&self, with: &str, error: io::Error) -> io::Error;
 }
@@ -68,7 +68,7 @@ impl Net for TlsNet {
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
-        if !self.0.are_shown() {
+        if !self.0.serves_tls() {
             return TcpNet.listen(address);
         }
         Box::pin(async move {
@@ -78,7 +78,7 @@ impl Net for TlsNet {
     }
 
     fn scheme(&self) -> &'static str {
-        if self.0.are_shown() { "https" } else { "http" }
+        if self.0.serves_tls() { "https" } else { "http" }
     }
 }
 
@@ -92,7 +92,7 @@ impl Listener for Acceptor {
     fn accept(&mut self) -> Pending<'_, io::Result<(BoxStream, String)>> {
         Box::pin(async move {
             let (stream, peer) = accept(&self.listener).await?;
-            let handshake = Box::pin(answer(stream, TlsAcceptor::from(self.certificates.server()?)));
+            let handshake = Box::pin(server_handshake(stream, TlsAcceptor::from(self.certificates.server()?)));
             let state = HandshakeState::Opening(handshake);
             let with = peer.to_string();
             let stream = Secured { state, with, certificates: self.certificates.clone() };
@@ -105,10 +105,10 @@ impl Listener for Acceptor {
     }
 }
 
-async fn answer(mut stream: TcpStream, acceptor: TlsAcceptor) -> io::Result<TlsStream<TcpStream>> {
+async fn server_handshake(mut stream: TcpStream, acceptor: TlsAcceptor) -> io::Result<TlsStream<TcpStream>> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE {
-        stream.write_all(ADVICE.as_bytes()).await?;
+        stream.write_all(USE_TLS_RESPONSE.as_bytes()).await?;
         stream.shutdown().await?;
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
     }
@@ -134,7 +134,7 @@ struct Secured {
 
 impl Secured {
     /// Drives the handshake to completion and returns the stream.
-    fn opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<TcpStream>>>> {
+    fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<TcpStream>>>> {
         if let HandshakeState::Opening(handshake) = &mut self.state {
             match ready!(handshake.as_mut().poll(context)) {
                 Ok(stream) => self.state = HandshakeState::Open(Box::new(stream)),
@@ -161,7 +161,7 @@ impl Secured {
 impl AsyncRead for Secured {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        match ready!(ready!(this.opened(context))?.poll_read(context, buffer)) {
+        match ready!(ready!(this.poll_handshake(context))?.poll_read(context, buffer)) {
             // A killed process sends no `close_notify`. HTTP and WebSocket framing detect truncation anyway.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(this.explained(read)),
@@ -172,13 +172,13 @@ impl AsyncRead for Secured {
 impl AsyncWrite for Secured {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let written = ready!(ready!(this.opened(context))?.poll_write(context, bytes));
+        let written = ready!(ready!(this.poll_handshake(context))?.poll_write(context, bytes));
         Poll::Ready(this.explained(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let flushed = ready!(ready!(this.opened(context))?.poll_flush(context));
+        let flushed = ready!(ready!(this.poll_handshake(context))?.poll_flush(context));
         Poll::Ready(this.explained(flushed))
     }
 

@@ -16,7 +16,7 @@ pub struct CallDurations {
 
 /// A counter by labels. One whose released name lacks the suffix `_total` is also written with it.
 pub fn counter(name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) -> String {
-    let samples = joined(samples, |one, other| one + other);
+    let samples = merge_samples(samples, |one, other| one + other);
     let family = |name: &str| {
         head(name, "counter", help)
             + &samples.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
@@ -28,10 +28,10 @@ pub fn counter(name: &str, help: &str, samples: impl IntoIterator<Item = (String
 pub fn gauge<V: Display>(
     name: &str,
     help: &str,
-    stands: fn(V, V) -> V,
+    merge: fn(V, V) -> V,
     samples: impl IntoIterator<Item = (String, V)>,
 ) -> String {
-    let samples = joined(samples, stands);
+    let samples = merge_samples(samples, merge);
     head(name, "gauge", help) + &samples.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
 }
 
@@ -45,7 +45,7 @@ pub fn summary(name: &str, help: &str, samples: impl IntoIterator<Item = (String
         let seconds = spent.ns as f64 / 1e9;
         line(&format!("{name}_sum"), labels, seconds) + &line(&format!("{name}_count"), labels, spent.times)
     };
-    head(name, "summary", help) + &joined(samples, sum).iter().map(lines).collect::<String>()
+    head(name, "summary", help) + &merge_samples(samples, sum).iter().map(lines).collect::<String>()
 }
 
 /// Formats a summary with quantiles, whose labels must include the quantile. Across replicas, the maximum is reported.
@@ -55,7 +55,7 @@ pub fn summary_with_quantiles(
     samples: impl IntoIterator<Item = (String, CallDurations)>,
     quantiles: impl IntoIterator<Item = (String, f64)>,
 ) -> String {
-    let quantiles = joined(quantiles, f64::max);
+    let quantiles = merge_samples(quantiles, f64::max);
     summary(name, help, samples)
         + &quantiles.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
 }
@@ -67,7 +67,7 @@ pub fn labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
 }
 
 /// Merges samples that have the same labels.
-fn joined<V>(samples: impl IntoIterator<Item = (String, V)>, join: fn(V, V) -> V) -> BTreeMap<String, V> {
+fn merge_samples<V>(samples: impl IntoIterator<Item = (String, V)>, join: fn(V, V) -> V) -> BTreeMap<String, V> {
     let mut joined = BTreeMap::new();
     for (labels, value) in samples {
         let value = match joined.remove(&labels) {

@@ -69,7 +69,7 @@ pub trait FlowObserver: Send + Sync {
     fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow>;
     /// Starts tapping a pipeline's records. Returns `None` if it is not running here, and an error if the filter is
     /// invalid.
-    fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>>;
+    fn tap(&self, pipeline: &PipelineKey, filter: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>>;
 
     /// Queries a table, which may be slow. Returns `None` if the pipeline is not running here, and an error if the key
     /// is invalid.
@@ -107,12 +107,12 @@ impl PipelineFlow {
 pub(super) async fn tap(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
-    QueryParams(glance): QueryParams<RecordFilter>,
+    QueryParams(filter): QueryParams<RecordFilter>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let watch = local.insight().look(&local.key(&id)?, &glance).ok_or_else(|| ApiError::no_pipeline(&id))?;
+    let watch = local.observer().tap(&local.key(&id)?, &filter).ok_or_else(|| ApiError::no_pipeline(&id))?;
     let watch = watch.map_err(ApiError::bad_request)?;
-    Ok(match glance.per_second {
-        Some(_) => logs::gathered_stream(watch).into_response(),
+    Ok(match filter.per_second {
+        Some(_) => logs::batched_stream(watch).into_response(),
         None => logs::stream(watch).into_response(),
     })
 }
@@ -137,7 +137,7 @@ pub(super) async fn why(
     let permit = REPLAYS.acquire().await;
     let stopped =
         || ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running, so its input is gone");
-    let task = local.insight().why(&key, query).ok_or_else(stopped)?;
+    let task = local.observer().why(&key, query).ok_or_else(stopped)?;
     let answered = spawn_blocking(move || (task(), permit).0).await;
     answered
         .map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "replay_failed", error.to_string()))?
@@ -149,7 +149,7 @@ pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| (id, super::standalone::key(id, &deployed)));
     let placed = worker.current().into_iter().map(|placed| (placed.id, placed.pipeline));
     let flows = own.chain(placed).filter_map(|(id, key)| {
-        let flow = worker.insight.flow(&key)?;
+        let flow = worker.observer.flow(&key)?;
         Some(FlowCounters {
             pipeline_id: id,
             pipeline_name: key.name.to_string(),

@@ -31,7 +31,7 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> PipelineGraph {
     }
     let numbers: BTreeMap<GraphPlace, usize> =
         operations.keys().enumerate().map(|(number, place)| (*place, number)).collect();
-    let nodes = operations.iter().map(|(place, nodes)| described(plan, *place, numbers[place], nodes, flow));
+    let nodes = operations.iter().map(|(place, nodes)| stream_node(plan, *place, numbers[place], nodes, flow));
     let edges = edges.iter().map(|(from, to)| {
         let kind = match (from, kind(plan, *to, &operations[to])) {
             (GraphPlace::Source(_), _) => StreamEdgeType::EventType,
@@ -100,7 +100,7 @@ fn name(plan: &Plan, place: GraphPlace, nodes: &[NodeId]) -> String {
     }
 }
 
-fn described(
+fn stream_node(
     plan: &Plan,
     place: GraphPlace,
     number: usize,
@@ -131,7 +131,7 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
         GraphPlace::Source(_) | GraphPlace::Sink(_) => None,
     };
     let last = last.or(nodes.last().copied()).unwrap_or_default();
-    let keeps_back = |node: NodeId| {
+    let filtered = |node: NodeId| {
         let OperatorFlow { events_received, events_emitted, .. } = of(node);
         if plan.nodes[node as usize].op.properties().kind.is_selective() {
             events_received.saturating_sub(events_emitted)
@@ -142,7 +142,7 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
     StreamMetrics {
         events_received: sum(&|node| if comes_from_outside(node) { of(node).events_received } else { 0 }),
         events_emitted: flow.map(|_| of(last).events_emitted),
-        events_filtered: sum(&keeps_back),
+        events_filtered: sum(&filtered),
         processing_time_ns: sum(&|node| of(node).processing_time_ns),
     }
 }
@@ -169,7 +169,7 @@ fn without_secrets(operation: &str) -> String {
 }
 
 /// Redacts secrets in a graph from an older worker, which is recognized by operators without a `kind`.
-pub(crate) fn redact_earlier(graph: &mut Value) {
+pub(crate) fn redact_legacy(graph: &mut Value) {
     if graph["operators"][0]["kind"].is_string() {
         return;
     }
@@ -205,14 +205,14 @@ mod tests {
 
     #[test]
     fn legacy_graphs_are_redacted() {
-        let said = |secret: &str| {
+        let graph_with = |secret: &str| {
             let alert = format!(".alert(https://h/{secret}, \"hot\")");
             let to = format!(".to(c, token: \"{secret}\")");
             json!({"operators": [{"operation": alert}], "nodes": [{"operation_summary": to}]})
         };
-        let mut graph = said("S");
-        redact_earlier(&mut graph);
-        assert_eq!(graph, said("***"));
+        let mut graph = graph_with("S");
+        redact_legacy(&mut graph);
+        assert_eq!(graph, graph_with("***"));
     }
 
     #[test]

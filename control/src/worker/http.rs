@@ -2,7 +2,9 @@
 
 use super::operators::{self, RunningPipeline};
 use super::standalone::{DeployError, StandalonePipeline, key};
-use super::{FlowObserver, Letters, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation};
+use super::{
+    DeadLetterAccess, FlowObserver, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation,
+};
 use crate::agent::engine::{InjectedRecord, Refused};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
@@ -33,8 +35,8 @@ type WorkerState = State<Arc<WorkerApi>>;
 
 /// A standalone or cluster-managed pipeline.
 pub(super) enum FoundPipeline {
-    Own(Uuid, StandalonePipeline),
-    OfCluster(PlacedPipeline),
+    Standalone(Uuid, StandalonePipeline),
+    Cluster(PlacedPipeline),
 }
 
 impl WorkerApi {
@@ -42,10 +44,10 @@ impl WorkerApi {
         let missing = || ApiError::no_pipeline(id);
         let uuid = Uuid::parse_str(id).map_err(|_| missing())?;
         if let Some(deployed) = self.standalone.get(uuid) {
-            return Ok(FoundPipeline::Own(uuid, deployed));
+            return Ok(FoundPipeline::Standalone(uuid, deployed));
         }
         let placed = self.current().into_iter().find(|placed| placed.id == uuid);
-        placed.map(FoundPipeline::OfCluster).ok_or_else(missing)
+        placed.map(FoundPipeline::Cluster).ok_or_else(missing)
     }
 
     /// The cluster's pipelines on this worker, one for each id. Around a rescale, several incarnations share an id: the one that
@@ -64,20 +66,20 @@ impl WorkerApi {
     }
 
     /// Resolves a standalone pipeline. Cluster-managed pipelines cannot be changed here.
-    fn own(&self, id: &str) -> Result<Uuid, ApiError> {
+    fn find_standalone(&self, id: &str) -> Result<Uuid, ApiError> {
         match self.find(id)? {
-            FoundPipeline::Own(id, _) => Ok(id),
-            FoundPipeline::OfCluster(placed) => Err(managed(&placed)),
+            FoundPipeline::Standalone(id, _) => Ok(id),
+            FoundPipeline::Cluster(placed) => Err(managed(&placed)),
         }
     }
 
     /// Resolves a pipeline that may be changed: a standalone one, or a cluster-managed one if a coordinator supplies
     /// its current epoch.
-    pub(super) fn own_or_meant(&self, id: &str, epoch: Option<EpochNumber>) -> Result<PipelineKey, ApiError> {
+    pub(super) fn find_modifiable(&self, id: &str, epoch: Option<EpochNumber>) -> Result<PipelineKey, ApiError> {
         let found = self.find(id)?;
         match (&found, epoch) {
-            (FoundPipeline::OfCluster(placed), None) => Err(managed(placed)),
-            (FoundPipeline::OfCluster(placed), Some(epoch)) if epoch != placed.epoch => {
+            (FoundPipeline::Cluster(placed), None) => Err(managed(placed)),
+            (FoundPipeline::Cluster(placed), Some(epoch)) if epoch != placed.epoch => {
                 let message = format!("pipeline {} is being redeployed: try again", placed.pipeline.name);
                 Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message))
             }
@@ -85,7 +87,7 @@ impl WorkerApi {
         }
     }
 
-    pub(super) fn measured(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
+    pub(super) fn metrics_by_pipeline(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
         let metrics = self.engine.metrics();
         metrics.pipelines.iter().map(|of| (of.pipeline.clone(), of.clone())).collect()
     }
@@ -102,8 +104,10 @@ impl LocalPipelines for WorkerApi {
 
     fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError> {
         match self.find(id)? {
-            FoundPipeline::Own(_, deployed) => self.standalone.plan(&deployed).map_err(|error| refused(id, error)),
-            FoundPipeline::OfCluster(placed) => Ok(placed.plan),
+            FoundPipeline::Standalone(_, deployed) => {
+                self.standalone.plan(&deployed).map_err(|error| refused(id, error))
+            }
+            FoundPipeline::Cluster(placed) => Ok(placed.plan),
         }
     }
 
@@ -111,12 +115,12 @@ impl LocalPipelines for WorkerApi {
         &*self.outputs
     }
 
-    fn insight(&self) -> &dyn FlowObserver {
-        &*self.insight
+    fn observer(&self) -> &dyn FlowObserver {
+        &*self.observer
     }
 
-    fn letters(&self) -> &dyn Letters {
-        &*self.letters
+    fn dead_letters(&self) -> &dyn DeadLetterAccess {
+        &*self.dead_letters
     }
 }
 
@@ -130,25 +134,25 @@ fn managed(placed: &PlacedPipeline) -> ApiError {
 impl FoundPipeline {
     pub(super) fn key(&self) -> PipelineKey {
         match self {
-            FoundPipeline::Own(id, deployed) => key(*id, deployed),
-            FoundPipeline::OfCluster(placed) => placed.pipeline.clone(),
+            FoundPipeline::Standalone(id, deployed) => key(*id, deployed),
+            FoundPipeline::Cluster(placed) => placed.pipeline.clone(),
         }
     }
 
     /// Describes the pipeline. Secrets in its source are redacted unless the caller may deploy.
-    fn described(&self, worker: &WorkerApi, headers: &HeaderMap) -> LocalPipeline {
+    fn describe(&self, worker: &WorkerApi, headers: &HeaderMap) -> LocalPipeline {
         let (id, name, source, since_ms, scope) = match self {
-            FoundPipeline::Own(id, deployed) => {
+            FoundPipeline::Standalone(id, deployed) => {
                 (*id, &deployed.name, &deployed.source, deployed.since_ms, PipelineScope::Worker)
             }
-            FoundPipeline::OfCluster(placed) => {
+            FoundPipeline::Cluster(placed) => {
                 (placed.id, &placed.pipeline.name, &placed.source, placed.since_ms, PipelineScope::Cluster)
             }
         };
         let source = if worker.keys.may_see_secrets(headers) { source.to_string() } else { redaction::program(source) };
         let (status, reason) = match self {
-            FoundPipeline::Own(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
-            FoundPipeline::OfCluster(placed) => observation::status(Some(&placed.phase)),
+            FoundPipeline::Standalone(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
+            FoundPipeline::Cluster(placed) => observation::status(Some(&placed.phase)),
         };
         LocalPipeline {
             id,
@@ -168,9 +172,9 @@ pub(super) async fn list(
     headers: HeaderMap,
     QueryParams(page): QueryParams<Page>,
 ) -> Result<Json<LocalPipelineList>, ApiError> {
-    let own = worker.standalone.all().into_iter().map(|(id, deployed)| FoundPipeline::Own(id, deployed));
-    let all: Vec<FoundPipeline> = own.chain(worker.current().into_iter().map(FoundPipeline::OfCluster)).collect();
-    let (pipelines, pagination) = page.of(all.iter(), |found| found.described(&worker, &headers))?;
+    let own = worker.standalone.all().into_iter().map(|(id, deployed)| FoundPipeline::Standalone(id, deployed));
+    let all: Vec<FoundPipeline> = own.chain(worker.current().into_iter().map(FoundPipeline::Cluster)).collect();
+    let (pipelines, pagination) = page.of(all.iter(), |found| found.describe(&worker, &headers))?;
     Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))
 }
 
@@ -212,14 +216,14 @@ pub(super) async fn show(
     PathParams(id): PathParams<String>,
 ) -> Result<Json<LocalPipeline>, ApiError> {
     let found = worker.find(&id)?;
-    Ok(Json(found.described(&worker, &headers)))
+    Ok(Json(found.describe(&worker, &headers)))
 }
 
 pub(super) async fn remove(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
 ) -> Result<Json<Deleted>, ApiError> {
-    let uuid = worker.own(&id)?;
+    let uuid = worker.find_standalone(&id)?;
     worker.standalone.delete(uuid).map_err(|error| refused(&id, error))?;
     Ok(Json(Deleted { deleted: true }))
 }
@@ -238,7 +242,7 @@ pub(super) async fn reload(
     PathParams(id): PathParams<String>,
     JsonBody(ReloadBody { request: body, .. }): JsonBody<ReloadBody>,
 ) -> Result<Json<PipelineReloaded>, ApiError> {
-    let uuid = worker.own(&id)?;
+    let uuid = worker.find_standalone(&id)?;
     checked_source(&body.source)?;
     worker.standalone.reload(uuid, &body.source).map_err(|error| refused(&id, error))?;
     Ok(Json(PipelineReloaded { reloaded: true }))
@@ -297,7 +301,7 @@ pub(super) async fn pipeline_metrics(
     PathParams(id): PathParams<String>,
 ) -> Result<Json<LocalPipelineMetrics>, ApiError> {
     let key = worker.find(&id)?.key();
-    let measured = worker.measured();
+    let measured = worker.metrics_by_pipeline();
     let of = measured.get(&key);
     let connectors = of.map(|of| of.connectors.clone()).unwrap_or_default();
     Ok(Json(LocalPipelineMetrics {
@@ -350,7 +354,7 @@ pub(super) async fn prometheus(State(worker): WorkerState) -> impl IntoResponse 
     let metrics = worker.engine.metrics();
     let placed = worker.membership.placed();
     let running = metrics.pipelines.iter().filter_map(|of| {
-        let flow = worker.insight.counts(&of.pipeline)?;
+        let flow = worker.observer.counts(&of.pipeline)?;
         Some(RunningPipeline { group: metrics::group(&placed, &of.pipeline), name: &of.pipeline.name, flow })
     });
     let running: Vec<RunningPipeline> = running.collect();

@@ -1,7 +1,7 @@
 //! Routes that inspect a local pipeline's graph, records, results, tables and dead letters. Served by workers and by
 //! `rarog run --ui`.
 
-use super::{FlowObserver, Letters, OutputLogs, flow, graph, letters, logs, tables};
+use super::{DeadLetterAccess, FlowObserver, OutputLogs, flow, graph, letters, logs, tables};
 use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
@@ -9,7 +9,7 @@ use crate::api::types::{
     DeclaredTables, Explanation, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter,
     RecordingQuery, ReplayRequest, Replayed, RowPage, RowQuery, Selection, WhyQuery,
 };
-use crate::api::{ApiRoute, ResponseBody, below, delete, get, post};
+use crate::api::{ApiRoute, ResponseBody, delete, get, post, with_prefix};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
@@ -24,8 +24,8 @@ pub trait LocalPipelines: Send + Sync {
     fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError>;
     fn outputs(&self) -> &dyn OutputLogs;
     /// Access to operator statistics.
-    fn insight(&self) -> &dyn FlowObserver;
-    fn letters(&self) -> &dyn Letters;
+    fn observer(&self) -> &dyn FlowObserver;
+    fn dead_letters(&self) -> &dyn DeadLetterAccess;
 }
 
 /// The state shared by the inspection handlers.
@@ -34,65 +34,65 @@ pub(super) type LocalState = State<Arc<dyn LocalPipelines>>;
 pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
     let routes = vec![
         get("/topology", Viewer, topology)
-            .says("Get the operator graph of a pipeline, with counters")
-            .gives::<PipelineGraph>(200)
-            .fails(&[404]),
+            .summary("Get the operator graph of a pipeline, with counters")
+            .json_response::<PipelineGraph>(200)
+            .errors(&[404]),
         get("/logs", Viewer, logs::logs)
-            .says("Stream the outputs of a pipeline")
-            .answers(200, ResponseBody::Events)
-            .fails(&[404]),
+            .summary("Stream the outputs of a pipeline")
+            .response(200, ResponseBody::Events)
+            .errors(&[404]),
         get("/results", Viewer, logs::latest)
-            .says("Get the latest results of each stream of a pipeline")
-            .gives::<LatestResults>(200)
-            .fails(&[404]),
+            .summary("Get the latest results of each stream of a pipeline")
+            .json_response::<LatestResults>(200)
+            .errors(&[404]),
         get("/tap", Viewer, flow::tap)
-            .says("Stream the records that pass through a pipeline")
-            .asks::<RecordFilter>()
-            .answers(200, ResponseBody::Events)
-            .fails(&[404]),
+            .summary("Stream the records that pass through a pipeline")
+            .query::<RecordFilter>()
+            .response(200, ResponseBody::Events)
+            .errors(&[404]),
         get("/recording", Operator, flow::recording)
-            .says("Stream a recording of a pipeline: its state, input and results")
-            .asks::<RecordingQuery>()
-            .answers(200, ResponseBody::Events)
-            .fails(&[404]),
+            .summary("Stream a recording of a pipeline: its state, input and results")
+            .query::<RecordingQuery>()
+            .response(200, ResponseBody::Events)
+            .errors(&[404]),
         get("/why", Viewer, flow::why)
-            .says("Explain a result, or what has become of the events of a key")
-            .asks::<WhyQuery>()
-            .gives::<Explanation>(200)
-            .fails(&[404, 409, 500, 504]),
+            .summary("Explain a result, or what has become of the events of a key")
+            .query::<WhyQuery>()
+            .json_response::<Explanation>(200)
+            .errors(&[404, 409, 500, 504]),
         get("/tables", Viewer, tables::list)
-            .says("List the tables and views of a pipeline")
-            .gives::<DeclaredTables>(200)
-            .fails(&[404, 409]),
+            .summary("List the tables and views of a pipeline")
+            .json_response::<DeclaredTables>(200)
+            .errors(&[404, 409]),
         get("/tables/{name}", Viewer, tables::rows)
-            .says("Query a snapshot of a table or view")
-            .asks::<RowQuery>()
-            .gives::<RowPage>(200)
-            .fails(&[404, 409]),
+            .summary("Query a snapshot of a table or view")
+            .query::<RowQuery>()
+            .json_response::<RowPage>(200)
+            .errors(&[404, 409]),
         get("/dlq", Viewer, letters::list)
-            .says("List dead letters")
-            .asks::<Selection>()
-            .gives::<LetterList>(200)
-            .fails(&[404, 500]),
+            .summary("List dead letters")
+            .query::<Selection>()
+            .json_response::<LetterList>(200)
+            .errors(&[404, 500]),
         delete("/dlq", Operator, letters::clear)
-            .says("Delete dead letters")
-            .asks::<Selection>()
-            .gives::<LettersCleared>(200)
-            .fails(&[404, 500]),
+            .summary("Delete dead letters")
+            .query::<Selection>()
+            .json_response::<LettersCleared>(200)
+            .errors(&[404, 500]),
         post("/dlq/replay", Operator, letters::replay)
-            .says("Replay dead letters")
-            .may_take::<ReplayRequest>()
-            .gives::<Replayed>(200)
-            .fails(&[404, 409, 500]),
+            .summary("Replay dead letters")
+            .optional_body::<ReplayRequest>()
+            .json_response::<Replayed>(200)
+            .errors(&[404, 409, 500]),
     ];
-    below("/api/v1/pipelines/{id}", routes)
+    with_prefix("/api/v1/pipelines/{id}", routes)
 }
 
 async fn topology(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
 ) -> Result<Json<PipelineGraph>, ApiError> {
-    Ok(Json(match local.insight().flow(&local.key(&id)?) {
+    Ok(Json(match local.observer().flow(&local.key(&id)?) {
         Some(flow) => graph::graph(&flow.plan, Some(&flow)),
         None => graph::graph(&*local.plan(&id)?, None),
     }))

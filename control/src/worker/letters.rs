@@ -27,11 +27,11 @@ use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
 /// Maximum number of dead letters replayed per request.
-pub const AGAIN_AT_ONCE: usize = 500;
+pub const REPLAY_BATCH_LIMIT: usize = 500;
 
 /// Reasons for rejection at intake, where an edited program may accept the record. Other dead letters have already been
 /// processed.
-const NEVER_CAME_IN: [&str; 10] = [
+const REPLAYABLE_REASONS: [&str; 10] = [
     "bad_json",
     "not_object",
     "no_type",
@@ -48,13 +48,13 @@ const NEVER_CAME_IN: [&str; 10] = [
 const UNDELIVERABLE: &str = "undeliverable";
 
 /// Returns whether dead letters with this reason can be replayed.
-pub fn can_come_again(reason: &str) -> bool {
-    NEVER_CAME_IN.contains(&reason)
+pub fn is_replayable(reason: &str) -> bool {
+    REPLAYABLE_REASONS.contains(&reason)
 }
 
 impl Letter {
     /// Redacts the detail for display, since it can contain a webhook's secret path.
-    fn shown(mut self) -> Letter {
+    fn redacted(mut self) -> Letter {
         if self.reason == UNDELIVERABLE {
             self.detail = without_url_secrets(&self.detail);
         }
@@ -71,11 +71,11 @@ impl Letter {
 
 impl Selection {
     /// Returns whether a dead letter matches this selection.
-    pub fn takes(&self, id: u64, reason: &str) -> bool {
+    pub fn matches(&self, id: u64, reason: &str) -> bool {
         self.reason.as_ref().is_none_or(|wanted| wanted == reason)
             && self.after.is_none_or(|after| id > after)
             && self.until.is_none_or(|until| id <= until)
-            && (!self.replayable || can_come_again(reason))
+            && (!self.replayable || is_replayable(reason))
     }
 
     /// Fails if the limit exceeds the maximum page size.
@@ -107,7 +107,7 @@ impl Selection {
 impl ReplayRequest {
     /// The dead letters that this request replays.
     pub(crate) fn selection(&self) -> Selection {
-        let limit = self.limit.unwrap_or(AGAIN_AT_ONCE).min(AGAIN_AT_ONCE);
+        let limit = self.limit.unwrap_or(REPLAY_BATCH_LIMIT).min(REPLAY_BATCH_LIMIT);
         Selection {
             reason: self.reason.clone(),
             after: self.after.or(Some(0)),
@@ -153,7 +153,7 @@ impl LetterList {
 
 /// The result of a query to a dead-letter store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LetterPage {
+pub struct DeadLetterPage {
     /// The number of stored dead letters.
     pub total: u64,
     /// The id of the newest dead letter.
@@ -185,9 +185,9 @@ pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
 }
 
 /// Access to stored dead letters. Reading and clearing block on disk I/O.
-pub trait Letters: Send + Sync {
+pub trait DeadLetterAccess: Send + Sync {
     /// Queries a pipeline's local dead letters, even if it now runs elsewhere.
-    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage>;
+    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<DeadLetterPage>;
     /// Returns the pipelines that may have dead letters here.
     fn stored(&self) -> Vec<Uuid> {
         Vec::new()
@@ -196,7 +196,7 @@ pub trait Letters: Send + Sync {
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64>;
     /// Replays dead letters through their original input path, and resolves to the number that failed again. For
     /// `is_routed`, see [`ReplayRequest::to_all_replicas`].
-    fn send_again(
+    fn replay(
         &self,
         pipeline: &PipelineKey,
         letters: Vec<Letter>,
@@ -205,23 +205,23 @@ pub trait Letters: Send + Sync {
 }
 
 /// Takes the pipeline's process-wide replay lock. Concurrent replays would select the same dead letters.
-pub(crate) async fn turn_to_send(pipeline: Uuid) -> OwnedMutexGuard<()> {
-    static TURNS: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
-    let turn = {
-        let mut turns = TURNS.lock();
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        turns.entry(pipeline).or_default().clone()
+pub(crate) async fn lock_replay(pipeline: Uuid) -> OwnedMutexGuard<()> {
+    static LOCKS: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    let lock = {
+        let mut locks = LOCKS.lock();
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        locks.entry(pipeline).or_default().clone()
     };
-    turn.lock_owned().await
+    lock.lock_owned().await
 }
 
 /// Runs a store operation on a blocking thread.
 async fn on_disk<T: Send + 'static>(
     local: &Arc<dyn LocalPipelines>,
-    act: impl FnOnce(&dyn Letters) -> io::Result<T> + Send + 'static,
+    act: impl FnOnce(&dyn DeadLetterAccess) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ApiError> {
     let local = local.clone();
-    let done = tokio::task::spawn_blocking(move || act(local.letters())).await;
+    let done = tokio::task::spawn_blocking(move || act(local.dead_letters())).await;
     done.unwrap_or_else(|_| Err(io::Error::other("internal error in rarog"))).map_err(|error| {
         let message = format!("cannot read or change the dead letters on this worker: {error}");
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "storage_error", message)
@@ -247,9 +247,9 @@ pub(super) async fn list(
     let id = id_of(&id)?;
     let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
     let selection = Selection { limit: Some(limit), ..selection };
-    let LetterPage { total, last_id, reasons, dropped, entries, has_more } =
+    let DeadLetterPage { total, last_id, reasons, dropped, entries, has_more } =
         on_disk(&local, move |letters| letters.find(id, &selection)).await?;
-    let entries = entries.into_iter().map(Letter::shown).collect();
+    let entries = entries.into_iter().map(Letter::redacted).collect();
     Ok(Json(LetterList {
         total,
         last_id: Some(last_id),
@@ -285,10 +285,10 @@ pub(super) struct WorkerReplayBody {
 pub(super) async fn replay(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
-    OptionalJsonBody(again): OptionalJsonBody<WorkerReplayBody, BATCH_BODY_BYTES>,
+    OptionalJsonBody(body): OptionalJsonBody<WorkerReplayBody, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
     let key = local.key(&id)?;
-    let request = again.unwrap_or_default().request;
+    let request = body.unwrap_or_default().request;
     if let Some(entries) = request.entries {
         let replayed = entries.len() as u64;
         let last_id = entries.last().map_or(0, |letter| letter.id);
@@ -298,8 +298,8 @@ pub(super) async fn replay(
     let id = id_of(&id)?;
     let selection = request.selection();
     let wanted = selection.clone();
-    let _turn = turn_to_send(id).await;
-    let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
+    let _guard = lock_replay(id).await;
+    let DeadLetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
     let replayed = entries.len() as u64;
     let dead_again = send(&*local, &key, entries, false).await?;
@@ -314,7 +314,7 @@ async fn send(
     letters: Vec<Letter>,
     is_routed: bool,
 ) -> Result<u64, ApiError> {
-    local.letters().send_again(key, letters, is_routed).await.map_err(|refused| match refused {
+    local.dead_letters().replay(key, letters, is_routed).await.map_err(|refused| match refused {
         Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
         other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),
     })

@@ -21,8 +21,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The batching interval and maximum batch size for rate-limited readers.
-const GATHER: Duration = Duration::from_millis(500);
-const GATHERED: usize = 32;
+const BATCH_INTERVAL: Duration = Duration::from_millis(500);
+const BATCH_LIMIT: usize = 32;
 
 /// An item delivered to a reader.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,17 +71,17 @@ pub(super) fn stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
 
 /// Like `stream`, for rate-limited readers. After the first event, events are sent in half-second batches to reduce
 /// wakeups downstream.
-pub(super) fn gathered_stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
+pub(super) fn batched_stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
     let gathered = unfold((Box::pin(events(watch).fuse()), Duration::ZERO), |(mut events, time)| async move {
         let mut gathered = vec![events.next().await?];
         let deadline = Instant::now() + time;
         while let Ok(Some(event)) = timeout_at(deadline, events.next()).await {
             gathered.push(event);
-            if gathered.len() == GATHERED {
+            if gathered.len() == BATCH_LIMIT {
                 break;
             }
         }
-        Some((iter(gathered), (events, GATHER)))
+        Some((iter(gathered), (events, BATCH_INTERVAL)))
     });
     ([UNBUFFERED], Sse::new(gathered.flatten()).keep_alive(KeepAlive::default()))
 }

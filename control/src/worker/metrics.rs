@@ -13,9 +13,9 @@ pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool,
     let at_risk = placed.iter().filter(loses).map(|it| (&*it.group_name, &*it.pipeline.name, it.is_in_memory));
     text += &lost_at_kill(at_risk);
     let help = "1 if the worker is connected to a coordinator.";
-    text += &gauge("rarog_coordinator_connected", help, u64::min, alone(connected.into()));
+    text += &gauge("rarog_coordinator_connected", help, u64::min, unlabeled(connected.into()));
     let help = "Fill level of the fullest queue of injected events.";
-    text + &gauge("varpulis_queue_pressure_ratio", help, f64::max, alone(pressure))
+    text + &gauge("varpulis_queue_pressure_ratio", help, f64::max, unlabeled(pressure))
 }
 
 /// Returns a pipeline's group name, which is empty for standalone pipelines.
@@ -49,7 +49,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     };
     let lag = of_load(|of| Some(of.lag_ms? as f64 / 1e3));
     let state = of_load(|of| Some(of.state_bytes? as f64));
-    let running = alone(u64::from(metrics.pipelines_running));
+    let running = unlabeled(u64::from(metrics.pipelines_running));
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
     let of_lost = "Input sessions that the broker has lost, with the messages that waited in them.";
@@ -57,7 +57,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     let repeated = by_connector(|of| of.messages_maybe_repeated);
     let of_repeated = "Exactly-once outputs that may have been delivered twice because the broker lost its session.";
     [
-        counter("varpulis_events_total", "Records received.", alone(metrics.events_processed)),
+        counter("varpulis_events_total", "Records received.", unlabeled(metrics.events_processed)),
         gauge("varpulis_active_streams", "Running pipelines.", u64::max, running),
         counter("varpulis_events_processed", "Records received by a pipeline.", by_pipeline(|of| of.events_in)),
         counter("varpulis_output_events_total", "Records output by a pipeline.", by_pipeline(|of| of.events_out)),
@@ -81,7 +81,7 @@ pub fn lost_at_kill<'n>(pipelines: impl Iterator<Item = (&'n str, &'n str, bool)
 }
 
 /// A value without labels.
-fn alone<V>(value: V) -> [(String, V); 1] {
+fn unlabeled<V>(value: V) -> [(String, V); 1] {
     [(String::new(), value)]
 }
 

@@ -32,7 +32,7 @@ pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PipelineFlow};
 pub use graph::operator_place;
 pub use inspection::LocalPipelines;
-pub use letters::Letters;
+pub use letters::DeadLetterAccess;
 pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use queues::Queues;
 pub use states::{PipelineStates, RestoreOutcome};
@@ -102,8 +102,8 @@ pub struct WorkerApi {
     pub engine: Arc<dyn Engine>,
     pub outputs: Arc<dyn OutputLogs>,
     /// Access to operator statistics.
-    pub insight: Arc<dyn FlowObserver>,
-    pub letters: Arc<dyn Letters>,
+    pub observer: Arc<dyn FlowObserver>,
+    pub dead_letters: Arc<dyn DeadLetterAccess>,
     /// Access to operator state.
     pub states: Arc<dyn PipelineStates>,
     /// Backups that are being downloaded or uploaded.

@@ -22,7 +22,7 @@ pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) 
 
 impl OverviewSource for WorkerApi {
     fn observe(&self) -> Observation {
-        let mut measured = self.measured();
+        let mut measured = self.metrics_by_pipeline();
         let mut pipelines = Vec::new();
         for (id, deployed) in self.standalone.all() {
             let key = key(id, &deployed);

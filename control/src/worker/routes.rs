@@ -13,7 +13,7 @@ use crate::api::page::Page;
 use crate::api::server::ClientAddress;
 use crate::api::types;
 use crate::api::{
-    AccessRules, ApiRoute, ResponseBody, RouteTable, below, delete, get, no_such_method, no_such_path, post, put,
+    AccessRules, ApiRoute, ResponseBody, RouteTable, delete, get, no_such_method, no_such_path, post, put, with_prefix,
 };
 use axum::Router;
 use axum::extract::{Request, State};
@@ -26,90 +26,97 @@ use tokio::time::Instant;
 pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
     let own = vec![
         get("/pipelines", Viewer, list)
-            .says("List the pipelines on this worker")
-            .asks::<Page>()
-            .gives::<types::LocalPipelineList>(200),
+            .summary("List the pipelines on this worker")
+            .query::<Page>()
+            .json_response::<types::LocalPipelineList>(200),
         post("/pipelines", Operator, deploy)
-            .says("Deploy a program directly to this worker")
-            .takes::<types::DeployRequest>()
-            .gives::<types::PipelineDeployed>(201)
-            .fails(&[500]),
-        get("/pipelines/{id}", Viewer, show).says("Get a pipeline").gives::<types::LocalPipeline>(200).fails(&[404]),
+            .summary("Deploy a program directly to this worker")
+            .body::<types::DeployRequest>()
+            .json_response::<types::PipelineDeployed>(201)
+            .errors(&[500]),
+        get("/pipelines/{id}", Viewer, show)
+            .summary("Get a pipeline")
+            .json_response::<types::LocalPipeline>(200)
+            .errors(&[404]),
         delete("/pipelines/{id}", Operator, remove)
-            .says("Delete a directly deployed pipeline")
-            .gives::<types::Deleted>(200)
-            .fails(&[404, 409, 500]),
+            .summary("Delete a directly deployed pipeline")
+            .json_response::<types::Deleted>(200)
+            .errors(&[404, 409, 500]),
         post("/pipelines/{id}/events", Operator, event)
-            .says("Inject an event into a pipeline")
-            .takes::<types::InjectedEvent>()
-            .gives::<types::EventAccepted>(200)
-            .fails(&[404, 409]),
+            .summary("Inject an event into a pipeline")
+            .body::<types::InjectedEvent>()
+            .json_response::<types::EventAccepted>(200)
+            .errors(&[404, 409]),
         post("/pipelines/{id}/events-batch", Operator, events)
-            .says("Inject a batch of events into a pipeline")
-            .takes::<types::InjectedEvents>()
-            .gives::<types::EventsAccepted>(200)
-            .fails(&[404, 409]),
+            .summary("Inject a batch of events into a pipeline")
+            .body::<types::InjectedEvents>()
+            .json_response::<types::EventsAccepted>(200)
+            .errors(&[404, 409]),
         post("/pipelines/{id}/reload", Operator, reload)
-            .says("Replace the program of a pipeline")
-            .takes::<types::ProgramText>()
-            .gives::<types::PipelineReloaded>(200)
-            .fails(&[404, 409, 500]),
+            .summary("Replace the program of a pipeline")
+            .body::<types::ProgramText>()
+            .json_response::<types::PipelineReloaded>(200)
+            .errors(&[404, 409, 500]),
         get("/pipelines/{id}/metrics", Viewer, pipeline_metrics)
-            .says("Get the counters of a pipeline")
-            .gives::<types::LocalPipelineMetrics>(200)
-            .fails(&[404]),
-        get("/flows", Viewer, flow::flows).says("Get the live counters of all pipelines").gives::<types::FlowList>(200),
+            .summary("Get the counters of a pipeline")
+            .json_response::<types::LocalPipelineMetrics>(200)
+            .errors(&[404]),
+        get("/flows", Viewer, flow::flows)
+            .summary("Get the live counters of all pipelines")
+            .json_response::<types::FlowList>(200),
         post("/connector-tests", Operator, connector_test::test)
-            .says("Test whether this worker can use a connector")
-            .takes::<types::ConnectorView>()
-            .gives::<types::ConnectorTest>(200),
+            .summary("Test whether this worker can use a connector")
+            .body::<types::ConnectorView>()
+            .json_response::<types::ConnectorTest>(200),
         get("/dlq", Viewer, letters::owners)
-            .says("List the pipelines whose dead letters this worker stores")
-            .gives::<types::LetterOwners>(200)
-            .fails(&[500]),
-        get("/usage", Viewer, usage).says("Get the totals and limits of this worker").gives::<types::WorkerUsage>(200),
+            .summary("List the pipelines whose dead letters this worker stores")
+            .json_response::<types::LetterOwners>(200)
+            .errors(&[500]),
+        get("/usage", Viewer, usage)
+            .summary("Get the totals and limits of this worker")
+            .json_response::<types::WorkerUsage>(200),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)
-            .says("Export a checkpoint of a pipeline")
-            .asks::<types::ExportOptions>()
-            .gives::<types::CheckpointTaken>(200)
-            .fails(&[404, 409, 413, 504]),
+            .summary("Export a checkpoint of a pipeline")
+            .query::<types::ExportOptions>()
+            .json_response::<types::CheckpointTaken>(200)
+            .errors(&[404, 409, 413, 504]),
         post("/pipelines/{id}/restore", Operator, states::restore)
-            .says("Restore a pipeline from an exported checkpoint")
-            .takes::<types::RestoreRequest>()
-            .gives::<types::RestoreReport>(200)
-            .fails(&[404, 409, 504]),
+            .summary("Restore a pipeline from an exported checkpoint")
+            .body::<types::RestoreRequest>()
+            .json_response::<types::RestoreReport>(200)
+            .errors(&[404, 409, 504]),
         get("/pipelines/{id}/transfers/{transfer}/parts/{part}", Operator, transfers::download)
-            .says("Download a part of an exported checkpoint")
-            .answers(200, ResponseBody::Bytes)
-            .fails(&[409]),
+            .summary("Download a part of an exported checkpoint")
+            .response(200, ResponseBody::Bytes)
+            .errors(&[409]),
         put("/pipelines/{id}/transfers/{transfer}/parts/{part}", Operator, transfers::upload)
-            .says("Upload the next part of a backup, of at most 16 MiB")
-            .takes_bytes()
-            .gives::<types::TransferSize>(200)
-            .fails(&[404, 409]),
+            .summary("Upload the next part of a backup, of at most 16 MiB")
+            .binary_body()
+            .json_response::<types::TransferSize>(200)
+            .errors(&[404, 409]),
         post("/pipelines/{id}/transfers/{transfer}/restore", Operator, states::restore_transfer)
-            .says("Restore a pipeline from an uploaded backup")
-            .takes::<types::RestoreOptions>()
-            .gives::<types::RestoreReport>(200)
-            .fails(&[404, 409, 504]),
+            .summary("Restore a pipeline from an uploaded backup")
+            .body::<types::RestoreOptions>()
+            .json_response::<types::RestoreReport>(200)
+            .errors(&[404, 409, 504]),
         delete("/pipelines/{id}/transfers/{transfer}", Operator, transfers::discard)
-            .says("Discard a transfer")
-            .gives::<types::Deleted>(200),
+            .summary("Discard a transfer")
+            .json_response::<types::Deleted>(200),
     ];
-    let mut routes = below("/api/v1", own);
+    let mut routes = with_prefix("/api/v1", own);
     routes.extend([
-        get("/health", Open, health).says("Get worker health").gives::<types::WorkerHealthReport>(200),
-        get("/health/live", Open, health).says("Liveness probe").gives::<types::WorkerHealthReport>(200),
-        get("/health/started", Open, health).says("Startup probe").gives::<types::WorkerHealthReport>(200),
+        get("/health", Open, health).summary("Get worker health").json_response::<types::WorkerHealthReport>(200),
+        get("/health/live", Open, health).summary("Liveness probe").json_response::<types::WorkerHealthReport>(200),
+        get("/health/started", Open, health).summary("Startup probe").json_response::<types::WorkerHealthReport>(200),
         get("/health/ready", Open, ready)
-            .says("Readiness probe: succeeds while a coordinator is connected")
-            .gives::<types::Probe>(200)
-            .fails(&[503]),
+            .summary("Readiness probe: succeeds while a coordinator is connected")
+            .json_response::<types::Probe>(200)
+            .errors(&[503]),
         get("/ready", Open, ready)
-            .says("Readiness probe: succeeds while a coordinator is connected")
-            .gives::<types::Probe>(200)
-            .fails(&[503]),
-        get("/metrics", Open, prometheus).says("Get Prometheus metrics").answers(200, ResponseBody::Metrics),
+            .summary("Readiness probe: succeeds while a coordinator is connected")
+            .json_response::<types::Probe>(200)
+            .errors(&[503]),
+        get("/metrics", Open, prometheus).summary("Get Prometheus metrics").response(200, ResponseBody::Metrics),
     ]);
     routes
 }
@@ -124,7 +131,7 @@ pub fn metrics_routes(worker: Arc<WorkerApi>) -> Router {
 pub fn guarded(served: RouteTable, keys: ApiKeys, origins: PageOrigins, rate: Arc<RateLimit>) -> Router {
     let gate = RouteAccess { keys, origins, rate, rules: served.rules() };
     let router = served.into_router().fallback(no_such_path).method_not_allowed_fallback(no_such_method);
-    router.layer(from_fn_with_state(Arc::new(gate), pass))
+    router.layer(from_fn_with_state(Arc::new(gate), check_access))
 }
 
 /// Configuration of the access middleware.
@@ -135,7 +142,7 @@ struct RouteAccess {
     rules: AccessRules,
 }
 
-async fn pass(State(gate): State<Arc<RouteAccess>>, request: Request, next: Next) -> Response {
+async fn check_access(State(gate): State<Arc<RouteAccess>>, request: Request, next: Next) -> Response {
     cors::around(&gate.origins, request, async |request| {
         let access = gate.rules.access(&request);
         let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());

@@ -144,7 +144,7 @@ impl Standalone {
         program: &CompiledProgram,
     ) -> Result<(), DeployError> {
         let before = pipelines.get(&id);
-        let order = self.ready(id, &deployed, program)?;
+        let order = self.prepare(id, &deployed, program)?;
         let stored = standalone_files::put(&*self.disk, id, Some(&deployed)).map_err(DeployError::from);
         let runs = stored.and_then(|()| self.run(order));
         if let Err(error) = runs {
@@ -199,11 +199,11 @@ impl Standalone {
     /// Starts a persisted pipeline.
     fn start(&self, id: Uuid, deployed: &StandalonePipeline) -> Result<(), DeployError> {
         let program = self.compiled(&deployed.source)?;
-        self.run(self.ready(id, deployed, &program)?)
+        self.run(self.prepare(id, deployed, &program)?)
     }
 
     /// Builds the install order and validates it by asking the engine for its broker sessions.
-    fn ready(
+    fn prepare(
         &self,
         id: Uuid,
         deployed: &StandalonePipeline,

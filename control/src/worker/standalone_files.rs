@@ -6,7 +6,7 @@
 //!   interrupted anywhere.
 
 use super::standalone::StandalonePipeline;
-use crate::damaged_file::{ENDING, set_aside};
+use crate::damaged_file::{JSON_SUFFIX, quarantine};
 use crate::model::ids::Uuid;
 use crate::seams::Disk;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ const PREFIX: &str = "standalone-";
 /// Version of the files.
 const VERSION: u32 = 2;
 /// The version 1 file, which held all pipelines.
-const ALL_IN_ONE: &str = "standalone.json";
+const LEGACY_FILE: &str = "standalone.json";
 /// The advice logged for an unusable file.
 const DEPLOY_AGAIN: &str = "redeploy the pipelines that it contained";
 
@@ -32,7 +32,7 @@ struct PipelineFile {
 }
 
 fn file_name(id: Uuid) -> String {
-    format!("{PREFIX}{id}{ENDING}")
+    format!("{PREFIX}{id}{JSON_SUFFIX}")
 }
 
 fn checksum(pipeline: &StandalonePipeline) -> io::Result<u32> {
@@ -55,13 +55,13 @@ pub fn put(disk: &dyn Disk, id: Uuid, pipeline: Option<&StandalonePipeline>) -> 
 /// Loads all pipelines, migrating from version 1 if necessary.
 pub fn load(disk: &dyn Disk) -> io::Result<BTreeMap<Uuid, StandalonePipeline>> {
     let files = disk.list()?.into_iter().filter_map(|name| {
-        let id = name.strip_prefix(PREFIX)?.strip_suffix(ENDING)?.parse::<Uuid>().ok()?;
+        let id = name.strip_prefix(PREFIX)?.strip_suffix(JSON_SUFFIX)?.parse::<Uuid>().ok()?;
         Some((id, name))
     });
-    if let Some(all) = disk.read(ALL_IN_ONE)? {
+    if let Some(all) = disk.read(LEGACY_FILE)? {
         match serde_json::from_slice(&all) {
-            Ok(pipelines) => return divide(disk, files.map(|(_, name)| name), pipelines),
-            Err(error) => set_aside(disk, ALL_IN_ONE, &all, &error.to_string(), DEPLOY_AGAIN),
+            Ok(pipelines) => return migrate_v1(disk, files.map(|(_, name)| name), pipelines),
+            Err(error) => quarantine(disk, LEGACY_FILE, &all, &error.to_string(), DEPLOY_AGAIN),
         }
     }
     let mut pipelines = BTreeMap::new();
@@ -69,13 +69,13 @@ pub fn load(disk: &dyn Disk) -> io::Result<BTreeMap<Uuid, StandalonePipeline>> {
         let bytes = match disk.read(&name) {
             Ok(bytes) => bytes.unwrap_or_default(),
             Err(error) => {
-                tracing::error!(%error, "{}/{name} cannot be read: make it readable, and start again", disk.place());
+                tracing::error!(%error, "{}/{name} cannot be read: make it readable, and start again", disk.location());
                 continue;
             }
         };
         match parsed(&bytes) {
             Ok(pipeline) => _ = pipelines.insert(id, pipeline),
-            Err(why) => set_aside(disk, &name, &bytes, &why, DEPLOY_AGAIN),
+            Err(reason) => quarantine(disk, &name, &bytes, &reason, DEPLOY_AGAIN),
         }
     }
     Ok(pipelines)
@@ -94,7 +94,7 @@ fn parsed(bytes: &[u8]) -> Result<StandalonePipeline, String> {
 
 /// Converts the file of version 1. Files that exist already are left from an interrupted conversion, or from before that older
 /// version ran here again.
-fn divide(
+fn migrate_v1(
     disk: &dyn Disk,
     leftovers: impl Iterator<Item = String>,
     pipelines: BTreeMap<Uuid, StandalonePipeline>,
@@ -102,7 +102,7 @@ fn divide(
     disk.replace_all(leftovers.map(|name| (name, None)).collect())?;
     let file = |(id, pipeline): (&Uuid, &StandalonePipeline)| Ok((file_name(*id), Some(content(pipeline)?)));
     disk.replace_all(pipelines.iter().map(file).collect::<io::Result<_>>()?)?;
-    disk.remove(ALL_IN_ONE)?;
+    disk.remove(LEGACY_FILE)?;
     Ok(pipelines)
 }
 
@@ -120,7 +120,7 @@ mod tests {
         let expected: BTreeMap<Uuid, StandalonePipeline> = serde_json::from_str(OLD).expect("it is JSON");
         for writes in 0..8 {
             let disk = MemoryDisk::new();
-            disk.replace(ALL_IN_ONE, OLD.as_bytes()).expect("it has room");
+            disk.replace(LEGACY_FILE, OLD.as_bytes()).expect("it has room");
             disk.replace(&file_name(Uuid::from_u64_pair(9, 9)), b"left over").expect("it has room");
             disk.fail_at(disk.writes() + writes);
             // The process ends here if the disk fails.
@@ -128,7 +128,7 @@ mod tests {
             disk.crash(writes);
             assert_eq!(load(&disk).expect("it is whole"), expected, "after {writes} writes");
             assert_eq!(load(&disk).expect("it is whole"), expected, "converted after {writes} writes");
-            assert_eq!(disk.read(ALL_IN_ONE).expect("it can be read"), None);
+            assert_eq!(disk.read(LEGACY_FILE).expect("it can be read"), None);
         }
     }
 
@@ -155,7 +155,7 @@ mod tests {
             assert_eq!(load(&disk).expect("it can be read"), others);
         }
         let disk = MemoryDisk::new();
-        disk.replace(ALL_IN_ONE, &OLD.as_bytes()[..50]).expect("it has room");
+        disk.replace(LEGACY_FILE, &OLD.as_bytes()[..50]).expect("it has room");
         assert_eq!(load(&disk).expect("it can be read"), BTreeMap::new());
         assert_eq!(disk.list().expect("it can be read"), ["standalone.damaged.json"]);
         let earlier = text.replace(&format!(",\"crc\":{}", checksum(&all[&first]).expect("it is JSON")), "");

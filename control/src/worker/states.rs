@@ -26,10 +26,10 @@ use tokio::time::timeout;
 pub trait PipelineStates: Send + Sync {
     /// Exports a pipeline's state without stopping it. The state is taken after an upcoming record and returned once
     /// that record's outputs are confirmed.
-    fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>>;
+    fn export(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>>;
     /// Restarts a pipeline, or starts one that waits for its state, with its share of a backup. Nothing changes if the
     /// backup is refused.
-    fn put(
+    fn restore(
         &self,
         pipeline: &PipelineKey,
         backup: Vec<u8>,
@@ -65,7 +65,7 @@ fn refused(refused: Refused) -> ApiError {
 }
 
 /// Applies a timeout to an operation that depends on the pipeline's brokers, adding a second per MiB `transferred`.
-async fn in_time<T>(what: Pending<'static, Result<T, Refused>>, transferred: u64) -> Result<T, ApiError> {
+async fn with_timeout<T>(what: Pending<'static, Result<T, Refused>>, transferred: u64) -> Result<T, ApiError> {
     let limit = STATE_TIMEOUT + Duration::from_secs(transferred >> 20);
     let late = |_| {
         let message = format!(
@@ -83,9 +83,9 @@ pub(super) async fn checkpoint(
     QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
 ) -> Result<Json<CheckpointTaken>, ApiError> {
     let key = worker.find(&id)?.key();
-    let metrics = || worker.measured().remove(&key);
+    let metrics = || worker.metrics_by_pipeline().remove(&key);
     let size = transfer.and_then(|_| metrics()).map(|of| of.checkpoint_bytes.max(of.load.state_bytes.unwrap_or(0)));
-    let state = in_time(worker.states.take(&key), size.unwrap_or(0)).await?;
+    let state = with_timeout(worker.states.export(&key), size.unwrap_or(0)).await?;
     let (checkpoint, transfer) = match transfer {
         Some(transfer) => (StateDocument::of(&[]), Some(worker.transfers.offer(transfer, Bytes::from_owner(state))?)),
         None if state.len() > STATE_BYTES => {
@@ -107,25 +107,25 @@ pub(super) struct PlacementEpoch {
 pub(super) async fn restore(
     State(worker): State<Arc<WorkerApi>>,
     PathParams(id): PathParams<String>,
-    QueryParams(meant): QueryParams<PlacementEpoch>,
+    QueryParams(expected): QueryParams<PlacementEpoch>,
     JsonBody(restore): JsonBody<RestoreRequest, STATE_BODY_BYTES>,
 ) -> Result<Json<RestoreReport>, ApiError> {
-    let key = worker.own_or_meant(&id, meant.epoch)?;
+    let key = worker.find_modifiable(&id, expected.epoch)?;
     let state = restore.checkpoint.state().map_err(ApiError::bad_request)?;
     let options = RestoreOptions { force: restore.force, ..RestoreOptions::default() };
-    Ok(report(id, in_time(worker.states.put(&key, state, options), 0).await?))
+    Ok(report(id, with_timeout(worker.states.restore(&key, state, options), 0).await?))
 }
 
 pub(super) async fn restore_transfer(
     State(worker): State<Arc<WorkerApi>>,
     PathParams((id, transfer)): PathParams<(String, Uuid)>,
-    QueryParams(meant): QueryParams<PlacementEpoch>,
+    QueryParams(expected): QueryParams<PlacementEpoch>,
     JsonBody(options): JsonBody<RestoreOptions>,
 ) -> Result<Json<RestoreReport>, ApiError> {
-    let key = worker.own_or_meant(&id, meant.epoch)?;
+    let key = worker.find_modifiable(&id, expected.epoch)?;
     let backup = worker.transfers.whole(transfer).await?;
     let size = backup.len() as u64;
-    Ok(report(id, in_time(worker.states.put(&key, backup, options), size).await?))
+    Ok(report(id, with_timeout(worker.states.restore(&key, backup, options), size).await?))
 }
 
 fn report(

@@ -61,8 +61,8 @@ pub fn no_table(name: &str, known: &[TableView]) -> ApiError {
     names.sort_unstable();
     names.dedup();
     let all = || format!("available tables: {}", if names.is_empty() { "none".into() } else { names.join(", ") });
-    let way_out = did_you_mean(name, names.iter().copied()).unwrap_or_else(all);
-    ApiError::new(StatusCode::NOT_FOUND, "table_not_found", format!("there is no table {name}; {way_out}"))
+    let hint = did_you_mean(name, names.iter().copied()).unwrap_or_else(all);
+    ApiError::new(StatusCode::NOT_FOUND, "table_not_found", format!("there is no table {name}; {hint}"))
 }
 
 fn not_running() -> ApiError {
@@ -70,7 +70,7 @@ fn not_running() -> ApiError {
 }
 
 fn tables(local: &dyn LocalPipelines, id: &str) -> Result<Vec<TableView>, ApiError> {
-    let flow = local.insight().counts(&local.key(id)?).ok_or_else(not_running)?;
+    let flow = local.observer().counts(&local.key(id)?).ok_or_else(not_running)?;
     Ok(TableView::all(&flow.plan, None))
 }
 
@@ -96,13 +96,13 @@ pub(super) async fn rows(
     let key = query.key.map(|key| key_parts(key, table.key.len())).unwrap_or_default();
     let request = RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit };
     let table = table.clone();
-    let look = move || {
-        let found = local.insight().rows(&pipeline, &request).ok_or_else(not_running)?;
-        let found = found.map_err(|why| ApiError::bad_request(format!("table {name}: {why}")))?;
+    let fetch = move || {
+        let found = local.observer().rows(&pipeline, &request).ok_or_else(not_running)?;
+        let found = found.map_err(|reason| ApiError::bad_request(format!("table {name}: {reason}")))?;
         let rows = found.rows.iter().map(as_json).collect();
         Ok(Json(RowPage { table, loading: found.is_loading, total: found.total, rows }))
     };
-    tokio::task::spawn_blocking(look).await.map_err(|_| not_running())?
+    tokio::task::spawn_blocking(fetch).await.map_err(|_| not_running())?
 }
 
 /// Parses the `key` parameter, which may be a JSON array if the table's key has several `parts`.

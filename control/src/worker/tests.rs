@@ -1,6 +1,6 @@
 //! Tests the worker API against a fake engine: response shapes, API keys, limits and invalid requests.
 
-use super::letters::{LetterPage, Selection};
+use super::letters::{DeadLetterPage, Selection};
 use super::*;
 use crate::agent::copies::CopyStore;
 use crate::agent::engine::Refused;
@@ -22,9 +22,9 @@ use tower::ServiceExt;
 
 const PROGRAM: &str = "stream A = E\n    .where(x > 1)\n";
 
-struct OfCluster(Vec<PlacedPipeline>);
+struct FakeMembership(Vec<PlacedPipeline>);
 
-impl Membership for OfCluster {
+impl Membership for FakeMembership {
     fn placed(&self) -> Vec<PlacedPipeline> {
         self.0.clone()
     }
@@ -61,17 +61,17 @@ impl FlowObserver for IdleEngine {
         None
     }
 
-    fn look(&self, _: &PipelineKey, _: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+    fn tap(&self, _: &PipelineKey, _: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
         None
     }
 }
 
 impl PipelineStates for IdleEngine {
-    fn take(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
+    fn export(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
         Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
     }
 
-    fn put(
+    fn restore(
         &self,
         _: &PipelineKey,
         state: Vec<u8>,
@@ -87,9 +87,9 @@ impl PipelineStates for IdleEngine {
 
 /// An in-memory dead-letter store. Entries with the payload `bad` fail again on replay.
 #[derive(Default)]
-struct Kept(Mutex<Vec<Letter>>);
+struct FakeDeadLetters(Mutex<Vec<Letter>>);
 
-impl Kept {
+impl FakeDeadLetters {
     fn add(&self, reason: &str, raw: &str) {
         let mut letters = self.0.lock();
         let id = letters.last().map_or(1, |last| last.id + 1);
@@ -97,24 +97,24 @@ impl Kept {
     }
 }
 
-impl Letters for Kept {
-    fn find(&self, _: Uuid, selection: &Selection) -> io::Result<LetterPage> {
+impl DeadLetterAccess for FakeDeadLetters {
+    fn find(&self, _: Uuid, selection: &Selection) -> io::Result<DeadLetterPage> {
         let letters = self.0.lock();
-        let meant: Vec<Letter> = letters.iter().filter(|it| selection.takes(it.id, &it.reason)).cloned().collect();
+        let selected: Vec<Letter> = letters.iter().filter(|it| selection.matches(it.id, &it.reason)).cloned().collect();
         let limit = selection.limit.unwrap_or(usize::MAX);
-        let has_more = meant.len() > limit;
-        let entries = meant.into_iter().take(limit).collect();
-        Ok(LetterPage { total: letters.len() as u64, entries, has_more, ..LetterPage::default() })
+        let has_more = selected.len() > limit;
+        let entries = selected.into_iter().take(limit).collect();
+        Ok(DeadLetterPage { total: letters.len() as u64, entries, has_more, ..DeadLetterPage::default() })
     }
 
     fn clear(&self, _: Uuid, selection: &Selection) -> io::Result<u64> {
         let mut letters = self.0.lock();
         let before = letters.len();
-        letters.retain(|it| !selection.takes(it.id, &it.reason));
+        letters.retain(|it| !selection.matches(it.id, &it.reason));
         Ok((before - letters.len()) as u64)
     }
 
-    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
+    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
         let dead: Vec<Letter> = letters.into_iter().filter(|letter| letter.raw == "bad").collect();
         for letter in &dead {
             self.add(&letter.reason, &letter.raw);
@@ -148,21 +148,26 @@ fn placed() -> PlacedPipeline {
 }
 
 fn worker(disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> Router {
-    keeping(Arc::default(), disk, keys, per_second)
+    worker_with_dead_letters(Arc::default(), disk, keys, per_second)
 }
 
-fn keeping(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> Router {
+fn worker_with_dead_letters(
+    letters: Arc<FakeDeadLetters>,
+    disk: Arc<MemoryDisk>,
+    keys: ApiKeys,
+    per_second: u32,
+) -> Router {
     Arc::new(api(letters, disk, keys, per_second)).routes(RouteTable::default())
 }
 
-fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> WorkerApi {
+fn api(letters: Arc<FakeDeadLetters>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> WorkerApi {
     let engine = Arc::new(FakeEngine::default());
     WorkerApi {
         name: "w".into(),
         engine: engine.clone(),
         outputs: Arc::new(recorded()),
-        insight: Arc::new(IdleEngine),
-        letters,
+        observer: Arc::new(IdleEngine),
+        dead_letters: letters,
         states: Arc::new(IdleEngine),
         transfers: Transfers::default(),
         standalone: Standalone::open(
@@ -175,7 +180,7 @@ fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32
             ConnectorRules::default(),
         )
         .expect("the folder can be read"),
-        membership: Arc::new(OfCluster(vec![placed()])),
+        membership: Arc::new(FakeMembership(vec![placed()])),
         keys,
         rate: Arc::new(RateLimit::new(per_second)),
         origins: PageOrigins::default(),
@@ -261,11 +266,11 @@ async fn errors_share_one_format() {
 
 #[tokio::test]
 async fn replay_clears_only_replayed_dead_letters() {
-    let kept = Arc::new(Kept::default());
+    let kept = Arc::new(FakeDeadLetters::default());
     for (reason, raw) in [("bad_field", "good"), ("late", "late"), ("bad_field", "bad"), ("bad_json", "good")] {
         kept.add(reason, raw);
     }
-    let router = keeping(kept.clone(), Arc::default(), ApiKeys::none(), 0);
+    let router = worker_with_dead_letters(kept.clone(), Arc::default(), ApiKeys::none(), 0);
     let path = format!("/api/v1/pipelines/{}/dlq", placed().id);
     let replay = format!("{path}/replay");
     let (_, sent) = post(&router, &replay, json!({"limit": 2, "worker_id": 7})).await;
@@ -330,7 +335,7 @@ fn id_resolves_to_running_incarnation_during_rescale() {
             phase: phase.clone(),
             ..placed()
         };
-        let membership = Arc::new(OfCluster((0..).zip(&phases).map(incarnation).collect()));
+        let membership = Arc::new(FakeMembership((0..).zip(&phases).map(incarnation).collect()));
         let worker = WorkerApi { membership, ..api(Arc::default(), Arc::default(), ApiKeys::none(), 0) };
         let found = worker.find(&placed().id.to_string()).expect("it is placed here");
         assert_eq!((found.key().incarnation, worker.current().len()), (expected, 1), "{phases:?}");
@@ -400,11 +405,12 @@ async fn rejects_cross_origin_writes_and_dns_rebinding() {
 
 #[tokio::test]
 async fn webhook_paths_are_redacted_for_viewers() {
-    let kept = Arc::new(Kept::default());
+    let kept = Arc::new(FakeDeadLetters::default());
     let detail = "to https://hooks.example/T0/SECRET: it answered 410".to_owned();
     kept.0.lock().push(Letter { id: 1, reason: "undeliverable".into(), detail, ..Letter::default() });
     let keys = r#"{"keys": [{"key": "v", "role": "viewer"}, {"key": "o", "role": "operator"}]}"#;
-    let router = keeping(kept, Arc::default(), ApiKeys::none().with_json(keys).expect("they are right"), 0);
+    let router =
+        worker_with_dead_letters(kept, Arc::default(), ApiKeys::none().with_json(keys).expect("they are right"), 0);
     let source = format!("{PROGRAM}    .alert(webhook: \"https://hooks.example/T0/SECRET\", message: \"hot\")\n");
     let body = json!({"name": "a", "source": source}).to_string();
     let (status, made) = call(&router, "POST", "/api/v1/pipelines", body, "o").await;

@@ -12,12 +12,12 @@ fn members_are_added_and_removed_from_any_node() {
         nodes.start_as(RaftConfig { peers: first.clone(), ..nodes.config(node) }).expect("it starts");
     }
     nodes.put(1, "a");
-    let asked = nodes.follower();
+    let follower = nodes.follower();
     nodes.start(4);
     let problem = await_some("nobody knows it", || nodes.metrics(4).problem);
     assert!(problem.contains("add it first"), "{problem}");
     let url = nodes.url(4);
-    nodes.on(asked, nodes.node(asked).add_member(4, &url)).expect("there is a leader");
+    nodes.on(follower, nodes.node(follower).add_member(4, &url)).expect("there is a leader");
     nodes.await_connector("a");
     nodes.await_voters(4, &[1, 2, 3, 4]);
     let leader = nodes.leader();

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 /// Timeout for any wait.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout for waiting for a leader.
-pub const LEADER_PATIENCE: Duration = PATIENCE;
+pub const LEADER_TIMEOUT: Duration = TIMEOUT;
 
 /// Maximum number of concurrent test clusters. More would cause missed deadlines.
 const CLUSTERS: usize = 2;
@@ -130,7 +130,7 @@ impl Nodes {
     }
 
     pub fn submit(&self, node: CoordinatorId, change: Change) -> Result<CommandOutcome, SubmitError> {
-        self.on(node, self.node(node).submit(change, LEADER_PATIENCE))
+        self.on(node, self.node(node).submit(change, LEADER_TIMEOUT))
     }
 
     /// Stores a connector. The change is idempotent, so it is retried if a killed leader leaves the outcome unknown.
@@ -207,7 +207,7 @@ pub fn put(name: &str) -> Change {
 
 /// Polls until `poll` returns `Some`.
 pub fn await_some<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = poll() {
             return found;

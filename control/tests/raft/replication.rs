@@ -1,6 +1,6 @@
 //! Commands, reads, kills and restarts.
 
-use crate::raft::nodes::{LEADER_PATIENCE, Nodes, PATIENCE, await_some, put};
+use crate::raft::nodes::{LEADER_TIMEOUT, Nodes, TIMEOUT, await_some, put};
 use rarog_control::model::command::CommandOutcome;
 use rarog_control::raft::{COMMAND_LIMIT_BYTES, Consensus, Flush, RaftConfig, ReadError, SubmitError, Timings};
 use rarog_control::seams::Seams;
@@ -21,7 +21,7 @@ fn single_node_commits_and_persists() {
     nodes.kill(1);
     nodes.start(1);
     nodes.put(1, "b");
-    let state = nodes.on(1, nodes.node(1).read(LEADER_PATIENCE)).expect("it leads");
+    let state = nodes.on(1, nodes.node(1).read(LEADER_TIMEOUT)).expect("it leads");
     assert_eq!(state.connectors.keys().collect::<Vec<_>>(), ["a", "b"]);
     assert_eq!(state.cluster, Some(cluster));
     await_some("a quorum", || nodes.node(1).has_quorum_within(Duration::from_millis(500)).then_some(()));
@@ -38,7 +38,7 @@ fn any_node_serves_writes_and_reads() {
             nodes.put(node, &name);
             assert!(nodes.node(node).state().connectors.contains_key(&name), "the caller sees its effect");
             for reader in [1, 2, 3] {
-                let state = nodes.on(reader, nodes.node(reader).read(LEADER_PATIENCE)).expect("there is a leader");
+                let state = nodes.on(reader, nodes.node(reader).read(LEADER_TIMEOUT)).expect("there is a leader");
                 assert!(state.connectors.contains_key(&name), "node {reader} reads what node {node} was told");
             }
         }
@@ -87,7 +87,7 @@ fn killed_leader_is_replaced_and_catches_up() {
 fn leader_exit_triggers_early_election() {
     let mut nodes = Nodes::new([1, 2, 3]);
     // The election timeout exceeds the test timeout, so only the failure detector can trigger an election.
-    let forever = u64::try_from(PATIENCE.as_millis()).expect("it is short");
+    let forever = u64::try_from(TIMEOUT.as_millis()).expect("it is short");
     nodes.timings = Timings { election_min_ms: forever, election_max_ms: 2 * forever, ..nodes.timings };
     nodes.start_all();
     let killed = nodes.leader();
@@ -112,7 +112,7 @@ fn state_survives_full_cluster_restart() {
         nodes.kill(node);
     }
     nodes.start_all();
-    let state = nodes.on(2, nodes.node(2).read(LEADER_PATIENCE)).expect("there is a leader");
+    let state = nodes.on(2, nodes.node(2).read(LEADER_TIMEOUT)).expect("there is a leader");
     assert_eq!(state.connectors.len(), 20);
     assert_eq!(nodes.node(3).cluster(), cluster);
 }
@@ -138,7 +138,7 @@ fn lagging_node_receives_snapshot() {
         nodes.kill(node);
     }
     nodes.start_all();
-    let state = nodes.on(behind, nodes.node(behind).read(LEADER_PATIENCE)).expect("there is a leader");
+    let state = nodes.on(behind, nodes.node(behind).read(LEADER_TIMEOUT)).expect("there is a leader");
     assert_eq!(state.connectors, before);
 }
 
@@ -151,12 +151,12 @@ fn writes_and_reads_fail_without_quorum() {
     nodes.kill(lost);
     nodes.kill(nodes.follower());
     let alone = nodes.running()[0];
-    let patience = Duration::from_millis(300);
+    let max_wait = Duration::from_millis(300);
     let limit = Duration::from_millis(1_000);
     await_some("it notices", || (!nodes.node(alone).has_quorum_within(limit)).then_some(()));
-    let read = nodes.on(alone, nodes.node(alone).read(patience));
+    let read = nodes.on(alone, nodes.node(alone).read(max_wait));
     assert_eq!(read.err(), Some(ReadError::NoLeader));
-    let submitted = nodes.on(alone, nodes.node(alone).submit(put("b"), patience));
+    let submitted = nodes.on(alone, nodes.node(alone).submit(put("b"), max_wait));
     assert_eq!(submitted, Err(SubmitError::NoLeader));
     assert!(nodes.node(alone).state().connectors.contains_key("a"), "the known state is there all the same");
     nodes.start(lost);
@@ -197,9 +197,9 @@ fn disk_failure_stops_node_and_is_reported() {
         RaftConfig { node: 1, peers: BTreeMap::new(), key: None, timings: Timings::default(), flush: Flush::Inline };
     let start = || runtime.block_on(Consensus::start(config.clone(), seams.clone())).expect("the disk works");
     let node = start();
-    assert_eq!(runtime.block_on(node.submit(put("a"), LEADER_PATIENCE)), Ok(CommandOutcome::Applied));
+    assert_eq!(runtime.block_on(node.submit(put("a"), LEADER_TIMEOUT)), Ok(CommandOutcome::Applied));
     disk.fail_at(disk.writes());
-    let lost = runtime.block_on(node.submit(put("b"), LEADER_PATIENCE));
+    let lost = runtime.block_on(node.submit(put("b"), LEADER_TIMEOUT));
     assert_eq!(lost, Err(SubmitError::OutcomeUnknown));
     let problem = await_some("it is said", || node.metrics().problem);
     assert!(problem.contains("until it is restarted"), "{problem}");
@@ -207,7 +207,7 @@ fn disk_failure_stops_node_and_is_reported() {
     runtime.block_on(node.shutdown());
     disk.crash(1);
     let node = start();
-    let state = runtime.block_on(node.read(LEADER_PATIENCE)).expect("it leads");
+    let state = runtime.block_on(node.read(LEADER_TIMEOUT)).expect("it leads");
     assert!(state.connectors.contains_key("a"));
 }
 

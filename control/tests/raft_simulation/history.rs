@@ -15,12 +15,12 @@ struct Inner {
     record: Vec<String>,
     next: u64,
     /// Writes reported as committed.
-    decided: BTreeSet<String>,
+    committed: BTreeSet<String>,
     /// Writes reported as rejected.
     refused: BTreeSet<String>,
     clusters: BTreeSet<String>,
     /// Consistency violations observed by clients.
-    wrongs: Vec<String>,
+    violations: Vec<String>,
     /// The names in each running node's state.
     shown: BTreeMap<u64, BTreeSet<String>>,
     /// Each node's view of the leader and the number of voters.
@@ -44,8 +44,8 @@ impl History {
         format!("n{}", inner.next)
     }
 
-    pub fn decided(&self, name: String) {
-        self.inner().decided.insert(name);
+    pub fn committed(&self, name: String) {
+        self.inner().committed.insert(name);
     }
 
     pub fn refused(&self, name: String) {
@@ -53,24 +53,24 @@ impl History {
     }
 
     /// Returns the writes reported as committed so far.
-    pub fn all_decided(&self) -> BTreeSet<String> {
-        self.inner().decided.clone()
+    pub fn all_committed(&self) -> BTreeSet<String> {
+        self.inner().committed.clone()
     }
 
     /// Records a consistency violation.
-    pub fn wrong(&self, what: impl Display) {
-        self.inner().wrongs.push(what.to_string());
+    pub fn record_violation(&self, what: impl Display) {
+        self.inner().violations.push(what.to_string());
     }
 
     pub fn formed(&self, cluster: impl Display) {
         self.inner().clusters.insert(cluster.to_string());
     }
 
-    pub fn shows(&self, node: u64, names: BTreeSet<String>) {
+    pub fn record_state(&self, node: u64, names: BTreeSet<String>) {
         self.inner().shown.insert(node, names);
     }
 
-    pub fn sees(&self, node: u64, leader: Option<u64>, voters: usize) {
+    pub fn record_view(&self, node: u64, leader: Option<u64>, voters: usize) {
         self.inner().seen.insert(node, (leader, voters));
     }
 
@@ -81,7 +81,7 @@ impl History {
     }
 
     /// Returns whether all `nodes` nodes are running, are voters and agree on the leader.
-    pub fn is_whole(&self, nodes: usize) -> bool {
+    pub fn is_healthy(&self, nodes: usize) -> bool {
         let inner = self.inner();
         let mut seen = inner.seen.values();
         let Some(first) = seen.next() else { return false };
@@ -103,13 +103,13 @@ impl History {
         let inner = self.inner();
         let mut shown = inner.shown.values();
         let Some(first) = shown.next() else { return false };
-        inner.shown.len() == nodes && shown.all(|other| other == first) && inner.decided.is_subset(first)
+        inner.shown.len() == nodes && shown.all(|other| other == first) && inner.committed.is_subset(first)
     }
 
     /// Asserts that there are no violations, no rejected write is visible, and only one cluster formed.
     pub fn check(&self) {
         let inner = self.inner();
-        assert!(inner.wrongs.is_empty(), "{:?}", inner.wrongs);
+        assert!(inner.violations.is_empty(), "{:?}", inner.violations);
         assert!(inner.clusters.len() <= 1, "several clusters: {:?}", inner.clusters);
         for (node, names) in &inner.shown {
             let wrong: Vec<_> = names.intersection(&inner.refused).collect();
@@ -120,10 +120,10 @@ impl History {
     /// Formats the counts of committed, rejected and indeterminate writes.
     pub fn summary(&self) -> String {
         let inner = self.inner();
-        let decided = inner.decided.len();
+        let committed = inner.committed.len();
         let refused = inner.refused.len();
-        let unknown = inner.next as usize - decided - refused;
-        format!("{decided} decided, {refused} refused, {unknown} unknown")
+        let unknown = inner.next as usize - committed - refused;
+        format!("{committed} decided, {refused} refused, {unknown} unknown")
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {

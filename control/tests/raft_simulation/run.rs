@@ -16,17 +16,17 @@ const PORT: u16 = 9100;
 const TICK_MS: u64 = 2;
 
 /// Duration of the fault injection phase.
-const TROUBLE_MS: u64 = 15_000;
+const FAULT_PHASE_MS: u64 = 15_000;
 
 /// Timeout for recovering from the faults.
-const PATIENCE_MS: u64 = 30_000;
+const RECOVERY_TIMEOUT_MS: u64 = 30_000;
 
 pub struct Run {
     seed: u64,
     sim: Sim<'static>,
     hosts: BTreeMap<u64, Host>,
     history: History,
-    draw: Seeded,
+    rng: Seeded,
     /// Crashed nodes.
     down: BTreeSet<u64>,
     /// Partitioned pairs of nodes.
@@ -43,19 +43,19 @@ impl Run {
             .tcp_capacity(4096)
             .rng_seed(seed)
             .build();
-        let draw = Seeded::new(seed);
-        let nodes: Vec<u64> = (1..=if draw.below(3) == 0 { 5 } else { 3 }).collect();
+        let rng = Seeded::new(seed);
+        let nodes: Vec<u64> = (1..=if rng.below(3) == 0 { 5 } else { 3 }).collect();
         let history = History::default();
         let mut hosts = BTreeMap::new();
         for node in nodes.clone() {
-            let host = Host::new(draw.next_u64());
+            let host = Host::new(rng.next_u64());
             hosts.insert(node, host.clone());
             let nodes = nodes.clone();
             let history = history.clone();
-            let delay_ms = draw.below(3_000);
+            let delay_ms = rng.below(3_000);
             sim.host(name(node), move || serve(node, nodes.clone(), host.clone(), history.clone(), delay_ms));
         }
-        Run { seed, sim, hosts, history, draw, down: BTreeSet::new(), cut: BTreeSet::new() }
+        Run { seed, sim, hosts, history, rng, down: BTreeSet::new(), cut: BTreeSet::new() }
     }
 
     /// Runs the simulation and returns its trace.
@@ -75,20 +75,20 @@ impl Run {
     }
 
     fn act(&mut self) {
-        let mut left = TROUBLE_MS;
+        let mut left = FAULT_PHASE_MS;
         while left > 0 {
-            let pause = (50 + self.draw.below(1_500)).min(left);
-            self.pass(pause);
+            let pause = (50 + self.rng.below(1_500)).min(left);
+            self.advance(pause);
             left -= pause;
-            self.trouble();
+            self.inject_fault();
         }
         self.heal();
         let count = self.hosts.len();
-        self.until("the nodes come together again", PATIENCE_MS, |history| {
-            history.is_whole(count) && history.agrees(count)
+        self.until("the nodes come together again", RECOVERY_TIMEOUT_MS, |history| {
+            history.is_healthy(count) && history.agrees(count)
         });
         self.history.check();
-        assert!(self.history.all_decided().len() > 5, "hardly anything was decided");
+        assert!(self.history.all_committed().len() > 5, "hardly anything was decided");
     }
 
     /// Repeatedly crashes the leader and returns each failover time in milliseconds.
@@ -96,26 +96,26 @@ impl Run {
         let count = self.hosts.len();
         let mut gone = Vec::new();
         for _ in 0..times {
-            self.until("all are whole", PATIENCE_MS, |history| history.is_whole(count));
+            self.until("all are whole", RECOVERY_TIMEOUT_MS, |history| history.is_healthy(count));
             let leader = self.history.leader().expect("all are whole");
             self.crash(leader);
             let since = self.sim.elapsed();
-            self.until("another one leads", PATIENCE_MS, |history| history.leader_after(leader).is_some());
+            self.until("another one leads", RECOVERY_TIMEOUT_MS, |history| history.leader_after(leader).is_some());
             gone.push((self.sim.elapsed() - since).as_millis() as u64);
             self.heal();
         }
         gone
     }
 
-    fn until(&mut self, what: &str, patience_ms: u64, is_so: impl Fn(&History) -> bool) {
-        let deadline = self.sim.elapsed() + Duration::from_millis(patience_ms);
-        while !is_so(&self.history) {
+    fn until(&mut self, what: &str, timeout_ms: u64, condition: impl Fn(&History) -> bool) {
+        let deadline = self.sim.elapsed() + Duration::from_millis(timeout_ms);
+        while !condition(&self.history) {
             assert!(self.sim.elapsed() < deadline, "timed out waiting until {what}");
-            self.pass(10);
+            self.advance(10);
         }
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.sim.step().expect("the hosts do not fail");
         }
@@ -123,11 +123,11 @@ impl Run {
     }
 
     /// Injects or heals a random fault.
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         let nodes: Vec<u64> = self.hosts.keys().copied().collect();
-        let node = nodes[self.draw.below(nodes.len() as u64) as usize];
-        let other = nodes[self.draw.below(nodes.len() as u64) as usize];
-        match self.draw.below(10) {
+        let node = nodes[self.rng.below(nodes.len() as u64) as usize];
+        let other = nodes[self.rng.below(nodes.len() as u64) as usize];
+        match self.rng.below(10) {
             0..3 if !self.down.contains(&node) => self.crash(node),
             0..5 => {
                 for node in std::mem::take(&mut self.down) {
@@ -140,7 +140,7 @@ impl Run {
                 self.cut.insert((node, other));
             }
             // Wipe a disk only when all nodes are voters. Otherwise losing one could cost the quorum.
-            7 if self.down.is_empty() && self.history.is_whole(nodes.len()) => {
+            7 if self.down.is_empty() && self.history.is_healthy(nodes.len()) => {
                 self.crash(node);
                 self.note(format_args!("{node} loses its disk"));
                 let disk = &self.hosts[&node].disk;
@@ -157,7 +157,7 @@ impl Run {
     fn crash(&mut self, node: u64) {
         self.note(format_args!("{node} crashes"));
         self.sim.crash(name(node));
-        self.hosts[&node].disk.crash(self.draw.next_u64());
+        self.hosts[&node].disk.crash(self.rng.next_u64());
         self.history.gone(node);
         self.down.insert(node);
     }
@@ -200,9 +200,9 @@ async fn serve(node: u64, nodes: Vec<u64>, host: Host, history: History, delay_m
     let consensus = Consensus::start(config, seams.clone()).await?;
     let listener = seams.net.listen(&format!("0.0.0.0:{PORT}")).await?;
     tokio::spawn(watch(consensus.clone(), history.clone()));
-    let draw = Seeded::new(seams.entropy.next_u64());
-    tokio::spawn(write(consensus.clone(), history.clone(), Seeded::new(draw.next_u64())));
-    tokio::spawn(read(consensus.clone(), history, draw));
+    let rng = Seeded::new(seams.entropy.next_u64());
+    tokio::spawn(write(consensus.clone(), history.clone(), Seeded::new(rng.next_u64())));
+    tokio::spawn(read(consensus.clone(), history, rng));
     axum::serve(Acceptor(listener), consensus.routes().into_router()).await?;
     Ok(())
 }
@@ -217,8 +217,8 @@ async fn watch(consensus: Consensus, history: History) {
         let state = states.borrow_and_update().clone();
         let leadership = leaders.borrow_and_update().clone();
         let voters = consensus.members().iter().filter(|member| member.votes).count();
-        history.shows(node, state.connectors.keys().cloned().collect());
-        history.sees(node, leadership.leader, voters);
+        history.record_state(node, state.connectors.keys().cloned().collect());
+        history.record_view(node, leadership.leader, voters);
         if let Some(cluster) = state.cluster {
             history.formed(cluster);
         }
@@ -241,9 +241,9 @@ async fn watch(consensus: Consensus, history: History) {
 }
 
 /// Submits writes sequentially.
-async fn write(consensus: Consensus, history: History, draw: Seeded) {
+async fn write(consensus: Consensus, history: History, rng: Seeded) {
     loop {
-        sleep(Duration::from_millis(draw.below(150))).await;
+        sleep(Duration::from_millis(rng.below(150))).await;
         let name = history.fresh();
         let spec = ConnectorSpec {
             name: name.clone(),
@@ -252,8 +252,8 @@ async fn write(consensus: Consensus, history: History, draw: Seeded) {
             description: None,
         };
         let change = Change::PutConnector { spec, replace: false };
-        match consensus.submit(change, Duration::from_millis(500 + draw.below(1_500))).await {
-            Ok(_) => history.decided(name),
+        match consensus.submit(change, Duration::from_millis(500 + rng.below(1_500))).await {
+            Ok(_) => history.committed(name),
             Err(SubmitError::OutcomeUnknown) => history.note(format_args!("{name} is unknown")),
             Err(_) => history.refused(name),
         }
@@ -261,14 +261,14 @@ async fn write(consensus: Consensus, history: History, draw: Seeded) {
 }
 
 /// Performs linearizable reads and checks that they include all committed writes.
-async fn read(consensus: Consensus, history: History, draw: Seeded) {
+async fn read(consensus: Consensus, history: History, rng: Seeded) {
     loop {
-        sleep(Duration::from_millis(draw.below(150))).await;
-        let decided = history.all_decided();
+        sleep(Duration::from_millis(rng.below(150))).await;
+        let decided = history.all_committed();
         if let Ok(state) = consensus.read(Duration::from_millis(1_000)).await {
             let missing: Vec<_> = decided.iter().filter(|name| !state.connectors.contains_key(*name)).collect();
             if !missing.is_empty() {
-                history.wrong(format_args!("a read at {} lacks {missing:?}", consensus.node()));
+                history.record_violation(format_args!("a read at {} lacks {missing:?}", consensus.node()));
             }
         }
     }

@@ -74,7 +74,7 @@ pub async fn run(
     let agent = Agent::start(config, engine, seams, copies, objects)?;
     let (_running, stop) = watch::channel(false);
     // These routes receive pipeline states and checkpoints.
-    let router = over(disk, agent.routes().into_router());
+    let router = with_disk_latency(disk, agent.routes().into_router());
     tokio::select! {
         ended = agent.ended() => Err(ended.into()),
         () = serve(listener, router, stop, Duration::ZERO) => Err("nobody listens".into()),
@@ -99,7 +99,7 @@ async fn without_overruling(answer: Response) -> Response {
 }
 
 /// Wraps a worker's routes so that a slow disk delays all responses.
-fn over(disk: Arc<CopiesDisk>, routes: Router) -> Router {
+fn with_disk_latency(disk: Arc<CopiesDisk>, routes: Router) -> Router {
     let answer = move |mut request: Request| {
         let delay = disk.delay();
         let routes = routes.clone();

@@ -35,7 +35,7 @@ pub struct Broker {
 
 struct BrokerState {
     now_ms: u64,
-    draw: Seeded,
+    rng: Seeded,
     sessions: BTreeMap<PipelineKey, Session>,
     attempts: Vec<Attempt>,
     next_connection: u64,
@@ -82,10 +82,10 @@ struct Connection {
     /// The last message that was sent over it.
     sent: u64,
     arrived: VecDeque<Delivery>,
-    on_their_way: VecDeque<(u64, Packet)>,
+    in_transit: VecDeque<(u64, Packet)>,
     changed: Arc<Notify>,
     /// The client has disconnected, but its packets may still arrive.
-    is_left: bool,
+    is_closed: bool,
 }
 
 /// A packet from a client.
@@ -124,9 +124,9 @@ impl Session {
 
     /// The next packet that has arrived.
     fn next_packet(&mut self, now_ms: u64) -> Option<Packet> {
-        let on_their_way = &mut self.connection.as_mut()?.on_their_way;
-        on_their_way.front().filter(|(due_ms, _)| *due_ms <= now_ms)?;
-        on_their_way.pop_front().map(|(_, packet)| packet)
+        let in_transit = &mut self.connection.as_mut()?.in_transit;
+        in_transit.front().filter(|(due_ms, _)| *due_ms <= now_ms)?;
+        in_transit.pop_front().map(|(_, packet)| packet)
     }
 
     fn receive(&mut self, packet: Packet) -> Result<(), String> {
@@ -173,10 +173,10 @@ impl Session {
 }
 
 impl Broker {
-    pub fn new(world: Arc<World>, draw: Seeded, pace_ms: u64) -> Broker {
+    pub fn new(world: Arc<World>, rng: Seeded, pace_ms: u64) -> Broker {
         let state = BrokerState {
             now_ms: 0,
-            draw,
+            rng,
             sessions: BTreeMap::new(),
             attempts: Vec::new(),
             next_connection: 0,
@@ -205,11 +205,11 @@ impl Broker {
                 continue;
             }
             while let Some(packet) = session.next_packet(now_ms) {
-                if let Err(wrong) = session.receive(packet) {
-                    self.world.judge(format!("{}: {wrong}", pipeline.name));
+                if let Err(violation) = session.receive(packet) {
+                    self.world.record_violation(format!("{}: {violation}", pipeline.name));
                 }
             }
-            session.connection.take_if(|connection| connection.is_left && connection.on_their_way.is_empty());
+            session.connection.take_if(|connection| connection.is_closed && connection.in_transit.is_empty());
             session.send();
         }
     }
@@ -244,7 +244,7 @@ impl Broker {
     }
 
     /// Stops generating messages.
-    pub fn dry_up(&self) {
+    pub fn stop_publishing(&self) {
         self.state.lock().publishes = false;
     }
 
@@ -259,7 +259,8 @@ impl Broker {
     /// Returns the worker and epoch of a pipeline's current connection.
     pub fn connected(&self, pipeline: &PipelineKey) -> Option<(String, EpochNumber)> {
         let state = self.state.lock();
-        let connection = state.sessions.get(pipeline)?.connection.as_ref().filter(|connection| !connection.is_left)?;
+        let connection =
+            state.sessions.get(pipeline)?.connection.as_ref().filter(|connection| !connection.is_closed)?;
         Some((connection.worker.clone(), connection.epoch))
     }
 
@@ -267,7 +268,7 @@ impl Broker {
     pub fn connections(&self) -> usize {
         let state = self.state.lock();
         let connections = state.sessions.values().filter_map(|session| session.connection.as_ref());
-        connections.filter(|connection| !connection.is_left).count()
+        connections.filter(|connection| !connection.is_closed).count()
     }
 
     /// Connects to a pipeline's session, waiting until the broker accepts connections.
@@ -290,9 +291,9 @@ impl Broker {
                 epoch,
                 sent: 0,
                 arrived: VecDeque::new(),
-                on_their_way: VecDeque::new(),
+                in_transit: VecDeque::new(),
                 changed: changed.clone(),
-                is_left: false,
+                is_closed: false,
             };
             let due_ms = state.due_ms();
             state.attempts.push(Attempt { due_ms, pipeline: pipeline.clone(), keeps_state, connection, accepted });
@@ -306,7 +307,7 @@ impl Broker {
 impl BrokerState {
     /// Returns the arrival time of a packet sent now.
     fn due_ms(&self) -> u64 {
-        self.now_ms + 1 + self.draw.below(if self.is_slow { SLOW_LATENCY_MS } else { LATENCY_MS })
+        self.now_ms + 1 + self.rng.below(if self.is_slow { SLOW_LATENCY_MS } else { LATENCY_MS })
     }
 
     fn accept(&mut self) {
@@ -351,15 +352,17 @@ impl BrokerLink {
         let worker = &connection.worker;
         let epoch = connection.epoch;
         let last = state.last;
-        let wrong = if epoch < session.begun {
+        let violation = if epoch < session.begun {
             Some(format!("it begins after epoch {} has", session.begun))
         } else if session.keeps_state && last < session.acknowledged {
             Some(format!("it begins behind message {last}, and {} is acknowledged", session.acknowledged))
         } else {
             state.problem().filter(|_| session.keeps_state)
         };
-        if let Some(wrong) = wrong {
-            self.broker.world.judge(format!("{} epoch {epoch} on {worker}: {wrong}", self.pipeline.name));
+        if let Some(violation) = violation {
+            self.broker
+                .world
+                .record_violation(format!("{} epoch {epoch} on {worker}: {violation}", self.pipeline.name));
         }
         session.begun = session.begun.max(epoch);
     }
@@ -376,28 +379,28 @@ impl BrokerLink {
     fn send(&self, packet: Packet) {
         let due_ms = self.broker.state.lock().due_ms();
         self.with(|connection| {
-            let after_ms = connection.on_their_way.back().map_or(0, |(due_ms, _)| *due_ms);
-            connection.on_their_way.push_back((due_ms.max(after_ms), packet));
+            let after_ms = connection.in_transit.back().map_or(0, |(due_ms, _)| *due_ms);
+            connection.in_transit.push_back((due_ms.max(after_ms), packet));
         });
     }
 
     /// Runs a closure on the connection if it is still current.
-    fn with<T>(&self, does: impl FnOnce(&mut Connection) -> T) -> Option<T> {
+    fn with<T>(&self, f: impl FnOnce(&mut Connection) -> T) -> Option<T> {
         let mut broker = self.broker.state.lock();
         let connection = broker.sessions.get_mut(&self.pipeline)?.connection.as_mut()?;
-        (connection.number == self.number).then(|| does(connection))
+        (connection.number == self.number).then(|| f(connection))
     }
 }
 
 impl Drop for BrokerLink {
     fn drop(&mut self) {
         let mut broker = self.broker.state.lock();
-        let BrokerState { sessions, draw, .. } = &mut *broker;
+        let BrokerState { sessions, rng, .. } = &mut *broker;
         let connection = sessions.get_mut(&self.pipeline).and_then(|session| session.connection.as_mut());
         if let Some(connection) = connection.filter(|connection| connection.number == self.number) {
             // Only a random prefix of the sent packets has left the host.
-            connection.on_their_way.truncate(draw.below(connection.on_their_way.len() as u64 + 1) as usize);
-            connection.is_left = true;
+            connection.in_transit.truncate(rng.below(connection.in_transit.len() as u64 + 1) as usize);
+            connection.is_closed = true;
         }
     }
 }

@@ -4,9 +4,9 @@ use crate::simulation::agent::{self, WorkerHost};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator;
 use crate::simulation::copies_disk::CopiesDisk;
-use crate::simulation::judgement::Judgement;
 use crate::simulation::net::{Host, Seeded};
-use crate::simulation::user::{self, Wish, Wishes};
+use crate::simulation::user::{self, ClientRequest, RequestQueue};
+use crate::simulation::violation::Violation;
 use crate::simulation::world::World;
 use hyper::Method;
 use rarog_control::model::ids::{CoordinatorId, EpochNumber, PipelineKey, WorkerId};
@@ -35,10 +35,10 @@ const RUN_S: u64 = 300;
 const WRITES_BEFORE_FAILURE: u64 = 6;
 
 /// Number of trace lines printed when a run fails.
-const SHOWN: usize = 80;
+const TRACE_TAIL_LINES: usize = 80;
 
 /// The default timeout.
-pub const PATIENCE_MS: u64 = 20_000;
+pub const TIMEOUT_MS: u64 = 20_000;
 
 pub struct Cluster {
     sim: Sim<'static>,
@@ -49,8 +49,8 @@ pub struct Cluster {
     workers: BTreeMap<&'static str, WorkerHost>,
     /// The object store, if checkpoints go there instead of to the workers' disks.
     pub objects: Option<Arc<MemoryObjects>>,
-    wishes: Wishes,
-    pub draw: Seeded,
+    requests: RequestQueue,
+    pub rng: Seeded,
 }
 
 impl Cluster {
@@ -73,11 +73,11 @@ impl Cluster {
             .rng_seed(seed)
             .build();
         let world = Arc::new(World::default());
-        let draw = Seeded::new(seed);
-        let broker = Arc::new(Broker::new(world.clone(), Seeded::new(draw.next_u64()), pace_ms));
+        let rng = Seeded::new(seed);
+        let broker = Arc::new(Broker::new(world.clone(), Seeded::new(rng.next_u64()), pace_ms));
         let mut coordinators = BTreeMap::new();
         for node in nodes.iter().copied() {
-            let host = Host::new(draw.next_u64());
+            let host = Host::new(rng.next_u64());
             let world = world.clone();
             coordinators.insert(coordinator::name(node), host.clone());
             sim.host(coordinator::name(node), move || {
@@ -86,7 +86,7 @@ impl Cluster {
         }
         let mut of_workers = BTreeMap::new();
         for (place, name) in workers.iter().copied().enumerate() {
-            let host = Host::new(draw.next_u64());
+            let host = Host::new(rng.next_u64());
             let objects = objects.clone();
             let host = WorkerHost { host, copies: Arc::default(), objects, leave: Arc::default() };
             of_workers.insert(name, host.clone());
@@ -95,34 +95,34 @@ impl Cluster {
             homes.rotate_left(place % nodes.len());
             sim.host(name, move || agent::run(name.into(), homes.clone(), host.clone(), broker.clone()));
         }
-        let wishes = Wishes::default();
-        let user = Host::new(draw.next_u64());
-        let wanted = wishes.clone();
+        let requests = RequestQueue::default();
+        let user = Host::new(rng.next_u64());
+        let wanted = requests.clone();
         let noted = world.clone();
         sim.host(USER, move || user::run(wanted.clone(), user.clone(), noted.clone()));
-        Cluster { sim, world, broker, nodes, coordinators, workers: of_workers, objects, wishes, draw }
+        Cluster { sim, world, broker, nodes, coordinators, workers: of_workers, objects, requests, rng }
     }
 
     /// Sends a request to a random coordinator and waits for the response.
-    pub fn ask(&mut self, method: Method, path: &str, body: Value) {
+    pub fn request(&mut self, method: Method, path: &str, body: Value) {
         let before = self.world.answers();
-        self.wish(method, path, body, false);
-        self.until("it is answered", PATIENCE_MS, |it| it.world.answers() > before);
+        self.enqueue_request(method, path, body, false);
+        self.until("it is answered", TIMEOUT_MS, |it| it.world.answers() > before);
     }
 
     /// Sends a request that is allowed to fail.
-    pub fn try_to(&self, method: Method, path: &str, body: Value) {
-        self.wish(method, path, body, true);
+    pub fn try_request(&self, method: Method, path: &str, body: Value) {
+        self.enqueue_request(method, path, body, true);
     }
 
-    fn wish(&self, method: Method, path: &str, body: Value, may_fail: bool) {
-        let node = self.some_node();
+    fn enqueue_request(&self, method: Method, path: &str, body: Value, may_fail: bool) {
+        let node = self.random_node();
         let path = format!("/api/v1/cluster{path}");
-        self.wishes.lock().push_back(Wish { node, method, path, body, may_fail });
+        self.requests.lock().push_back(ClientRequest { node, method, path, body, may_fail });
     }
 
-    pub fn some_node(&self) -> CoordinatorId {
-        self.nodes[self.draw.below(self.nodes.len() as u64) as usize]
+    pub fn random_node(&self) -> CoordinatorId {
+        self.nodes[self.rng.below(self.nodes.len() as u64) as usize]
     }
 
     /// Where a worker stores checkpoints.
@@ -145,8 +145,8 @@ impl Cluster {
     pub fn crash_worker(&mut self, name: &str) {
         self.note(format_args!("{name} crashes"));
         self.sim.crash(name);
-        self.workers[name].host.disk.crash(self.draw.next_u64());
-        self.workers[name].copies.crash(&self.draw);
+        self.workers[name].host.disk.crash(self.rng.next_u64());
+        self.workers[name].copies.crash(&self.rng);
     }
 
     pub fn crash_coordinator(&mut self, node: CoordinatorId) {
@@ -154,14 +154,14 @@ impl Cluster {
         self.note(format_args!("{name} crashes"));
         self.sim.crash(name.as_str());
         self.world.crashed(node);
-        self.coordinators[&name].disk.crash(self.draw.next_u64());
+        self.coordinators[&name].disk.crash(self.rng.next_u64());
     }
 
     /// One of the next writes to a host's disk fails, and all after it until the host crashes.
     pub fn fail_disk(&mut self, name: &str) {
         self.note(format_args!("the disk of {name} fails"));
         let disk = &self.workers[name].host.disk;
-        disk.fail_at(disk.writes() + self.draw.below(WRITES_BEFORE_FAILURE));
+        disk.fail_at(disk.writes() + self.rng.below(WRITES_BEFORE_FAILURE));
     }
 
     pub fn start(&mut self, name: &str) {
@@ -177,7 +177,7 @@ impl Cluster {
         }
     }
 
-    pub fn reach_again(&mut self, name: &str) {
+    pub fn reconnect(&mut self, name: &str) {
         self.note(format_args!("{name} is reached again"));
         for node in self.nodes {
             self.sim.repair(name, coordinator::name(*node));
@@ -193,7 +193,7 @@ impl Cluster {
         }
     }
 
-    pub fn join_all(&mut self, name: &str) {
+    pub fn end_isolation(&mut self, name: &str) {
         self.note(format_args!("{name} is no longer alone"));
         self.broker.hold(name, false);
         for other in self.others(name) {
@@ -202,14 +202,14 @@ impl Cluster {
     }
 
     /// Partitions these workers from everything except each other and the broker.
-    pub fn part(&mut self, names: &[&str]) {
+    pub fn partition(&mut self, names: &[&str]) {
         self.note(format_args!("{} are parted from the others", names.join(" and ")));
         for (name, other) in self.between(names) {
             self.sim.partition(name, other);
         }
     }
 
-    pub fn unite(&mut self, names: &[&str]) {
+    pub fn heal_partition(&mut self, names: &[&str]) {
         self.note(format_args!("{} are with the others again", names.join(" and ")));
         for (name, other) in self.between(names) {
             self.sim.repair(name, other);
@@ -236,7 +236,7 @@ impl Cluster {
         }
     }
 
-    pub fn join_again(&mut self, node: CoordinatorId, worker: &str) {
+    pub fn heal_split(&mut self, node: CoordinatorId, worker: &str) {
         let coordinator = coordinator::name(node);
         self.note(format_args!("{coordinator} and {worker} are no longer split off"));
         for other in self.nodes.iter().copied().filter(|other| *other != node).map(coordinator::name) {
@@ -254,7 +254,7 @@ impl Cluster {
         }
     }
 
-    pub fn let_go_on(&mut self, name: &str) {
+    pub fn release(&mut self, name: &str) {
         self.note(format_args!("{name} goes on"));
         self.broker.hold(name, false);
         for other in self.others(name) {
@@ -283,21 +283,21 @@ impl Cluster {
     fn step(&mut self) {
         self.sim.step().expect("no host fails");
         self.broker.step(self.sim.elapsed().as_millis() as u64);
-        let wrongs = self.world.wrongs();
-        if !wrongs.is_empty() {
-            Judgement::fall(wrongs.join("\n"));
+        let violations = self.world.violations();
+        if !violations.is_empty() {
+            Violation::raise(violations.join("\n"));
         }
     }
 
     /// Advances simulated time until the condition holds.
-    pub fn until(&mut self, what: &str, limit_ms: u64, is_so: impl Fn(&Cluster) -> bool) {
+    pub fn until(&mut self, what: &str, limit_ms: u64, condition: impl Fn(&Cluster) -> bool) {
         for _ in 0..limit_ms / TICK_MS {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.step();
         }
-        Judgement::fall(format!("not within {limit_ms} ms: {what}"));
+        Violation::raise(format!("not within {limit_ms} ms: {what}"));
     }
 
     /// Returns the newest state published by any coordinator.
@@ -405,7 +405,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let record = self.world.record();
-            let from = record.len().saturating_sub(SHOWN);
+            let from = record.len().saturating_sub(TRACE_TAIL_LINES);
             eprintln!("The end of the record:\n{}", record[from..].join("\n"));
             for pipeline in self.epochs().keys() {
                 let missing = self.broker.missing(pipeline).unwrap_or_else(|| "nothing".into());

@@ -51,7 +51,7 @@ async fn watch(node: CoordinatorId, consensus: &Consensus, world: &World) {
         let leader = leading.leader.unwrap_or(0);
         let shown = brief(&state);
         world.note(format_args!("{} term {} of {leader}, {version} {hash:08x}: {shown}", name(node), leading.term));
-        world.shows(node, state, leading.leader.filter(|_| leading.is_self || leading.leader != Some(node)));
+        world.record_state(node, state, leading.leader.filter(|_| leading.is_self || leading.leader != Some(node)));
         tokio::select! {
             biased;
             changed = states.changed() => if changed.is_err() { return },

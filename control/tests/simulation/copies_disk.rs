@@ -49,9 +49,9 @@ impl CopiesDisk {
     }
 
     /// Simulates a power failure.
-    pub fn crash(&self, draw: &Seeded) {
+    pub fn crash(&self, rng: &Seeded) {
         let mut unsynced = std::mem::take(&mut self.condition.lock().unsynced);
-        let lost = draw.below(unsynced.len() as u64 + 1) as usize;
+        let lost = rng.below(unsynced.len() as u64 + 1) as usize;
         for (name, before) in unsynced.drain(..).rev().take(lost) {
             self.put(&name, before.as_deref());
         }
@@ -65,14 +65,13 @@ impl CopiesDisk {
     }
 
     /// Flips one bit in a random file.
-    pub fn damage(&self, draw: &Seeded) {
+    pub fn damage(&self, rng: &Seeded) {
         let names = self.names();
-        let Some(name) = names.get(draw.below(names.len().max(1) as u64) as usize) else { return };
+        let Some(name) = names.get(rng.below(names.len().max(1) as u64) as usize) else { return };
         let mut bytes = self.files.read(name).expect("memory can be read").unwrap_or_default();
-        if let Some(byte) =
-            draw.below(bytes.len().max(1) as u64).try_into().ok().and_then(|at: usize| bytes.get_mut(at))
+        if let Some(byte) = rng.below(bytes.len().max(1) as u64).try_into().ok().and_then(|at: usize| bytes.get_mut(at))
         {
-            *byte ^= 1 << draw.below(8);
+            *byte ^= 1 << rng.below(8);
         }
         self.put(name, Some(&bytes));
     }
@@ -95,7 +94,7 @@ impl CopiesDisk {
     }
 
     /// Saves a file's contents before a write, so that a crash can undo it.
-    fn note(&self, name: &str) -> io::Result<()> {
+    fn record_undo(&self, name: &str) -> io::Result<()> {
         if Defect::SkipsSync.is_planted() {
             let before = self.files.read(name)?;
             let unsynced = &mut self.condition.lock().unsynced;
@@ -108,8 +107,8 @@ impl CopiesDisk {
 }
 
 impl Disk for CopiesDisk {
-    fn place(&self) -> String {
-        self.files.place()
+    fn location(&self) -> String {
+        self.files.location()
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -136,12 +135,12 @@ impl Disk for CopiesDisk {
             };
             *room = left;
         }
-        self.note(name)?;
+        self.record_undo(name)?;
         self.files.replace(name, bytes)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.note(name)?;
+        self.record_undo(name)?;
         self.files.remove(name)
     }
 

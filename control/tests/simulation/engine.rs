@@ -26,7 +26,7 @@ pub struct EngineShared {
     pub worker: String,
     pub world: Arc<World>,
     pub broker: Arc<Broker>,
-    pub draw: Seeded,
+    pub rng: Seeded,
     /// This worker's checkpoint store.
     pub copies: CopyStore,
     hook: OnceLock<Box<dyn Fn(EngineEvent) + Send + Sync>>,
@@ -58,7 +58,7 @@ impl EngineShared {
         self.peers.get().expect("the agent has started")
     }
 
-    pub fn tell(&self, event: EngineEvent) {
+    pub fn emit(&self, event: EngineEvent) {
         if let Some(hook) = self.hook.get() {
             hook(event);
         }
@@ -71,7 +71,7 @@ impl EngineShared {
         {
             placement.phase = phase.clone();
             drop(held);
-            self.tell(EngineEvent::Phase { pipeline: pipeline.clone(), epoch, phase });
+            self.emit(EngineEvent::Phase { pipeline: pipeline.clone(), epoch, phase });
         }
     }
 
@@ -94,9 +94,9 @@ impl ModelEngine {
     pub fn new(worker: &str, broker: Arc<Broker>, copies: CopyStore, seed: u64) -> ModelEngine {
         let worker = worker.into();
         let world = broker.world.clone();
-        let draw = Seeded::new(seed);
+        let rng = Seeded::new(seed);
         let (hook, peers, held) = Default::default();
-        ModelEngine(Arc::new(EngineShared { worker, world, broker, draw, copies, hook, peers, held }))
+        ModelEngine(Arc::new(EngineShared { worker, world, broker, rng, copies, hook, peers, held }))
     }
 
     fn order(&self, pipeline: &PipelineKey, epoch: EpochNumber, order: PlacementOrder) -> Result<(), Refused> {
@@ -142,15 +142,15 @@ impl Engine for ModelEngine {
         });
         self.0.note("installs", &pipeline, epoch);
         let (orders, of_placement) = mpsc::unbounded_channel();
-        let (told, gone) = watch::channel(false);
+        let (gone_sender, gone) = watch::channel(false);
         let engine = self.0.clone();
         tokio::spawn(async move {
             if let Some(mut before) = before {
                 // A dropped sender also means that the placement has stopped.
                 _ = before.wait_for(|gone| *gone).await;
             }
-            Placement::new(engine, assignment, of_placement).live().await;
-            told.send_replace(true);
+            Placement::new(engine, assignment, of_placement).run_to_completion().await;
+            gone_sender.send_replace(true);
         });
         placements.insert(pipeline, HeldPlacement { epoch, phase: Phase::Deploying, orders, gone });
         Ok(())
@@ -167,7 +167,7 @@ impl Engine for ModelEngine {
     fn remove_session(&self, session: &str, _: &Tombstone) {
         self.0.world.note(format_args!("{} buries {session}", self.0.worker));
         self.0.world.bury(session);
-        self.0.tell(EngineEvent::SessionRemoved { session: session.into(), result: Ok(()) });
+        self.0.emit(EngineEvent::SessionRemoved { session: session.into(), result: Ok(()) });
     }
 
     fn metrics(&self) -> WorkerMetrics {

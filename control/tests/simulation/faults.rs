@@ -4,7 +4,7 @@
 //! The faults stay within the product's durability guarantee: only one disk at a time is lost permanently, and only
 //! once its data is replicated. All other faults are transient. The object store, if used, never loses data.
 
-use crate::simulation::cluster::{Cluster, PATIENCE_MS};
+use crate::simulation::cluster::{Cluster, TIMEOUT_MS};
 use crate::simulation::coordinator;
 use hyper::Method;
 use rarog_control::model::ids::{CoordinatorId, PipelineKey};
@@ -61,9 +61,9 @@ enum Fault {
     /// The worker is partitioned from the coordinators, but not from the broker or other workers.
     WorkerIsCutOff(&'static str),
     /// The worker is partitioned from everything.
-    WorkerIsAlone(&'static str),
+    WorkerIsIsolated(&'static str),
     /// Two workers can reach only each other and the broker.
-    TwoArePart([&'static str; 2]),
+    PairIsPartitioned([&'static str; 2]),
     /// The worker is partitioned from the coordinators and stays connected to the broker, which its successors cannot
     /// reach.
     OwnerStays(&'static str),
@@ -106,18 +106,18 @@ fn play_with(seed: u64, objects: Option<Arc<MemoryObjects>>, workers: u16) -> Ve
     let nodes = if seed.is_multiple_of(RUNS_TO_THREE) { &NODES[..] } else { &NODES[..1] };
     let mut cluster = Cluster::new(seed, nodes, &WORKERS, PACE_MS, objects);
     let it = &mut cluster;
-    it.until("all workers are ready everywhere", PATIENCE_MS, |it| it.agree() && it.ready() == WORKERS.len());
+    it.until("all workers are ready everywhere", TIMEOUT_MS, |it| it.agree() && it.ready() == WORKERS.len());
     deploy(it, workers);
     for _ in 0..ROUNDS {
-        match it.draw.below(6) {
+        match it.rng.below(6) {
             0 => lose_a_disk(it),
             _ => fail(it),
         }
-        it.run(it.draw.below(BETWEEN_MS));
+        it.run(it.rng.below(BETWEEN_MS));
     }
-    it.broker.dry_up();
+    it.broker.stop_publishing();
     it.until("everything runs, and all is acknowledged", CONVERGED_MS, |it| {
-        is_whole(it) && it.epochs().keys().all(|pipeline| it.broker.missing(pipeline).is_none())
+        is_healthy(it) && it.epochs().keys().all(|pipeline| it.broker.missing(pipeline).is_none())
     });
     it.until("every checkpoint is where it is to be", CONVERGED_MS, |it| it.missing_copies().is_empty());
     it.world.record()
@@ -125,7 +125,7 @@ fn play_with(seed: u64, objects: Option<Arc<MemoryObjects>>, workers: u16) -> Ve
 
 fn deploy(it: &mut Cluster, workers: u16) {
     let connector = json!({"name": "m", "connector_type": "mqtt", "params": {"host": "broker"}});
-    it.ask(Method::POST, "/connectors", connector);
+    it.request(Method::POST, "/connectors", connector);
     let program = |operator: &str| {
         format!(
             "event E:\n    a: int\nstream S = E\n    .from(m, topic: \"in\")\n    .{operator}\n    .to(m, topic: \"out\")\n"
@@ -137,43 +137,43 @@ fn deploy(it: &mut Cluster, workers: u16) {
     for pipeline in pipelines.iter_mut().filter(|_| workers > 1) {
         pipeline["workers"] = workers.into();
     }
-    it.ask(Method::POST, "/pipeline-groups", json!({"name": "group", "pipelines": pipelines}));
-    it.until("everything runs", PATIENCE_MS, is_whole);
+    it.request(Method::POST, "/pipeline-groups", json!({"name": "group", "pipelines": pipelines}));
+    it.until("everything runs", TIMEOUT_MS, is_healthy);
 }
 
 /// One fault, or two at a time.
 fn fail(it: &mut Cluster) {
     let mut faults = Vec::new();
-    for _ in 0..=it.draw.below(2) {
-        let fault = Fault::draw(it);
-        if faults.iter().all(|other| fault.goes_with(*other)) {
+    for _ in 0..=it.rng.below(2) {
+        let fault = Fault::random(it);
+        if faults.iter().all(|other| fault.is_compatible_with(*other)) {
             fault.begin(it);
             faults.push(fault);
         }
-        it.run(it.draw.below(BETWEEN_MS));
+        it.run(it.rng.below(BETWEEN_MS));
     }
-    it.run(it.draw.below(LASTING_MS));
+    it.run(it.rng.below(LASTING_MS));
     while !faults.is_empty() {
-        let fault = faults.swap_remove(it.draw.below(faults.len() as u64) as usize);
+        let fault = faults.swap_remove(it.rng.below(faults.len() as u64) as usize);
         fault.end(it);
-        it.run(it.draw.below(BETWEEN_MS));
+        it.run(it.rng.below(BETWEEN_MS));
     }
 }
 
 /// Replaces a worker's disk or corrupts one of its files, then waits for new checkpoints to restore redundancy.
 fn lose_a_disk(it: &mut Cluster) {
-    it.until("everything runs", CONVERGED_MS, is_whole);
-    let name = some(it, &WORKERS);
+    it.until("everything runs", CONVERGED_MS, is_healthy);
+    let name = choose(it, &WORKERS);
     it.crash_worker(name);
-    match it.draw.below(2) {
+    match it.rng.below(2) {
         0 => it.copies(name).lose(),
-        _ => it.copies(name).damage(&it.draw),
+        _ => it.copies(name).damage(&it.rng),
     }
     it.start(name);
     let before = checkpoints(it);
     it.until("there are newer checkpoints", CONVERGED_MS, |it| {
         let now = checkpoints(it);
-        is_whole(it) && before.iter().all(|(pipeline, id)| now.get(pipeline).is_some_and(|now| now > id))
+        is_healthy(it) && before.iter().all(|(pipeline, id)| now.get(pipeline).is_some_and(|now| now > id))
     });
 }
 
@@ -182,27 +182,30 @@ fn checkpoints(it: &Cluster) -> BTreeMap<PipelineKey, CheckpointId> {
     it.state().checkpoints.iter().map(|(pipeline, checkpoint)| (pipeline.clone(), checkpoint.id)).collect()
 }
 
-fn is_whole(it: &Cluster) -> bool {
+fn is_healthy(it: &Cluster) -> bool {
     it.is_settled(STATEFUL.len() + 1) && it.ready() == WORKERS.len()
 }
 
-fn some<T: Copy>(it: &Cluster, of: &[T]) -> T {
-    of[it.draw.below(of.len() as u64) as usize]
+fn choose<T: Copy>(it: &Cluster, of: &[T]) -> T {
+    of[it.rng.below(of.len() as u64) as usize]
 }
 
 impl Fault {
-    fn draw(it: &Cluster) -> Fault {
-        if it.objects.is_some() && it.draw.below(3) == 0 {
-            return Fault::Store(some(it, &[StoreCondition::Well, StoreCondition::Away, StoreCondition::Mute]));
+    fn random(it: &Cluster) -> Fault {
+        if it.objects.is_some() && it.rng.below(3) == 0 {
+            return Fault::Store(choose(
+                it,
+                &[StoreCondition::Healthy, StoreCondition::Unreachable, StoreCondition::DropsResponses],
+            ));
         }
-        let worker = some(it, &WORKERS);
-        let node = it.some_node();
-        match it.draw.below(18) {
+        let worker = choose(it, &WORKERS);
+        let node = it.random_node();
+        match it.rng.below(18) {
             0 => Fault::WorkerDies(worker),
             1 => Fault::WorkerLeaves(worker),
             2 => Fault::WorkerHangs(worker),
             3 => Fault::WorkerIsCutOff(worker),
-            4 => Fault::WorkerIsAlone(worker),
+            4 => Fault::WorkerIsIsolated(worker),
             5 => Fault::DiskIsFull(worker),
             6 => Fault::DiskIsSlow(worker),
             7 => Fault::CoordinatorDies(node),
@@ -214,12 +217,12 @@ impl Fault {
             13 => Fault::BrokerIsSlow,
             14 => {
                 let other =
-                    WORKERS.into_iter().cycle().skip_while(|other| *other != worker).nth(1 + it.draw.below(3) as usize);
-                Fault::TwoArePart([worker, other.expect("it never ends")])
+                    WORKERS.into_iter().cycle().skip_while(|other| *other != worker).nth(1 + it.rng.below(3) as usize);
+                Fault::PairIsPartitioned([worker, other.expect("it never ends")])
             }
             15 => Fault::OwnerStays(worker),
             16 => Fault::AllDisksAreFull,
-            _ => Fault::Move(some(it, &STATEFUL), worker),
+            _ => Fault::Move(choose(it, &STATEFUL), worker),
         }
     }
 
@@ -229,47 +232,47 @@ impl Fault {
             | Fault::WorkerLeaves(name)
             | Fault::WorkerHangs(name)
             | Fault::WorkerIsCutOff(name)
-            | Fault::WorkerIsAlone(name)
+            | Fault::WorkerIsIsolated(name)
             | Fault::OwnerStays(name) => Some(name),
             _ => None,
         }
     }
 
-    fn has_coordinators(self) -> bool {
+    fn affects_coordinators(self) -> bool {
         matches!(self, Fault::CoordinatorDies(_) | Fault::CoordinatorHangs(_) | Fault::AllCoordinatorsDie)
     }
 
     /// Returns whether the fault affects links between hosts.
-    fn is_of_network(self) -> bool {
+    fn affects_network(self) -> bool {
         matches!(
             self,
             Fault::WorkerHangs(_)
                 | Fault::WorkerIsCutOff(_)
-                | Fault::WorkerIsAlone(_)
+                | Fault::WorkerIsIsolated(_)
                 | Fault::OwnerStays(_)
-                | Fault::TwoArePart(_)
+                | Fault::PairIsPartitioned(_)
                 | Fault::CoordinatorHangs(_)
         )
     }
 
-    fn is_of_broker(self) -> bool {
+    fn affects_broker(self) -> bool {
         matches!(self, Fault::BrokerRestarts | Fault::BrokerRefuses | Fault::OwnerStays(_))
     }
 
-    fn is_of_disks(self) -> bool {
+    fn affects_disks(self) -> bool {
         matches!(self, Fault::DiskIsFull(_) | Fault::AllDisksAreFull)
     }
 
     /// Returns whether the two faults can start and end in any order.
-    fn goes_with(self, other: Fault) -> bool {
+    fn is_compatible_with(self, other: Fault) -> bool {
         let power = Fault::PowerFails;
         let workers = [self.worker(), other.worker()];
         let is_same_worker = workers[0].is_some() && workers[0] == workers[1];
         let is_power = (self == power && workers[1].is_some()) || (other == power && workers[0].is_some());
-        let are_of_coordinators = self.has_coordinators() && other.has_coordinators();
-        let are_of_network = self.is_of_network() && other.is_of_network();
-        let are_of_broker = self.is_of_broker() && other.is_of_broker();
-        let are_of_disks = self.is_of_disks() && other.is_of_disks();
+        let are_of_coordinators = self.affects_coordinators() && other.affects_coordinators();
+        let are_of_network = self.affects_network() && other.affects_network();
+        let are_of_broker = self.affects_broker() && other.affects_broker();
+        let are_of_disks = self.affects_disks() && other.affects_disks();
         let are_of_store = matches!((self, other), (Fault::Store(_), Fault::Store(_)));
         let are_of_one = are_of_coordinators || are_of_network || are_of_broker || are_of_disks || are_of_store;
         !(self == other || is_same_worker || is_power || are_of_one)
@@ -282,19 +285,19 @@ impl Fault {
             Fault::WorkerLeaves(name) => it.leave(name),
             Fault::WorkerHangs(name) => it.hold(name),
             Fault::WorkerIsCutOff(name) => it.cut_off(name),
-            Fault::WorkerIsAlone(name) => it.isolate(name),
-            Fault::TwoArePart(names) => it.part(&names),
+            Fault::WorkerIsIsolated(name) => it.isolate(name),
+            Fault::PairIsPartitioned(names) => it.partition(&names),
             Fault::OwnerStays(name) => {
                 it.cut_off(name);
                 it.broker.accept(false);
             }
-            Fault::DiskIsFull(name) => it.copies(name).set_room(Some(it.draw.below(ROOM))),
+            Fault::DiskIsFull(name) => it.copies(name).set_room(Some(it.rng.below(ROOM))),
             Fault::AllDisksAreFull => {
                 for name in WORKERS {
                     it.copies(name).set_room(Some(0));
                 }
             }
-            Fault::DiskIsSlow(name) => it.copies(name).set_delay(Duration::from_millis(it.draw.below(SLOW_MS))),
+            Fault::DiskIsSlow(name) => it.copies(name).set_delay(Duration::from_millis(it.rng.below(SLOW_MS))),
             Fault::CoordinatorDies(node) => it.crash_coordinator(node),
             Fault::CoordinatorHangs(node) => it.hold(&coordinator::name(node)),
             Fault::AllCoordinatorsDie => {
@@ -315,9 +318,9 @@ impl Fault {
             Fault::BrokerIsSlow => it.broker.slow_down(true),
             Fault::Move(pipeline, target) => {
                 let path = format!("/pipelines/group/{pipeline}/migrate");
-                it.try_to(Method::POST, &path, json!({"target_worker_id": target}));
+                it.try_request(Method::POST, &path, json!({"target_worker_id": target}));
             }
-            Fault::Store(condition) => it.set_store(condition, it.draw.below(SLOW_STORE_MS)),
+            Fault::Store(condition) => it.set_store(condition, it.rng.below(SLOW_STORE_MS)),
         }
     }
 
@@ -328,12 +331,12 @@ impl Fault {
                 it.crash_worker(name);
                 it.start(name);
             }
-            Fault::WorkerHangs(name) => it.let_go_on(name),
-            Fault::WorkerIsCutOff(name) => it.reach_again(name),
-            Fault::WorkerIsAlone(name) => it.join_all(name),
-            Fault::TwoArePart(names) => it.unite(&names),
+            Fault::WorkerHangs(name) => it.release(name),
+            Fault::WorkerIsCutOff(name) => it.reconnect(name),
+            Fault::WorkerIsIsolated(name) => it.end_isolation(name),
+            Fault::PairIsPartitioned(names) => it.heal_partition(&names),
             Fault::OwnerStays(name) => {
-                it.reach_again(name);
+                it.reconnect(name);
                 it.broker.accept(true);
             }
             Fault::DiskIsFull(name) => it.copies(name).set_room(None),
@@ -344,7 +347,7 @@ impl Fault {
             }
             Fault::DiskIsSlow(name) => it.copies(name).set_delay(Duration::ZERO),
             Fault::CoordinatorDies(node) => it.start(&coordinator::name(node)),
-            Fault::CoordinatorHangs(node) => it.let_go_on(&coordinator::name(node)),
+            Fault::CoordinatorHangs(node) => it.release(&coordinator::name(node)),
             Fault::AllCoordinatorsDie => {
                 for node in it.nodes.iter().copied() {
                     it.start(&coordinator::name(node));
@@ -353,13 +356,13 @@ impl Fault {
             Fault::PowerFails => {
                 for name in WORKERS {
                     it.start(name);
-                    it.run(it.draw.below(STAGGERED_MS));
+                    it.run(it.rng.below(STAGGERED_MS));
                 }
             }
             Fault::BrokerRestarts | Fault::BrokerRefuses => it.broker.accept(true),
             Fault::BrokerIsSlow => it.broker.slow_down(false),
             Fault::Move(..) => {}
-            Fault::Store(_) => it.set_store(StoreCondition::Well, 0),
+            Fault::Store(_) => it.set_store(StoreCondition::Healthy, 0),
         }
     }
 }

@@ -7,14 +7,13 @@
 
 mod agent;
 mod broker;
-mod chance;
 mod cluster;
 mod coordinator;
 mod copies_disk;
 mod defects;
+mod determinism;
 mod engine;
 mod faults;
-mod judgement;
 mod members;
 pub mod net;
 mod pipeline_state;
@@ -22,6 +21,7 @@ mod placement;
 mod processes;
 mod scenario;
 mod user;
+mod violation;
 mod world;
 
 use defects::Defect;

@@ -63,7 +63,7 @@ fn sum_up_to(last: u64) -> u64 {
 
 impl PipelineState {
     /// Processes a message, and retains its number if `remembers` is set.
-    pub fn take(&mut self, number: u64, remembers: bool) -> Option<Output> {
+    pub fn process(&mut self, number: u64, remembers: bool) -> Option<Output> {
         (self.last, self.count, self.sum) = (number, self.count + 1, self.sum + number);
         if remembers {
             self.recent.push(number);

@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 const START_MS: u64 = 30;
 
 /// Delay before retrying an inconclusive ownership check.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const OWNERSHIP_RETRY: Duration = Duration::from_millis(50);
 
 /// Time from the loss of a secondary to the request for a restart.
 const RESTART: Duration = Duration::from_millis(500);
@@ -80,7 +80,7 @@ struct Progress {
     /// The last message covered by a committed checkpoint.
     stored: u64,
     /// Unacknowledged messages received on the current connection.
-    taken: BTreeSet<u64>,
+    unacknowledged: BTreeSet<u64>,
     /// Outputs by their ids.
     unconfirmed: BTreeMap<u64, Output>,
     checkpoint: CheckpointStage,
@@ -100,11 +100,11 @@ enum CheckpointStage {
 /// Why a placement stopped using its connection.
 enum WorkEnd {
     /// The connection was lost.
-    Cut,
+    Disconnected,
     /// The placement has drained.
     Done,
     /// The placement must stop immediately.
-    Over,
+    Aborted,
 }
 
 impl Placement {
@@ -127,7 +127,7 @@ impl Placement {
             remembers: pipeline.name.ends_with(WITH_SEGMENTS),
             stored: state.last,
             state,
-            taken: BTreeSet::new(),
+            unacknowledged: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
             checkpoint: CheckpointStage::Waits(Instant::now()),
             last: None,
@@ -137,12 +137,12 @@ impl Placement {
     }
 
     /// Runs the placement until it stops.
-    pub async fn live(mut self) {
+    pub async fn run_to_completion(mut self) {
         let Owner { engine, pipeline, epoch, .. } = &self.owner;
         let engine = engine.clone();
         let pipeline = pipeline.clone();
         let epoch = *epoch;
-        sleep(Duration::from_millis(1 + engine.draw.below(START_MS))).await;
+        sleep(Duration::from_millis(1 + engine.rng.below(START_MS))).await;
         let has_secondary = self.owner.assignment.order.parallelism.is_distributed();
         loop {
             tokio::select! {
@@ -163,7 +163,7 @@ impl Placement {
         }
         engine.note("stops", &pipeline, epoch);
         engine.forget(&pipeline, epoch, self.progress.state.encode());
-        engine.tell(EngineEvent::Stopped { pipeline, epoch });
+        engine.emit(EngineEvent::Stopped { pipeline, epoch });
     }
 
     async fn run(&mut self) {
@@ -176,15 +176,15 @@ impl Placement {
             self.owner.has_begun = true;
             engine.set_phase(&pipeline, epoch, Phase::Running);
             match self.work(&link).await {
-                WorkEnd::Cut if !matches!(self.ending, Some(PlacementOrder::Stop(_))) => {
+                WorkEnd::Disconnected if !matches!(self.ending, Some(PlacementOrder::Stop(_))) => {
                     engine.note("is cut from", &pipeline, epoch);
                     engine.set_phase(&pipeline, epoch, Phase::Degraded { reason: "it is cut off".into() });
                 }
                 WorkEnd::Done => {
-                    self.tell_released();
+                    self.report_released();
                     break;
                 }
-                WorkEnd::Cut | WorkEnd::Over => break,
+                WorkEnd::Disconnected | WorkEnd::Aborted => break,
             }
         }
     }
@@ -198,7 +198,7 @@ impl Placement {
                     Some(PlacementOrder::Release) if self.ending.is_none() => {
                         let state = Err("it has no connection".into());
                         let Owner { engine, pipeline, epoch, .. } = &self.owner;
-                        engine.tell(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state });
+                        engine.emit(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state });
                     }
                     Some(PlacementOrder::Release) => {}
                     Some(PlacementOrder::Stop(_)) | None => return None,
@@ -210,7 +210,7 @@ impl Placement {
 
     async fn work(&mut self, link: &BrokerLink) -> WorkEnd {
         let Placement { owner, orders, ending, progress } = self;
-        progress.begin_again(link);
+        progress.on_reconnect(link);
         loop {
             progress.store(owner, ending.is_some());
             if ending.is_some() && progress.is_done() {
@@ -219,19 +219,19 @@ impl Placement {
             tokio::select! {
                 biased;
                 order = orders.recv() => match order {
-                    Some(PlacementOrder::Stop(StopMode::Now)) | None => return WorkEnd::Over,
+                    Some(PlacementOrder::Stop(StopMode::Now)) | None => return WorkEnd::Aborted,
                     Some(PlacementOrder::Release) if ending.is_some() => {}
                     Some(order) => *ending = Some(order),
                 },
                 outcome = progress.checkpoint.next() => match outcome {
                     None => progress.begin_checkpoint(),
                     Some(outcome) => if !progress.settle(&outcome, owner.epoch, link) {
-                        return WorkEnd::Over;
+                        return WorkEnd::Aborted;
                     },
                 },
                 delivery = link.next() => match delivery {
-                    Delivery::Cut => return WorkEnd::Cut,
-                    Delivery::Message(number) if ending.is_none() => progress.take(number, link),
+                    Delivery::Cut => return WorkEnd::Disconnected,
+                    Delivery::Message(number) if ending.is_none() => progress.process(number, link),
                     // The broker redelivers it to the next placement.
                     Delivery::Message(_) => {}
                     Delivery::Confirmed(output) => progress.confirm(output, link),
@@ -241,7 +241,7 @@ impl Placement {
     }
 
     /// Reports the released state, if a release was ordered.
-    fn tell_released(&self) {
+    fn report_released(&self) {
         if self.ending != Some(PlacementOrder::Release) {
             return;
         }
@@ -251,7 +251,7 @@ impl Placement {
         };
         let Owner { engine, pipeline, epoch, .. } = &self.owner;
         engine.note("releases", pipeline, *epoch);
-        engine.tell(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state: Ok(state) });
+        engine.emit(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state: Ok(state) });
     }
 }
 
@@ -275,7 +275,7 @@ impl Owner {
                     return true;
                 }
                 OwnershipVerdict::Superseded => return false,
-                OwnershipVerdict::Unknown => sleep(ASK_AGAIN).await,
+                OwnershipVerdict::Unknown => sleep(OWNERSHIP_RETRY).await,
             }
         }
     }
@@ -286,14 +286,14 @@ impl Owner {
         let outcome = keeper.keep(&self.pipeline, id, state.content(stored));
         if Defect::CountsOneCopy.is_planted() {
             tokio::spawn(outcome);
-            return Box::pin(keep_here(self.engine.copies.clone(), self.pipeline.clone(), id, state.content(0)));
+            return Box::pin(store_locally(self.engine.copies.clone(), self.pipeline.clone(), id, state.content(0)));
         }
         outcome
     }
 }
 
 /// Stores a checkpoint on this worker only.
-async fn keep_here(
+async fn store_locally(
     copies: CopyStore,
     pipeline: PipelineKey,
     id: CheckpointId,
@@ -328,8 +328,8 @@ impl CheckpointStage {
 
 impl Progress {
     /// Handles a reconnect: resends unconfirmed outputs and expects unacknowledged messages to be redelivered.
-    fn begin_again(&mut self, link: &BrokerLink) {
-        self.taken.clear();
+    fn on_reconnect(&mut self, link: &BrokerLink) {
+        self.unacknowledged.clear();
         if Defect::ForgetsUnconfirmed.is_planted() {
             self.unconfirmed.clear();
         }
@@ -338,12 +338,12 @@ impl Progress {
         }
     }
 
-    fn take(&mut self, number: u64, link: &BrokerLink) {
+    fn process(&mut self, number: u64, link: &BrokerLink) {
         let is_known = self.keeps_state && number <= self.state.last && !Defect::TakesTwice.is_planted();
         let output = if is_known {
             None
         } else if self.keeps_state {
-            self.state.take(number, self.remembers)
+            self.state.process(number, self.remembers)
         } else {
             Some(Output::of_message(number))
         };
@@ -351,7 +351,7 @@ impl Progress {
             self.unconfirmed.insert(output.id, output);
             link.publish(output);
         }
-        self.taken.insert(number);
+        self.unacknowledged.insert(number);
         self.last = None;
         if self.keeps_state && Defect::AcknowledgesBeforeCommit.is_planted() {
             self.acknowledge(number, link);
@@ -362,15 +362,15 @@ impl Progress {
 
     fn confirm(&mut self, output: u64, link: &BrokerLink) {
         self.unconfirmed.remove(&output);
-        if !self.keeps_state && self.taken.remove(&output) {
+        if !self.keeps_state && self.unacknowledged.remove(&output) {
             link.acknowledge(output);
         }
     }
 
     /// Acknowledges all received messages up to and including `until`.
     fn acknowledge(&mut self, until: u64, link: &BrokerLink) {
-        let later = self.taken.split_off(&(until + 1));
-        for message in std::mem::replace(&mut self.taken, later) {
+        let later = self.unacknowledged.split_off(&(until + 1));
+        for message in std::mem::replace(&mut self.unacknowledged, later) {
             link.acknowledge(message);
         }
     }

@@ -3,9 +3,9 @@
 //! Each run needs a fresh process, because tokio's RNG seeds depend on how many runtimes it has created. Concurrent
 //! tests share the CPU limit.
 
-use crate::simulation::chance;
 use crate::simulation::defects::{self, Defect};
-use crate::simulation::judgement::Judgement;
+use crate::simulation::determinism;
+use crate::simulation::violation::Violation;
 use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ const PLAY: &str = "RAROG_SIMULATION_PLAY";
 const RECORD: &str = "RAROG_SIMULATION_RECORD";
 
 /// The exit code of a run that found a violation.
-const JUDGED: i32 = 3;
+const VIOLATION_EXIT_CODE: i32 = 3;
 
 /// Number of failed seeds after which the test stops.
 const FAILURES: usize = 10;
@@ -34,11 +34,11 @@ pub struct Run {
     pub defect: Option<Defect>,
 }
 
-pub enum Played {
+pub enum RunOutcome {
     /// All invariants held. Contains the trace.
-    Held(Vec<String>),
+    Passed(Vec<String>),
     /// An invariant was violated. Contains the violation and the end of the trace.
-    Judged(String),
+    Violated(String),
     /// The simulation itself has failed.
     Broken(String),
 }
@@ -57,15 +57,15 @@ pub fn seed_of_process() -> Option<u64> {
 
 /// Runs a seed in this process, on a new thread that has not used any randomness yet.
 pub fn play(seed: u64, scenario: fn(u64) -> Vec<String>) {
-    chance::seed(seed);
-    match thread::spawn(move || scenario(seed)).join().map_err(|why| why.downcast::<Judgement>()) {
+    determinism::seed(seed);
+    match thread::spawn(move || scenario(seed)).join().map_err(|reason| reason.downcast::<Violation>()) {
         Ok(record) => {
             let path = std::env::var(RECORD).expect("it is given with the seed");
             std::fs::write(path, record.join("\n")).expect("the folder of temporary files can be written");
         }
-        Err(Ok(judgement)) => {
-            eprintln!("{}", judgement.0);
-            std::process::exit(JUDGED);
+        Err(Ok(violation)) => {
+            eprintln!("{}", violation.0);
+            std::process::exit(VIOLATION_EXIT_CODE);
         }
         Err(Err(panic)) => resume_unwind(panic),
     }
@@ -80,22 +80,22 @@ impl Run {
     }
 
     /// Runs in a child process once a CPU is free. `label` distinguishes runs with the same seed.
-    pub fn play(self, place: &str) -> Played {
+    pub fn play(self, label: &str) -> RunOutcome {
         let (playing, ended) = &PLAYING;
         let playing_now = playing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut playing_now =
             ended.wait_while(playing_now, |playing| *playing >= processors()).unwrap_or_else(PoisonError::into_inner);
         *playing_now += 1;
         drop(playing_now);
-        let played = self.play_now(place);
+        let played = self.play_now(label);
         *playing.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
         ended.notify_one();
         played
     }
 
-    fn play_now(self, place: &str) -> Played {
+    fn play_now(self, label: &str) -> RunOutcome {
         let name = self.defect.map(Defect::name).unwrap_or_default();
-        let file = format!("rarog-simulation-{}-{}-{place}{name}-{}", std::process::id(), self.test, self.seed);
+        let file = format!("rarog-simulation-{}-{}-{label}{name}-{}", std::process::id(), self.test, self.seed);
         let path: PathBuf = std::env::temp_dir().join(file);
         let this = std::env::current_exe().expect("it runs");
         let mut process = Command::new(this);
@@ -105,21 +105,25 @@ impl Run {
         }
         let output = process.output().expect("it can be started again");
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let why =
-                format!("{said}\nseed {} failed ({}); to see it again: {}", self.seed, output.status, self.command());
-            return if output.status.code() == Some(JUDGED) { Played::Judged(why) } else { Played::Broken(why) };
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let reason =
+                format!("{stderr}\nseed {} failed ({}); to see it again: {}", self.seed, output.status, self.command());
+            return if output.status.code() == Some(VIOLATION_EXIT_CODE) {
+                RunOutcome::Violated(reason)
+            } else {
+                RunOutcome::Broken(reason)
+            };
         }
         let text = std::fs::read_to_string(&path).expect("it was written");
         std::fs::remove_file(path).expect("it is there");
-        Played::Held(text.lines().map(str::to_owned).collect())
+        RunOutcome::Passed(text.lines().map(str::to_owned).collect())
     }
 
     /// Runs and returns the trace. Panics if the run fails.
-    pub fn record(self, place: &str) -> Vec<String> {
-        match self.play(place) {
-            Played::Held(record) => record,
-            Played::Judged(why) | Played::Broken(why) => panic!("{why}"),
+    pub fn record(self, label: &str) -> Vec<String> {
+        match self.play(label) {
+            RunOutcome::Passed(record) => record,
+            RunOutcome::Violated(reason) | RunOutcome::Broken(reason) => panic!("{reason}"),
         }
     }
 }
@@ -130,9 +134,11 @@ pub fn play_all(test: &'static str, seeds: &[u64]) {
     let failures = Mutex::new(Vec::new());
     let play = || {
         while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Played::Judged(why) | Played::Broken(why) = (Run { test, seed: *seed, defect: None }).play("once") {
+            if let RunOutcome::Violated(reason) | RunOutcome::Broken(reason) =
+                (Run { test, seed: *seed, defect: None }).play("once")
+            {
                 let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
-                failures.push(why);
+                failures.push(reason);
                 if failures.len() >= FAILURES {
                     return next.store(seeds.len(), Ordering::Relaxed);
                 }
@@ -151,8 +157,8 @@ pub fn play_all(test: &'static str, seeds: &[u64]) {
 /// Returns the first seed that detects a planted defect, within the defect's seed budget.
 pub fn first_found(test: &'static str, defect: Defect) -> Option<u64> {
     (1..=defect.within()).find(|seed| match (Run { test, seed: *seed, defect: Some(defect) }).play("planted") {
-        Played::Held(_) => false,
-        Played::Judged(_) => true,
-        Played::Broken(why) => panic!("{why}"),
+        RunOutcome::Passed(_) => false,
+        RunOutcome::Violated(_) => true,
+        RunOutcome::Broken(reason) => panic!("{reason}"),
     })
 }

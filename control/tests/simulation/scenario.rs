@@ -1,6 +1,6 @@
 //! A fixed sequence of faults, with the conditions that must hold after each.
 
-use crate::simulation::cluster::{Cluster, PATIENCE_MS};
+use crate::simulation::cluster::{Cluster, TIMEOUT_MS};
 use crate::simulation::coordinator::{self, PING_DEADLINE};
 use hyper::Method;
 use rarog_control::model::ids::CoordinatorId;
@@ -18,7 +18,7 @@ const ELECTION_MS: u64 = 2_000;
 const QUIET_MS: u64 = 3_000;
 
 /// Time for which all coordinators are down, ms.
-const DARK_MS: u64 = 2_000;
+const OUTAGE_MS: u64 = 2_000;
 
 /// The window after a migration request during which the migration is in progress.
 const IN_FLIGHT_MS: u64 = 60;
@@ -46,7 +46,7 @@ stream S = E
 pub fn play(seed: u64) -> Vec<String> {
     let mut cluster = Cluster::new(seed, &NODES, &WORKERS, PACE_MS, None);
     let it = &mut cluster;
-    it.until("all workers are ready everywhere", PATIENCE_MS, |it| {
+    it.until("all workers are ready everywhere", TIMEOUT_MS, |it| {
         it.agree() && WORKERS.iter().all(|name| it.status(name) == Some(WorkerStatus::Ready))
     });
     deploy(it);
@@ -67,13 +67,13 @@ pub fn play(seed: u64) -> Vec<String> {
 /// Deploys two groups through random coordinators, one of them twice.
 fn deploy(it: &mut Cluster) {
     let connector = json!({"name": "m", "connector_type": "mqtt", "params": {"host": "broker"}});
-    it.ask(Method::POST, "/connectors", connector);
+    it.request(Method::POST, "/connectors", connector);
     for (name, pipelines) in [("alpha", ALPHA), ("beta", BETA), ("alpha", ALPHA)] {
         let pipelines = (1..=pipelines).map(|number| json!({"name": format!("{name}-{number}"), "source": SOURCE}));
         let group = json!({"name": name, "pipelines": pipelines.collect::<Vec<_>>()});
-        it.ask(Method::POST, "/pipeline-groups", group);
+        it.request(Method::POST, "/pipeline-groups", group);
     }
-    it.until("everything runs", PATIENCE_MS, |it| it.is_settled(ALL) && it.state().groups.len() == 2);
+    it.until("everything runs", TIMEOUT_MS, |it| it.is_settled(ALL) && it.state().groups.len() == 2);
 }
 
 /// Workers reconnect to the other coordinators, and no pipeline moves.
@@ -89,9 +89,9 @@ fn kill_the_leader(it: &mut Cluster) {
 
 /// A killed worker's pipelines fail over.
 fn kill_a_worker(it: &mut Cluster) {
-    let name = some_worker(it);
+    let name = random_worker(it);
     it.crash_worker(name);
-    lose(it, name);
+    expect_failover(it, name);
 }
 
 /// Restarts the killed coordinator and worker. The worker receives pipelines again.
@@ -104,69 +104,69 @@ fn bring_back(it: &mut Cluster) {
     let lost = WORKERS.into_iter().find(|name| it.status(name) == Some(WorkerStatus::Unhealthy));
     let lost = lost.expect("one was killed");
     it.start(lost);
-    it.until("all are back", PATIENCE_MS, |it| {
-        it.world.coordinators().len() == NODES.len() && is_whole(it) && it.placed_on(lost) > 0
+    it.until("all are back", TIMEOUT_MS, |it| {
+        it.world.coordinators().len() == NODES.len() && is_healthy(it) && it.placed_on(lost) > 0
     });
 }
 
 /// A worker with a failing disk takes over another's pipelines. Its partial writes must be harmless after a restart.
 fn fail_a_disk(it: &mut Cluster) {
-    let name = some_worker(it);
+    let name = random_worker(it);
     let other = WORKERS.into_iter().find(|other| *other != name).expect("there are others");
     it.fail_disk(name);
     for lost in [other, name] {
         it.crash_worker(lost);
-        lose(it, lost);
+        expect_failover(it, lost);
     }
     it.start(name);
     it.start(other);
-    it.until("both are back", PATIENCE_MS, |it| is_whole(it) && it.placed_on(name) > 0);
+    it.until("both are back", TIMEOUT_MS, |it| is_healthy(it) && it.placed_on(name) > 0);
 }
 
 /// Partitions a worker from the coordinators but not from the broker.
 fn cut_off_a_worker(it: &mut Cluster) {
-    let name = some_worker(it);
+    let name = random_worker(it);
     it.cut_off(name);
-    lose(it, name);
-    it.run(it.draw.below(2_000));
-    it.reach_again(name);
-    it.until("it is back", PATIENCE_MS, is_whole);
+    expect_failover(it, name);
+    it.run(it.rng.below(2_000));
+    it.reconnect(name);
+    it.until("it is back", TIMEOUT_MS, is_healthy);
 }
 
 /// A worker that hangs for a while.
 fn hold_a_worker(it: &mut Cluster) {
-    let name = some_worker(it);
+    let name = random_worker(it);
     it.hold(name);
-    lose(it, name);
-    it.run(it.draw.below(2_000));
-    it.let_go_on(name);
-    it.until("it is back", PATIENCE_MS, is_whole);
+    expect_failover(it, name);
+    it.run(it.rng.below(2_000));
+    it.release(name);
+    it.until("it is back", TIMEOUT_MS, is_healthy);
 }
 
 /// Partitions a worker together with a coordinator. The stale coordinator must not confirm the worker's ownership of
 /// pipelines that have failed over.
 fn split_off_a_coordinator_with_a_worker(it: &mut Cluster) {
-    let place = it.draw.below(WORKERS.len() as u64) as usize;
+    let place = it.rng.below(WORKERS.len() as u64) as usize;
     // Each worker connects first to the coordinator with the same index.
     let node = NODES[place];
     let name = WORKERS[place];
     it.split_off(node, name);
-    lose_within(it, name, 2 * PING_DEADLINE);
+    expect_failover_within(it, name, 2 * PING_DEADLINE);
     it.run(QUIET_MS);
     assert_eq!(it.running(), ALL, "it has not come between");
-    it.join_again(node, name);
-    it.until("they are back", PATIENCE_MS, is_whole);
+    it.heal_split(node, name);
+    it.until("they are back", TIMEOUT_MS, is_healthy);
 }
 
 /// Suspends a coordinator. Its workers reconnect to others, and no pipeline moves.
 fn hold_a_coordinator(it: &mut Cluster) {
     let before = it.epochs();
-    let node = it.some_node();
+    let node = it.random_node();
     it.hold(&coordinator::name(node));
     it.run(QUIET_MS);
-    it.let_go_on(&coordinator::name(node));
+    it.release(&coordinator::name(node));
     it.run(QUIET_MS);
-    it.until("all are back", PATIENCE_MS, is_whole);
+    it.until("all are back", TIMEOUT_MS, is_healthy);
     assert_eq!(it.epochs(), before, "no worker was lost, so nothing moves");
 }
 
@@ -176,13 +176,13 @@ fn kill_all_coordinators(it: &mut Cluster) {
     for node in NODES {
         it.crash_coordinator(node);
     }
-    it.run(DARK_MS);
+    it.run(OUTAGE_MS);
     assert_eq!(it.broker.connections(), ALL, "workers go on by themselves");
     for node in NODES {
         it.start(&coordinator::name(node));
     }
     it.run(QUIET_MS);
-    it.until("all are back", PATIENCE_MS, is_whole);
+    it.until("all are back", TIMEOUT_MS, is_healthy);
     assert_eq!(it.epochs(), before, "no worker was lost, so nothing moves");
 }
 
@@ -190,9 +190,9 @@ fn kill_all_coordinators(it: &mut Cluster) {
 fn delete_a_group(it: &mut Cluster) {
     let state = it.state();
     let (id, _) = state.groups.iter().find(|(_, group)| group.spec.name == "beta").expect("it was deployed");
-    it.ask(Method::DELETE, &format!("/pipeline-groups/{id}"), Value::Null);
-    it.until("it is gone", PATIENCE_MS, |it| it.state().groups.len() == 1);
-    it.until("its sessions are removed", PATIENCE_MS, |it| it.state().tombstones.is_empty() && it.is_settled(ALPHA));
+    it.request(Method::DELETE, &format!("/pipeline-groups/{id}"), Value::Null);
+    it.until("it is gone", TIMEOUT_MS, |it| it.state().groups.len() == 1);
+    it.until("its sessions are removed", TIMEOUT_MS, |it| it.state().tombstones.is_empty() && it.is_settled(ALPHA));
     assert_eq!(it.world.buried(), BETA, "each of its pipelines had one");
 }
 
@@ -200,17 +200,17 @@ fn delete_a_group(it: &mut Cluster) {
 /// its state.
 fn move_a_state(it: &mut Cluster) {
     let pipeline = json!({"name": "gamma-1", "source": SOURCE.replace(".where(a > 1)", ".limit(9)")});
-    it.ask(Method::POST, "/pipeline-groups", json!({"name": "gamma", "pipelines": [pipeline]}));
+    it.request(Method::POST, "/pipeline-groups", json!({"name": "gamma", "pipelines": [pipeline]}));
     let all = ALPHA + 1;
     for fault in [Fault::None, Fault::Target, Fault::Leader, Fault::Hold, Fault::Target, Fault::Leader] {
-        it.until("everything runs", PATIENCE_MS, |it| {
+        it.until("everything runs", TIMEOUT_MS, |it| {
             let is_quiet = it.state().active_migrations().next().is_none() && it.state().rebalance_since_ms.is_none();
             it.is_settled(all) && it.ready() == WORKERS.len() && is_quiet
         });
         let from = it.worker_of("gamma-1").expect("it is placed");
         let target = WORKERS.into_iter().find(|name| *name != from).expect("there are others");
-        it.ask(Method::POST, "/pipelines/gamma/gamma-1/migrate", json!({"target_worker_id": target}));
-        it.run(it.draw.below(IN_FLIGHT_MS));
+        it.request(Method::POST, "/pipelines/gamma/gamma-1/migrate", json!({"target_worker_id": target}));
+        it.run(it.rng.below(IN_FLIGHT_MS));
         match fault {
             Fault::None => {}
             Fault::Target => {
@@ -221,7 +221,7 @@ fn move_a_state(it: &mut Cluster) {
             Fault::Hold => {
                 it.hold(target);
                 it.run(QUIET_MS);
-                it.let_go_on(target);
+                it.release(target);
             }
             Fault::Leader => {
                 let leader = it.leader().expect("there is one");
@@ -231,7 +231,7 @@ fn move_a_state(it: &mut Cluster) {
             }
         }
     }
-    it.until("everything runs", PATIENCE_MS, |it| it.is_settled(all));
+    it.until("everything runs", TIMEOUT_MS, |it| it.is_settled(all));
 }
 
 /// A fault injected during a migration.
@@ -243,20 +243,20 @@ enum Fault {
 }
 
 /// Asserts that a worker's loss is detected in time and its pipelines fail over.
-fn lose(it: &mut Cluster, name: &str) {
-    lose_within(it, name, PING_DEADLINE);
+fn expect_failover(it: &mut Cluster, name: &str) {
+    expect_failover_within(it, name, PING_DEADLINE);
 }
 
-fn lose_within(it: &mut Cluster, name: &str, time: Duration) {
+fn expect_failover_within(it: &mut Cluster, name: &str, time: Duration) {
     let limit = time.as_millis() as u64 + SLACK_MS;
     it.until("it is found gone", limit, |it| it.status(name) == Some(WorkerStatus::Unhealthy));
     it.until("its pipelines run elsewhere", SLACK_MS, |it| it.placed_on(name) == 0 && it.running() == ALL);
 }
 
-fn is_whole(it: &Cluster) -> bool {
+fn is_healthy(it: &Cluster) -> bool {
     it.is_settled(ALL) && it.ready() == WORKERS.len()
 }
 
-fn some_worker(it: &Cluster) -> &'static str {
-    WORKERS[it.draw.below(WORKERS.len() as u64) as usize]
+fn random_worker(it: &Cluster) -> &'static str {
+    WORKERS[it.rng.below(WORKERS.len() as u64) as usize]
 }

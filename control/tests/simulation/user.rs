@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// A request and its target coordinator.
-pub struct Wish {
+pub struct ClientRequest {
     pub node: CoordinatorId,
     pub method: Method,
     pub path: String,
@@ -23,21 +23,21 @@ pub struct Wish {
     pub may_fail: bool,
 }
 
-pub type Wishes = Arc<Mutex<VecDeque<Wish>>>;
+pub type RequestQueue = Arc<Mutex<VecDeque<ClientRequest>>>;
 
-const ANSWER_S: u64 = 10;
+const TIMEOUT_S: u64 = 10;
 
 /// Sends queued requests forever.
-pub async fn run(wishes: Wishes, host: Host, world: Arc<World>) -> turmoil::Result {
+pub async fn run(requests: RequestQueue, host: Host, world: Arc<World>) -> turmoil::Result {
     let http = HttpClient::new(host.seams().net);
     loop {
-        let next = wishes.lock().pop_front();
-        if let Some(Wish { node, method, path, body, may_fail }) = next {
+        let next = requests.lock().pop_front();
+        if let Some(ClientRequest { node, method, path, body, may_fail }) = next {
             let url = coordinator::url(node);
             let headers = [("content-type", "application/json")];
             let body = serde_json::to_vec(&body)?.into();
-            let patience = Duration::from_secs(ANSWER_S);
-            let answer = match http.request(&url, method.clone(), &path, &headers, body, patience).await {
+            let timeout = Duration::from_secs(TIMEOUT_S);
+            let answer = match http.request(&url, method.clone(), &path, &headers, body, timeout).await {
                 Ok(answer) => answer,
                 Err(error) if may_fail => {
                     world.note(format_args!("{method} {path} at {url}: {error}"));

@@ -24,7 +24,7 @@ struct Inner {
     answers: usize,
     /// Client ids whose sessions were removed.
     buried: BTreeSet<String>,
-    wrongs: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl World {
@@ -44,16 +44,16 @@ impl World {
     }
 
     /// Records an invariant violation.
-    pub fn judge(&self, wrong: String) {
-        self.inner.lock().wrongs.push(wrong);
+    pub fn record_violation(&self, violation: String) {
+        self.inner.lock().violations.push(violation);
     }
 
-    pub fn wrongs(&self) -> Vec<String> {
-        self.inner.lock().wrongs.clone()
+    pub fn violations(&self) -> Vec<String> {
+        self.inner.lock().violations.clone()
     }
 
     /// Records a coordinator's published state.
-    pub fn shows(&self, node: CoordinatorId, state: Arc<ClusterState>, leader: Option<CoordinatorId>) {
+    pub fn record_state(&self, node: CoordinatorId, state: Arc<ClusterState>, leader: Option<CoordinatorId>) {
         self.inner.lock().coordinators.insert(node, (state, leader));
     }
 
@@ -76,7 +76,7 @@ impl World {
     pub fn grant(&self, pipeline: &PipelineKey, epoch: EpochNumber, before: EpochNumber) {
         let mut inner = self.inner.lock();
         if epoch < before {
-            inner.wrongs.push(format!("{pipeline}: epoch {epoch} was called the owner after {before} was"));
+            inner.violations.push(format!("{pipeline}: epoch {epoch} was called the owner after {before} was"));
         }
         let newest = inner.granted.entry(pipeline.clone()).or_default();
         *newest = epoch.max(*newest);

@@ -31,8 +31,8 @@ fn scattered(number: usize, bound: usize) -> usize {
 /// Runs `work` and returns the elapsed seconds and its result.
 fn timed<T>(work: impl FnOnce() -> T) -> (f64, T) {
     let began = Instant::now();
-    let answer = work();
-    (began.elapsed().as_secs_f64(), answer)
+    let result = work();
+    (began.elapsed().as_secs_f64(), result)
 }
 
 fn main() {

@@ -16,14 +16,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 type Waker = Box<dyn Fn() + Send + Sync>;
 
-struct Ends {
+struct BenchIo {
     queue: Mutex<VecDeque<PullResult>>,
     wakers: Mutex<Vec<Waker>>,
     /// Sends the output count of each chunk.
     outputs: Sender<usize>,
 }
 
-impl Intake for Ends {
+impl Intake for BenchIo {
     fn pull(&self) -> PullResult {
         self.queue.lock().pop_front().unwrap_or(PullResult::Pending)
     }
@@ -33,7 +33,7 @@ impl Intake for Ends {
     }
 }
 
-impl Host for Ends {
+impl Host for BenchIo {
     fn completed(&self, completed: CompletedChunk) {
         self.outputs.send(completed.outputs.iter().map(|output| output.rows.len()).sum()).expect("receiver is alive");
     }
@@ -45,7 +45,7 @@ impl Host for Ends {
 }
 
 pub struct Pipeline {
-    ends: Arc<Ends>,
+    io: Arc<BenchIo>,
     outputs: Receiver<usize>,
     decoder: Decoder,
     chunks: u64,
@@ -62,22 +62,16 @@ impl Pipeline {
         let plan = compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics));
         let plan = Arc::new(Plan { group: Some(group.to_string().into()), ..plan });
         let (sender, outputs) = channel();
-        let ends = Arc::new(Ends { queue: Mutex::default(), wakers: Mutex::default(), outputs: sender });
+        let io = Arc::new(BenchIo { queue: Mutex::default(), wakers: Mutex::default(), outputs: sender });
         let job = PipelineJob {
             counters: Arc::new(Counters::new(&plan)),
             plan: plan.clone(),
-            host: ends.clone(),
-            intake: ends.clone(),
+            host: io.clone(),
+            intake: io.clone(),
             clock_mode: ClockMode { sources: 1, replay: true },
             start: StartPoint::default(),
         };
-        Pipeline {
-            ends,
-            outputs,
-            decoder: Decoder::new(&plan),
-            chunks: 0,
-            run: thread.install(job).expect("it starts"),
-        }
+        Pipeline { io, outputs, decoder: Decoder::new(&plan), chunks: 0, run: thread.install(job).expect("it starts") }
     }
 
     /// Decodes JSON lines into the next chunks.
@@ -99,7 +93,7 @@ impl Pipeline {
     /// Processes the chunks and returns the number of outputs.
     pub fn run(&self, chunks: Vec<DecodedChunk>) -> usize {
         let count = chunks.len();
-        self.give(chunks.into_iter().map(|chunk| PullResult::Chunk(Box::new(move || chunk))));
+        self.enqueue(chunks.into_iter().map(|chunk| PullResult::Chunk(Box::new(move || chunk))));
         self.outputs.iter().take(count).sum()
     }
 
@@ -109,9 +103,9 @@ impl Pipeline {
         self.run(chunks)
     }
 
-    fn give(&self, all: impl IntoIterator<Item = PullResult>) {
-        self.ends.queue.lock().extend(all);
-        for wake in self.ends.wakers.lock().iter() {
+    fn enqueue(&self, all: impl IntoIterator<Item = PullResult>) {
+        self.io.queue.lock().extend(all);
+        for wake in self.io.wakers.lock().iter() {
             wake();
         }
     }
@@ -119,7 +113,7 @@ impl Pipeline {
 
 impl Drop for Pipeline {
     fn drop(&mut self) {
-        self.give([PullResult::End]);
+        self.enqueue([PullResult::End]);
         self.run.wait().expect("it ends");
     }
 }

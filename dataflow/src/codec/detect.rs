@@ -25,19 +25,19 @@ impl FormatDetector {
         self.decoders.iter().find_map(|(codec, decoder)| {
             let out = decoded(&**decoder, topic, &payload)?;
             // Only stateful codecs check the topic, so a successful decode identifies them.
-            (codec.info.is_stateful || is_convincing(&out)).then(|| (*codec, out.records().map(Vec::from).collect()))
+            (codec.info.is_stateful || is_plausible(&out)).then(|| (*codec, out.records().map(Vec::from).collect()))
         })
     }
 
     /// Returns the codec of a file that starts with `head`.
-    pub fn of_stream(&self, head: &[u8]) -> Option<&'static Codec> {
+    pub fn detect_stream(&self, head: &[u8]) -> Option<&'static Codec> {
         let fits = |(codec, decoder): &&(&Codec, Arc<dyn PayloadDecoder>)| {
             let length = match (codec.info.framing, codec.frame(head)) {
                 (Framing::Lines, _) => memchr::memrchr(b'\n', head).unwrap_or(head.len()),
                 (_, Frame::Complete(length)) => length,
                 _ => return false,
             };
-            decoded(&**decoder, "", &head[..length]).is_some_and(|out| is_convincing(&out))
+            decoded(&**decoder, "", &head[..length]).is_some_and(|out| is_plausible(&out))
         };
         self.decoders.iter().find(fits).map(|(codec, _)| *codec)
     }
@@ -49,7 +49,7 @@ fn decoded(decoder: &dyn PayloadDecoder, topic: &str, payload: &[u8]) -> Option<
     decoder.decode(payload, Some(topic), &mut out).ok().map(|()| out)
 }
 
-fn is_convincing(out: &DecodedPayload) -> bool {
+fn is_plausible(out: &DecodedPayload) -> bool {
     out.records().filter(|record| *record != b"{}").count() > out.rejected.len()
 }
 

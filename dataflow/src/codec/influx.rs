@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 const MEASUREMENT: &str = "measurement";
 /// The characters that are escaped in a measurement, in tags and field names, and in strings.
-const OF_MEASUREMENT: &[u8] = b", ";
-const OF_NAME: &[u8] = b",= ";
-const OF_STRING: &[u8] = b"\"\\";
+const MEASUREMENT_ESCAPES: &[u8] = b", ";
+const NAME_ESCAPES: &[u8] = b",= ";
+const STRING_ESCAPES: &[u8] = b"\"\\";
 
 pub(super) static CODEC: Codec = Codec {
     info: CodecInfo { writes: true, parameters: &[MEASUREMENT, "tags"], ..info("influx", Framing::Lines) },
@@ -77,12 +77,12 @@ impl<'t> LineReader<'t> {
             self.at = self.line_end();
             return Ok(());
         }
-        let measurement = self.name(OF_MEASUREMENT, OF_MEASUREMENT, "a measurement")?;
+        let measurement = self.name(MEASUREMENT_ESCAPES, MEASUREMENT_ESCAPES, "a measurement")?;
         out.open(b'{').map_err(LineError::Limit)?;
         let mut has_timestamp = false;
         while self.eat(b',') {
             has_timestamp |= self.key(out, "a tag: name=value")?;
-            out.text(&self.name(OF_MEASUREMENT, OF_NAME, "the value of the tag")?);
+            out.text(&self.name(MEASUREMENT_ESCAPES, NAME_ESCAPES, "the value of the tag")?);
         }
         self.skip_blanks();
         loop {
@@ -146,7 +146,7 @@ impl<'t> LineReader<'t> {
 
     /// Reads `name=`, and returns whether the name is `timestamp`.
     fn key(&mut self, out: &mut DecodedPayload, what: &'static str) -> Result<bool, LineError> {
-        let name = self.name(OF_NAME, OF_NAME, what)?;
+        let name = self.name(NAME_ESCAPES, NAME_ESCAPES, what)?;
         out.key(&name);
         if self.eat(b'=') { Ok(name == "timestamp") } else { Err(LineError::Expected(what)) }
     }
@@ -163,7 +163,7 @@ impl<'t> LineReader<'t> {
     fn value(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
         let start = self.at;
         if self.eat(b'"') {
-            out.text(&self.until(|byte| byte == b'"', OF_STRING));
+            out.text(&self.until(|byte| byte == b'"', STRING_ESCAPES));
             if self.eat(b'"') && self.peek().is_none_or(|next| next == b',' || next.is_ascii_whitespace()) {
                 return Ok(());
             }
@@ -197,13 +197,13 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
     if measurement.starts_with('#') {
         return Err(EncodeError(format!("the measurement {measurement:?} would be a comment")));
     }
-    write_name(out, &measurement, OF_MEASUREMENT)?;
+    write_name(out, &measurement, MEASUREMENT_ESCAPES)?;
     // InfluxDB has no empty tags.
     for (tag, value) in settings.tags.iter().filter_map(|tag| Some((tag, of(tag).filter(|of| !of.is_empty())?))) {
         out.push(b',');
-        write_name(out, tag, OF_NAME)?;
+        write_name(out, tag, NAME_ESCAPES)?;
         out.push(b'=');
-        write_name(out, &value, OF_NAME)?;
+        write_name(out, &value, NAME_ESCAPES)?;
     }
     let mut separator = b' ';
     for (name, value) in fields.iter() {
@@ -212,7 +212,7 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
             && matches!(value, Value::Time(ns) | Value::Int(ns) if *ns == output.time);
         if *value != Value::Null && !is_line_time && Some(&**name) != field && !settings.tags.contains(name) {
             out.push(std::mem::replace(&mut separator, b','));
-            write_name(out, name, OF_NAME)?;
+            write_name(out, name, NAME_ESCAPES)?;
             out.push(b'=');
             write_value(out, value);
         }
@@ -227,7 +227,7 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
 
 /// InfluxDB versions disagree on a backslash before a delimiter, so such names are rejected.
 fn write_name(out: &mut Vec<u8>, name: &str, escaped: &[u8]) -> Result<(), EncodeError> {
-    let is_ambiguous = |pair: &[u8]| pair[0] == b'\\' && OF_NAME.contains(&pair[1]);
+    let is_ambiguous = |pair: &[u8]| pair[0] == b'\\' && NAME_ESCAPES.contains(&pair[1]);
     if name.is_empty() || name.ends_with('\\') || name.as_bytes().windows(2).any(is_ambiguous) {
         return Err(EncodeError(format!(
             "line protocol cannot express the name or tag {name:?}: it is empty, or has a backslash at its end or \
@@ -261,7 +261,7 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
         Value::Bool(_) => out.extend_from_slice(to_text(value).as_bytes()),
         _ => {
             out.push(b'"');
-            write_escaped(out, &to_text(value), OF_STRING);
+            write_escaped(out, &to_text(value), STRING_ESCAPES);
             out.push(b'"');
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Integers of at least this magnitude are parsed as floats.
-const BEYOND_INT: f64 = 9_223_372_036_854_775_808.0;
+const INT_LIMIT: f64 = 9_223_372_036_854_775_808.0;
 
 /// A member access that may have been meant as a field with a dot in its name.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Advice {
 
     /// Warns if a key column contains integers that overflowed to floats.
     pub fn check_key(&self, table: &InputTable, name: &str, column: &Column) {
-        let is_beyond = |float: f64| float.abs() >= BEYOND_INT;
+        let is_beyond = |float: f64| float.abs() >= INT_LIMIT;
         let found = match column {
             Column::Float(floats) => floats.values.iter().any(|float| is_beyond(*float)),
             Column::Any(values) => values.iter().any(|value| matches!(value, Value::Float(float) if is_beyond(*float))),

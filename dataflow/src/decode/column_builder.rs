@@ -33,7 +33,7 @@ impl ChunkTexts<'_> {
     }
 
     /// Stores a string that is not part of the chunk and returns its span.
-    pub fn added(&mut self, text: &str) -> StrSpan {
+    pub fn add(&mut self, text: &str) -> StrSpan {
         let start = self.extra.len();
         self.extra.push_str(text);
         (start as u32 | EXTRA_BIT, text.len() as u32)
@@ -344,12 +344,12 @@ pub(super) fn push(
     texts: &mut ChunkTexts<'_>,
     times: &TimeReader,
 ) -> Option<()> {
-    push_plain(build, action, ty, token, texts, times).or_else(|| push_written(build, ty, token, texts, times))
+    push_plain(build, action, ty, token, texts, times).or_else(|| push_coerced(build, ty, token, texts, times))
 }
 
 /// Appends a token that needs coercion, such as a number in a string. Returns `None` on a type mismatch.
 #[cold]
-fn push_written(
+fn push_coerced(
     build: &mut ColumnBuilder,
     ty: &Type,
     token: JsonToken,
@@ -364,7 +364,7 @@ fn push_written(
         (ColumnBuilder::Float(scalars), Value::Float(float)) => scalars.push(float),
         (ColumnBuilder::Time(scalars), Value::Time(ns)) => scalars.push(ns),
         (ColumnBuilder::Duration(scalars), Value::Duration(ns)) => scalars.push(ns),
-        (ColumnBuilder::Str(spans), Value::Str(text)) => spans.push(texts.added(&text)),
+        (ColumnBuilder::Str(spans), Value::Str(text)) => spans.push(texts.add(&text)),
         (ColumnBuilder::Values(values), value) => values.push(value),
         _ => return None,
     }

@@ -61,10 +61,10 @@ impl RowBuilder<'_> {
             let inputs: Vec<String> = texts().map(shown).collect();
             let event = &table.event;
             let inputs = inputs.join(" and ");
-            let why = times.explain(problem);
+            let reason = times.explain(problem);
             decode_error(
                 Reason::BadEventTime,
-                format!("timestamp: of {event} computes {} from {inputs}: {why}", shown(&json)),
+                format!("timestamp: of {event} computes {} from {inputs}: {reason}", shown(&json)),
             )
         })
     }

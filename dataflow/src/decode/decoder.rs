@@ -4,7 +4,7 @@ use super::csv::CsvLayout;
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::lines::{each_line, line_spans};
-use super::messages::{IncomingMessage, PlacedMessage, RecordBuffer, each_record};
+use super::messages::{IncomingMessage, IndexedMessage, RecordBuffer, each_record};
 use super::notes::{DecodeNotes, DecodedClocks};
 use super::reading::{TopicReading, TopicReadings};
 use super::recorded::{RecordedLines, TranslatedRecord};
@@ -84,7 +84,7 @@ impl InvalidRecord {
     }
 
     /// Reports invalid UTF-8 in the error detail. `invalid` holds the original bytes in that case.
-    fn explained(mut self, invalid: Option<&Vec<u8>>) -> InvalidRecord {
+    fn with_utf8_error(mut self, invalid: Option<&Vec<u8>>) -> InvalidRecord {
         let error = invalid.and_then(|raw| std::str::from_utf8(raw).err());
         if let (Reason::BadJson, Some(error)) = (self.decode_error.reason, error) {
             self.decode_error.detail = format!("not UTF-8: invalid byte at position {}", error.valid_up_to() + 1);
@@ -95,7 +95,7 @@ impl InvalidRecord {
     /// `invalid` holds the original bytes if they are not UTF-8.
     fn into_dead(self, chunk: u64, text: &[u8], invalid: Option<&Vec<u8>>) -> DeadRecord {
         let raw = invalid.map_or(text, Vec::as_slice);
-        let InvalidRecord { index, span, decode_error } = self.explained(invalid);
+        let InvalidRecord { index, span, decode_error } = self.with_utf8_error(invalid);
         DeadRecord {
             reason: decode_error.reason.name(),
             chunk,
@@ -190,7 +190,7 @@ impl Decoder {
             let raw = part.unwrap_or_else(|| bytes[span.0..span.1].to_vec());
             InvalidRecord { span, ..refused }.into_dead(seq, &raw, None)
         };
-        self.take_apart(chunk, &messages, times, dead).chunk
+        self.split_and_decode(chunk, &messages, times, dead).chunk
     }
 
     /// Decodes `.evt` lines from a file that replaces all sources; see [`Decoder::evt_of`].
@@ -259,10 +259,10 @@ impl Decoder {
         };
         let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
         let remarks = decoded.remarks.iter_mut().map(|remark| (remark.index, &mut remark.position, &mut remark.text));
-        let mut originals = part.places();
+        let mut originals = part.offset_mapper();
         for (index, position, text) in dead.chain(remarks) {
             let TextSyntax::Mixed(sources) = &part.syntax else {
-                *position = position.map(|at| originals.place(at));
+                *position = position.map(|at| originals.original_offset(at));
                 continue;
             };
             let source = &sources[index as usize];
@@ -302,7 +302,7 @@ impl Decoder {
             let whole = payload(refused.index);
             InvalidRecord { span, ..refused }.into_dead(seq, raw.as_deref().unwrap_or(whole), None)
         };
-        self.take_apart(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
+        self.split_and_decode(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
     }
 
     fn translation(&self, part: &TextChunk) -> (Translation, InvalidUtf8) {
@@ -406,8 +406,10 @@ impl Decoder {
         let mut decoded = decoded.unwrap_or_else(|chunk| {
             let recorded = RecordedLines::new(text.split_terminator('\n').map(str::as_bytes), &self.readings);
             let messages = recorded.messages(reading).map(|(line, message)| (line, message, offset(line)));
-            self.take_apart(*chunk, &messages.collect::<Vec<_>>(), times, |refused, part| dead(of_json(refused), part))
-                .chunk
+            self.split_and_decode(*chunk, &messages.collect::<Vec<_>>(), times, |refused, part| {
+                dead(of_json(refused), part)
+            })
+            .chunk
         });
         decoded.dead.extend(refused.into_iter().map(|refused| dead(refused, None)));
         decoded.dead.sort_by_key(|dead| dead.index);
@@ -424,7 +426,12 @@ impl Decoder {
             DeadRecord { position: None, ..refused.into_dead(seq, &raw, None) }
         };
         let numbered = messages.iter().enumerate().map(|(index, message)| (index, *message, None));
-        self.take_apart(chunk, &numbered.collect::<Vec<_>>(), ChunkTimes { default_time: arrival, carry: None }, dead)
+        self.split_and_decode(
+            chunk,
+            &numbered.collect::<Vec<_>>(),
+            ChunkTimes { default_time: arrival, carry: None },
+            dead,
+        )
     }
 
     /// Decodes lines that each hold one JSON object. Returns the chunk as the error if some lines need splitting first.
@@ -438,11 +445,11 @@ impl Decoder {
         dead: impl Fn(InvalidRecord) -> DeadRecord,
     ) -> Result<DecodedChunk, Box<Chunk>> {
         let ChunkTimes { default_time, carry } = times;
-        let Some(reading) = reading.of_objects() else { return Err(Box::new(chunk)) };
+        let Some(reading) = reading.as_plain_json() else { return Err(Box::new(chunk)) };
         let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
         let mut builder = RowBuilder::new(&self.tables, text, &expected, default_time, chunk.now);
-        if reading.is_of_source {
-            builder.came_by(reading);
+        if reading.is_from_source {
+            builder.set_reading(reading);
         }
         let Ok(refused) = each_line(&mut scanner, text, &self.tables, reading.untyped, offset, &mut builder) else {
             drop(builder);
@@ -450,27 +457,27 @@ impl Decoder {
             return Err(Box::new(chunk));
         };
         if let Some(carry) = carry {
-            pass_time(&mut builder, carry);
+            carry_time(&mut builder, carry);
         }
         let place = |start: usize| {
             let line = memchr::memchr_iter(b'\n', &text.as_bytes()[..start]).count();
             dead(InvalidRecord::new(line, (start, start), Reason::BadEventTime, ""))
         };
-        let letters = refused.into_iter().map(&dead).collect();
-        Ok(conclude(chunk, builder, &place, text, letters, scanner, &self.lines))
+        let dead_letters = refused.into_iter().map(&dead).collect();
+        Ok(finish_chunk(chunk, builder, &place, text, dead_letters, scanner, &self.lines))
     }
 
     /// Splits and decodes messages, or lines treated as messages. `dead` receives the rejected part of a message, or
     /// `None` if all of it is rejected.
-    fn take_apart<'m>(
+    fn split_and_decode<'m>(
         &self,
         chunk: Chunk,
-        messages: &[PlacedMessage<'m>],
+        messages: &[IndexedMessage<'m>],
         times: ChunkTimes<'_>,
         dead: impl Fn(InvalidRecord, Option<Vec<u8>>) -> DeadRecord,
     ) -> DecodedMessages {
         let ChunkTimes { default_time, carry } = times;
-        let mut buffer = RecordBuffer::with_room(messages);
+        let mut buffer = RecordBuffer::with_capacity_for(messages);
         for message in messages {
             buffer.add(*message);
         }
@@ -486,21 +493,21 @@ impl Decoder {
         builder.is_mixed = chunk.mixed.is_some();
         let (of_records, messages) = each_record(&mut scanner, &text, &records, &self.tables, &mut builder);
         if let Some(carry) = carry {
-            pass_time(&mut builder, carry);
+            carry_time(&mut builder, carry);
         }
         let of_records = of_records.into_iter().map(|refused| {
             let record = &records[refused.index];
             let refused = InvalidRecord { index: record.message, ..refused };
-            dead(refused.explained(invalid.get(&record.span.0)), record.part_of_message(&text))
+            dead(refused.with_utf8_error(invalid.get(&record.span.0)), record.part_of_message(&text))
         });
         let whole = refused.into_iter().map(|(refused, part)| dead(refused, part));
-        let mut letters: Vec<DeadRecord> = of_records.chain(whole).collect();
-        letters.sort_by_key(|dead| dead.index);
+        let mut dead_letters: Vec<DeadRecord> = of_records.chain(whole).collect();
+        dead_letters.sort_by_key(|dead| dead.index);
         let place = |start: usize| {
             let record = &records[records.partition_point(|record| record.span.1 <= start)];
             dead(InvalidRecord::new(record.message, record.span, Reason::BadEventTime, ""), None)
         };
-        let mut chunk = conclude(chunk, builder, &place, &text, letters, scanner, &self.messages);
+        let mut chunk = finish_chunk(chunk, builder, &place, &text, dead_letters, scanner, &self.messages);
         if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
             let mut highest = i64::MIN;
             for (message, clock) in messages.iter().zip(&mut chunk.chunk.clocks) {
@@ -520,12 +527,12 @@ impl Decoder {
 }
 
 /// Fills missing timestamps from the preceding record, and passes the last timestamp to the next chunk.
-fn pass_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
+fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     if let Some(time) = builder.last_time() {
         carry.pass(time);
     }
     if builder.is_untimed() {
-        builder.date(carry.time_before());
+        builder.fill_leading_times(carry.time_before());
     }
     if builder.last_time().is_none() {
         carry.pass(carry.time_before());
@@ -533,7 +540,7 @@ fn pass_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
 }
 
 /// `place` returns the location, in the form of a dead letter, of the record that starts at a byte offset.
-fn conclude(
+fn finish_chunk(
     mut chunk: Chunk,
     builder: RowBuilder<'_>,
     place: &dyn Fn(usize) -> DeadRecord,

@@ -1,7 +1,7 @@
 //! Iterates over the entries of an already validated JSON object, without building values.
 
 use super::string::string;
-use super::token::{JsonToken, behind, blank, value};
+use super::token::{JsonToken, skip, skip_whitespace, value};
 
 /// An iterator over raw keys and value tokens, whose spans point into the object's text.
 pub(crate) struct Entries<'t> {
@@ -12,8 +12,8 @@ pub(crate) struct Entries<'t> {
 
 /// Returns the entries of the JSON object in `text`.
 pub(crate) fn entries(text: &str) -> Entries<'_> {
-    let rest = behind(blank::<false>(text.as_bytes()), 1);
-    Entries { text, rest: blank::<false>(rest), plain: true }
+    let rest = skip(skip_whitespace::<false>(text.as_bytes()), 1);
+    Entries { text, rest: skip_whitespace::<false>(rest), plain: true }
 }
 
 impl Entries<'_> {
@@ -30,12 +30,12 @@ impl<'t> Iterator for Entries<'t> {
         let inside = self.rest.strip_prefix(b"\"")?;
         let read = |text: &'t str| {
             let (length, _) = string(inside).filter(|(_, escaped)| !escaped)?;
-            let colon = blank::<false>(behind(inside, length + 1));
-            let ahead = blank::<false>(colon.strip_prefix(b":")?);
+            let colon = skip_whitespace::<false>(skip(inside, length + 1));
+            let ahead = skip_whitespace::<false>(colon.strip_prefix(b":")?);
             let (token, ahead) = value::<false>(ahead, text.len(), 1)?;
             let start = text.len() - inside.len();
-            let ahead = blank::<false>(ahead);
-            let ahead = ahead.strip_prefix(b",").map_or(ahead, blank::<false>);
+            let ahead = skip_whitespace::<false>(ahead);
+            let ahead = ahead.strip_prefix(b",").map_or(ahead, skip_whitespace::<false>);
             Some((&text[start..start + length], token, ahead))
         };
         let Some((key, token, ahead)) = read(self.text) else {

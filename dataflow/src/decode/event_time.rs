@@ -3,7 +3,7 @@
 use super::column_builder::time_of;
 use super::decoder::Decoder;
 use super::error::{DecodeError, Reason};
-use super::reading::RecordFate;
+use super::reading::Disposition;
 use super::recipe::Recipe;
 use super::row_builder::{DefaultTime, RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::{InputTable, NAMED};
@@ -37,13 +37,13 @@ impl<'t> RowBuilder<'t> {
     #[inline(always)]
     pub(super) fn time(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
         let ScannedRecord { recipe, tokens, .. } = record;
-        if record.told.is_some() && (recipe.time.is_some() || record.offset.is_none()) {
-            return Ok(record.told);
+        if record.parsed_time.is_some() && (recipe.time.is_some() || record.offset.is_none()) {
+            return Ok(record.parsed_time);
         }
         if let Some(token) = recipe.time.map(|index| tokens[index as usize])
             && token.kind != JsonKind::Null
         {
-            match self.told_time(token, recipe) {
+            match self.token_time(token, recipe) {
                 Some(time) => return Ok(Some(time)),
                 None => self.check_unreadable(record)?,
             }
@@ -64,14 +64,14 @@ impl<'t> RowBuilder<'t> {
         if record.offset.is_some() {
             return Ok(record.offset);
         }
-        let told = recipe.times.iter().find_map(|(index, _)| self.told_time(tokens[*index as usize], recipe));
-        if told.is_none() {
+        let parsed = recipe.times.iter().find_map(|(index, _)| self.token_time(tokens[*index as usize], recipe));
+        if parsed.is_none() {
             if !recipe.times.is_empty() {
-                self.miss_time(record)?;
+                self.handle_missing_time(record)?;
             }
             self.note_untimed(record);
         }
-        Ok(told.or(match self.arrival {
+        Ok(parsed.or(match self.arrival {
             DefaultTime::At(now) => Some(now),
             DefaultTime::Before(before) => before,
         }))
@@ -79,17 +79,17 @@ impl<'t> RowBuilder<'t> {
 
     /// Parses a token as a timestamp, with a fast path for the common formats.
     #[inline(always)]
-    fn told_time(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
+    fn token_time(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
         let usual = match token.kind {
             JsonKind::Int if recipe.has_usual_times => TimeReader::usual_int(token.int()),
             JsonKind::Text if recipe.has_usual_times => parse_rfc3339(self.texts.raw(token).as_bytes()),
             _ => None,
         };
-        usual.or_else(|| self.unusual_time(token, recipe))
+        usual.or_else(|| self.token_time_slow(token, recipe))
     }
 
     #[inline(never)]
-    fn unusual_time(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
+    fn token_time_slow(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
         time_of(token, &self.texts, self.tables.times(recipe.input))
     }
 
@@ -108,7 +108,7 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Returns the default time fields in order of precedence.
-    fn usual_times<'r>(&self, record: ScannedRecord<'r>) -> impl Iterator<Item = TimeField<'t>> + use<'r, 't> {
+    fn default_time_fields<'r>(&self, record: ScannedRecord<'r>) -> impl Iterator<Item = TimeField<'t>> + use<'r, 't> {
         let text = self.texts.text;
         let fields = record.recipe.times.iter().map(move |(index, key)| TimeField {
             name: NAMED[*key as usize],
@@ -122,11 +122,11 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Describes why a field is not a valid timestamp.
-    fn complaint(&self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> String {
+    fn invalid_time_message(&self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> String {
         let event = self.table(record).map_or("", |table| &table.event);
         let times = self.tables.times(record.recipe.input);
-        let why = read_time(field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
-        format!("field {} of {event} has the invalid timestamp {}: {why}", field.name, shown(field.json))
+        let reason = read_time(field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
+        format!("field {} of {event} has the invalid timestamp {}: {reason}", field.name, shown(field.json))
     }
 
     /// Rejects a record whose declared time field cannot be parsed, unless it is an open end such as 9999-12-31.
@@ -135,7 +135,7 @@ impl<'t> RowBuilder<'t> {
         match self.declared_time(record) {
             Some(field) if self.accept_open_end(record, &field) => Ok(()),
             field => {
-                let detail = field.map(|field| self.complaint(record, &field));
+                let detail = field.map(|field| self.invalid_time_message(record, &field));
                 Err(decode_error(Reason::BadEventTime, detail.unwrap_or_default()))
             }
         }
@@ -153,7 +153,7 @@ impl<'t> RowBuilder<'t> {
                 shown(field.json)
             )
         };
-        self.remarks.extend(said_once(&table.said.untimed, table, record, text));
+        self.remarks.extend(warn_once(&table.warned.untimed, table, record, text));
         true
     }
 
@@ -172,7 +172,7 @@ impl<'t> RowBuilder<'t> {
                         table.event
                     )
                 };
-                self.remarks.extend(said_once(&table.said.future, table, record, text));
+                self.remarks.extend(warn_once(&table.warned.future, table, record, text));
             }
             _ => {
                 let detail = format!(
@@ -188,29 +188,31 @@ impl<'t> RowBuilder<'t> {
     /// Handles a record without a valid default time field. An unparsable one is an error if results depend on time,
     /// unless the field is declared with another type.
     #[cold]
-    fn miss_time(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
-        let is_taken = self.reading.is_none_or(|reading| reading.fate(record.recipe.input) == RecordFate::Taken);
-        let (Some(field), Some(table), true) = (self.usual_times(record).next(), self.table(record), is_taken) else {
+    fn handle_missing_time(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
+        let is_taken =
+            self.reading.is_none_or(|reading| reading.disposition(record.recipe.input) == Disposition::Accepted);
+        let (Some(field), Some(table), true) = (self.default_time_fields(record).next(), self.table(record), is_taken)
+        else {
             return Ok(());
         };
         if self.accept_open_end(record, &field) {
             return Ok(());
         }
         let declared = record.recipe.input.map_or(&[][..], |input| &self.tables.declared[input as usize].fields);
-        let is_else = declared.iter().any(|(name, ty)| **name == *field.name && *ty != Type::Time);
+        let has_other_type = declared.iter().any(|(name, ty)| **name == *field.name && *ty != Type::Time);
         let complaint = || {
-            let mut text = self.complaint(record, &field);
+            let mut text = self.invalid_time_message(record, &field);
             let problem = read_time(field.json, self.tables.times(record.recipe.input));
-            if !is_else && matches!(problem, Err(TimeProblem::Kind | TimeProblem::Form)) {
+            if !has_other_type && matches!(problem, Err(TimeProblem::Kind | TimeProblem::Form)) {
                 text += &format!("; if it is not a timestamp, declare it: event {}: {}: any", table.event, field.name);
             }
             text
         };
-        if table.needs_time && !is_else {
+        if table.needs_time && !has_other_type {
             return Err(decode_error(Reason::BadEventTime, complaint()));
         }
         let text = || format!("{}. The record is treated as having no timestamp", complaint());
-        let remark = said_once(&table.said.unreadable, table, record, text);
+        let remark = warn_once(&table.warned.unreadable, table, record, text);
         self.remarks.extend(remark);
         Ok(())
     }
@@ -218,31 +220,32 @@ impl<'t> RowBuilder<'t> {
     /// Warns once if a record has no timestamp although its event declares a time field.
     #[inline(always)]
     fn note_untimed(&mut self, record: ScannedRecord<'_>) {
-        let is_said = |table: &InputTable| !table.needs_time || table.said.untimed.load(Ordering::Relaxed);
-        if let Some(table) = self.table(record).filter(|table| table.time_name.is_some() && !is_said(table)) {
-            self.say_untimed(record, table);
+        let is_reported = |table: &InputTable| !table.needs_time || table.warned.untimed.load(Ordering::Relaxed);
+        if let Some(table) = self.table(record).filter(|table| table.time_name.is_some() && !is_reported(table)) {
+            self.warn_untimed(record, table);
         }
     }
 
     #[cold]
-    fn say_untimed(&mut self, record: ScannedRecord<'_>, table: &'t InputTable) {
+    fn warn_untimed(&mut self, record: ScannedRecord<'_>, table: &'t InputTable) {
         let time = match self.arrival {
             DefaultTime::At(_) => "its arrival time",
             DefaultTime::Before(_) => "the time of the previous record",
         };
         let name = table.time_name.as_deref().unwrap_or_default();
         let text = || format!("a record of {} has no timestamp field {name}: it gets {time}", table.event);
-        self.remarks.extend(said_once(&table.said.untimed, table, record, text));
+        self.remarks.extend(warn_once(&table.warned.untimed, table, record, text));
     }
 
     /// Warns in a live run about a timestamp before 2000.
     #[cold]
-    pub(super) fn doubt_time(&mut self, record: ScannedRecord<'_>, time: i64) {
+    pub(super) fn warn_early_time(&mut self, record: ScannedRecord<'_>, time: i64) {
         let Some(table) = self.table(record) else { return };
         let times = self.tables.times(record.recipe.input);
-        let told = |field: &TimeField<'_>| read_time(field.json, times) == Ok(time);
+        let has_time = |field: &TimeField<'_>| read_time(field.json, times) == Ok(time);
         // Otherwise the time is the line's explicit offset, which is intended.
-        let Some(field) = self.declared_time(record).or_else(|| self.usual_times(record).find(told)).filter(told)
+        let Some(field) =
+            self.declared_time(record).or_else(|| self.default_time_fields(record).find(has_time)).filter(has_time)
         else {
             return;
         };
@@ -256,7 +259,7 @@ impl<'t> RowBuilder<'t> {
                 to_text(&Value::Time(time))
             )
         };
-        let remark = said_once(&table.said.early, table, record, text);
+        let remark = warn_once(&table.warned.early, table, record, text);
         self.remarks.extend(remark);
     }
 }
@@ -264,7 +267,7 @@ impl<'t> RowBuilder<'t> {
 impl Decoder {
     /// Returns whether this value of `@timestamp`, `timestamp` or `ts` sets the event time or gets the record rejected.
     /// Otherwise the record gets its arrival time.
-    pub fn heeds_time(&self, json: &str) -> bool {
+    pub fn uses_timestamp(&self, json: &str) -> bool {
         let inputs = || {
             self.tables
                 .inputs
@@ -282,12 +285,12 @@ impl Decoder {
 }
 
 /// Creates a warning once per run for an event type that streams read.
-fn said_once(
-    said: &AtomicBool,
+fn warn_once(
+    reported: &AtomicBool,
     table: &InputTable,
     record: ScannedRecord<'_>,
     text: impl FnOnce() -> String,
 ) -> Option<Remark> {
-    let is_first = table.read && !said.swap(true, Ordering::Relaxed);
+    let is_first = table.read && !reported.swap(true, Ordering::Relaxed);
     is_first.then(|| Remark { start: record.span.0, text: text() })
 }

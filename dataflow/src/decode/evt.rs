@@ -86,7 +86,7 @@ fn without_envelope(text: &mut String, start: usize, declares_data: impl Fn(&str
 }
 
 /// Returns the offset in ns of the last BATCH line, or `before` if there is none.
-pub fn batch_offset_behind(lines: &[u8], before: i64) -> i64 {
+pub fn batch_offset_after(lines: &[u8], before: i64) -> i64 {
     // Most chunks have none, and a forward search detects that several times faster.
     if memchr::memmem::find(lines, b"BATCH").is_none() {
         return before;
@@ -94,8 +94,8 @@ pub fn batch_offset_behind(lines: &[u8], before: i64) -> i64 {
     let mut end = lines.len();
     while let Some(at) = memchr::memmem::rfind(&lines[..end], b"BATCH") {
         let start = memchr::memrchr(b'\n', &lines[..at]).map_or(0, |before| before + 1);
-        let behind = memchr::memchr(b'\n', &lines[at..]).map_or(lines.len(), |length| at + length);
-        if let Ok(line) = std::str::from_utf8(&lines[start..behind])
+        let line_end = memchr::memchr(b'\n', &lines[at..]).map_or(lines.len(), |length| at + length);
+        if let Ok(line) = std::str::from_utf8(&lines[start..line_end])
             && let Some(LineContent::Batch(offset)) = content(line.trim())
         {
             return offset;
@@ -226,9 +226,9 @@ mod tests {
             ("BATCH 5\n  BATCH 6 \r\n", 6 * NS_PER_MS),
             ("BATCH 5\nBATCH 0", 0),
         ] {
-            assert_eq!(batch_offset_behind(text.as_bytes(), 9), expected, "{text}");
+            assert_eq!(batch_offset_after(text.as_bytes(), 9), expected, "{text}");
         }
         let long = format!("BATCH 5\n# {}\n", "BATCH ".repeat(1 << 17));
-        assert_eq!(batch_offset_behind(long.as_bytes(), 9), 5 * NS_PER_MS, "each line is scanned once");
+        assert_eq!(batch_offset_after(long.as_bytes(), 9), 5 * NS_PER_MS, "each line is scanned once");
     }
 }

@@ -6,8 +6,8 @@ use super::reading::UntypedRecord;
 use super::row_builder::{RowBuilder, ScannedRecord, decode_error};
 use super::scan::{ScannedObject, Scanner};
 use super::tables::InputTables;
-use super::template::FollowedRecord;
-use super::token::{blank, document, first};
+use super::template::TemplateMatch;
+use super::token::{document, first, skip_whitespace};
 use super::{JSON_DEPTH, MESSAGE_BYTES};
 
 /// Some lines are messages that must be split first.
@@ -34,7 +34,7 @@ pub(super) fn each_line(
     let mut start = 0;
     let mut index = 0;
     while start < bytes.len() {
-        if let Some(after) = follow::<true>(scanner, start, None, bytes, offset(index), untyped, builder) {
+        if let Some(after) = try_templates::<true>(scanner, start, None, bytes, offset(index), untyped, builder) {
             (start, index) = (after + 1, index + 1);
             continue;
         }
@@ -44,7 +44,7 @@ pub(super) fn each_line(
                 if scanner.paths.end(record.end).recorded {
                     return Err(HasMessages);
                 }
-                let taken = take::<true>(
+                let taken = append_scanned::<true>(
                     scanner,
                     text,
                     LocatedObject { start, record },
@@ -95,7 +95,7 @@ pub(super) fn end_of_line(bytes: &[u8], start: usize) -> usize {
 /// Decodes the record at `start` if it matches a template. Returns the end offset of its line or message, which must
 /// equal `end` if that is given.
 #[inline(always)]
-pub(super) fn follow<const LINES: bool>(
+pub(super) fn try_templates<const LINES: bool>(
     scanner: &mut Scanner,
     start: usize,
     end: Option<usize>,
@@ -119,21 +119,21 @@ pub(super) fn follow<const LINES: bool>(
             #[inline(always)]
             move || template.read::<LINES>(begun, bytes.len(), tokens, columns, texts),
         );
-        if let Some(FollowedRecord { behind, time }) = followed {
-            let after = if LINES && first(behind) == b'\n' { behind } else { blank::<LINES>(behind) };
+        if let Some(TemplateMatch { suffix: behind, time }) = followed {
+            let after = if LINES && first(behind) == b'\n' { behind } else { skip_whitespace::<LINES>(behind) };
             let closed = bytes.len() - behind.len();
             let stop = bytes.len() - after.len();
             let ends = end.map_or(after.is_empty() || after[0] == b'\n', |end| stop == end);
             let recipe = &template.recipe;
             let tokens = &scanner.tokens;
-            let record = ScannedRecord { recipe, tokens, span: (start, closed), offset, told: time };
-            if ends && (!LINES || stop - start <= MESSAGE_BYTES) && builder.take_followed(record, template.rest) {
-                scanner.order.followed(rank);
+            let record = ScannedRecord { recipe, tokens, span: (start, closed), offset, parsed_time: time };
+            if ends && (!LINES || stop - start <= MESSAGE_BYTES) && builder.append_matched(record, template.rest) {
+                scanner.order.promote(rank);
                 return Some(stop);
             }
         }
         // No match: roll back. The scanner is the fallback.
-        builder.take_back(input);
+        builder.roll_back(input);
     }
     None
 }
@@ -142,7 +142,7 @@ pub(super) fn follow<const LINES: bool>(
 ///
 /// Not inlined, which keeps the common template path fast.
 #[inline(never)]
-pub(super) fn take<const LINES: bool>(
+pub(super) fn append_scanned<const LINES: bool>(
     scanner: &mut Scanner,
     text: &str,
     object: LocatedObject,
@@ -157,12 +157,12 @@ pub(super) fn take<const LINES: bool>(
     }
     let (input, type_key) = scanner.input(record.end, text, untyped, tables).ok_or_else(no_type)?;
     let recipe = scanner.paths.recipe(record.end, input, type_key, tables);
-    builder.take(ScannedRecord {
+    builder.append(ScannedRecord {
         recipe,
         tokens: &scanner.tokens,
         span: (start, record.closed),
         offset,
-        told: None,
+        parsed_time: None,
     })?;
     scanner.template(record.end, text, tables);
     Ok(())
@@ -192,11 +192,11 @@ pub(super) fn invalid<const LINES: bool>(bytes: &[u8], start: usize, end: usize)
         };
         return decode_error(Reason::NotObject, format!("{kind}, not an object"));
     }
-    decode_error(Reason::BadJson, why_not_json(&bytes[start..end]))
+    decode_error(Reason::BadJson, json_error_message(&bytes[start..end]))
 }
 
 /// Describes why a document is invalid JSON.
-fn why_not_json(bytes: &[u8]) -> String {
+fn json_error_message(bytes: &[u8]) -> String {
     if depth(bytes) > JSON_DEPTH as usize {
         return format!("nested deeper than {JSON_DEPTH}");
     }

@@ -7,7 +7,7 @@
 use super::decoder::InvalidRecord;
 use super::envelope::BrokerEnvelope;
 use super::error::Reason;
-use super::lines::{LocatedObject, follow, invalid, take};
+use super::lines::{LocatedObject, append_scanned, invalid, try_templates};
 use super::notes::DecodeNotes;
 use super::payload;
 use super::reading::{FormReading, TopicReading};
@@ -18,7 +18,7 @@ use super::transcode::Transcoding;
 use rarog_lang::eval::text::write_json_string;
 
 /// Terminates each record. It is invalid anywhere in JSON, so no record can run into the next.
-const BEHIND: u8 = 0;
+const TERMINATOR: u8 = 0;
 
 /// A message as received.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ impl<'m> IncomingMessage<'m> {
 }
 
 /// A message with its index and its explicit event time in ns.
-pub(super) type PlacedMessage<'m> = (usize, IncomingMessage<'m>, Option<i64>);
+pub(super) type IndexedMessage<'m> = (usize, IncomingMessage<'m>, Option<i64>);
 
 /// The index of a message in its chunk, and the event time that came with it, if any.
 #[derive(Clone, Copy)]
@@ -116,21 +116,21 @@ impl BufferedRecord<'_> {
 }
 
 impl<'m> RecordBuffer<'m> {
-    pub fn with_room(messages: &[PlacedMessage<'m>]) -> RecordBuffer<'m> {
+    pub fn with_capacity_for(messages: &[IndexedMessage<'m>]) -> RecordBuffer<'m> {
         let sizes = messages.iter().map(|(_, message, _)| message.payload.len() + 1);
         let (bytes, count) = sizes.fold((0, 0), |(bytes, count), size| (bytes + size, count + 1));
         RecordBuffer { bytes: Vec::with_capacity(bytes), records: Vec::with_capacity(count), ..RecordBuffer::default() }
     }
 
     /// Adds a message, or a line.
-    pub fn add(&mut self, (index, message, offset): PlacedMessage<'m>) {
+    pub fn add(&mut self, (index, message, offset): IndexedMessage<'m>) {
         self.transcoding.next_message();
         self.envelope = message.envelope;
-        if let Some(why) = message.envelope.and_then(BrokerEnvelope::rejection) {
-            return self.refused.push((InvalidRecord::new(index, (0, 0), Reason::BadPayload, why), None));
+        if let Some(reason) = message.envelope.and_then(BrokerEnvelope::rejection) {
+            return self.refused.push((InvalidRecord::new(index, (0, 0), Reason::BadPayload, reason), None));
         }
         for reading in &message.reading.0 {
-            payload::take_apart(self, MessagePlace { index, offset }, message.payload, reading);
+            payload::split_message(self, MessagePlace { index, offset }, message.payload, reading);
         }
     }
 
@@ -149,7 +149,7 @@ impl<'m> RecordBuffer<'m> {
             add_members(&mut self.bytes, start, &reading.fields);
         }
         let span = (start, self.bytes.len());
-        self.bytes.push(BEHIND);
+        self.bytes.push(TERMINATOR);
         self.records.push(BufferedRecord { span, message, reading, offset, part, envelope: self.envelope });
     }
 }
@@ -182,12 +182,12 @@ pub(super) fn each_record<'m>(
         let (start, end) = record.span;
         let untyped = record.reading.untyped;
         let offset = record.offset;
-        builder.came_by(record.reading);
-        builder.came_in(record.envelope);
-        if follow::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none() {
+        builder.set_reading(record.reading);
+        builder.set_envelope(record.envelope);
+        if try_templates::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none() {
             let scanned = scanner.record::<false>(&text.as_bytes()[start..], text.len(), tables);
             let taken = match scanned.filter(|scanned| scanned.after == end) {
-                Some(scanned) => take::<false>(
+                Some(scanned) => append_scanned::<false>(
                     scanner,
                     text,
                     LocatedObject { start, record: scanned },

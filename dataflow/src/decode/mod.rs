@@ -52,7 +52,7 @@ pub use decoder::{DecodedMessages, Decoder};
 pub(crate) use entries::{Entries, entries};
 pub use envelope::{BrokerEnvelope, RecordedBytes, RecordedEnvelope};
 pub(crate) use error::Reason;
-pub use evt::batch_offset_behind;
+pub use evt::batch_offset_after;
 pub use messages::IncomingMessage;
 pub use notes::{DecodeNotes, DecodedClocks};
 pub use reading::{TopicReading, TopicReadings};

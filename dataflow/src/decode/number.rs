@@ -10,7 +10,7 @@ pub(super) enum Number {
     Int(i64),
     Float(f64),
     /// Outside the float range.
-    Beyond,
+    Overflow,
 }
 
 const ZEROS: u64 = 0x3030_3030_3030_3030;
@@ -37,7 +37,7 @@ fn short_word(bytes: &[u8]) -> u64 {
 
 /// Marks the non-digit bytes of a word. Exact up to the first byte above `~`.
 #[inline(always)]
-fn others(word: u64) -> u64 {
+fn non_digits(word: u64) -> u64 {
     let digits = word ^ ZEROS;
     // A byte above 9 gets its high bit; only bytes that are not ASCII carry into the next one.
     (digits.wrapping_add(0x7676_7676_7676_7676) | digits) & 0x8080_8080_8080_8080
@@ -56,7 +56,7 @@ fn value_of(word: u64, count: u32) -> u64 {
 /// Number of digits at the start of a word, and their value.
 #[inline(always)]
 fn digits_of(word: u64) -> (usize, u64) {
-    match others(word).trailing_zeros() / 8 {
+    match non_digits(word).trailing_zeros() / 8 {
         0 => (0, 0),
         count => (count as usize, value_of(word, count)),
     }
@@ -72,7 +72,7 @@ fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
         total = total.wrapping_mul(TENS[count]).wrapping_add(value);
         length += count;
         match bytes.get(8..) {
-            Some(behind) if count == 8 => bytes = behind,
+            Some(rest) if count == 8 => bytes = rest,
             _ => return (length, total),
         }
     }
@@ -82,11 +82,11 @@ fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
 #[inline(always)]
 pub(super) fn number(bytes: &[u8]) -> Option<(Number, usize)> {
     let word = word(bytes);
-    let marks = others(word);
+    let marks = non_digits(word);
     let count = marks.trailing_zeros() / 8;
     // Most numbers are ints of at most seven digits, or have a point and an end within eight bytes.
     if count == 0 || count == 8 || (word as u8 == b'0' && count > 1) {
-        return sixteen(bytes, word, count).or_else(|| long(bytes));
+        return medium_int(bytes, word, count).or_else(|| long(bytes));
     }
     match (word >> (8 * count)) as u8 {
         b'.' => {
@@ -107,9 +107,9 @@ pub(super) fn number(bytes: &[u8]) -> Option<(Number, usize)> {
 
 /// The fast path for integers of 8 to 15 digits, such as timestamps. Returns `None` for anything else.
 #[inline(always)]
-fn sixteen(bytes: &[u8], word: u64, count: u32) -> Option<(Number, usize)> {
+fn medium_int(bytes: &[u8], word: u64, count: u32) -> Option<(Number, usize)> {
     let second = u64::from_le_bytes(*bytes.get(8..)?.first_chunk()?);
-    let more = others(second).trailing_zeros() / 8;
+    let more = non_digits(second).trailing_zeros() / 8;
     if count != 8 || more == 8 || word as u8 == b'0' {
         return None;
     }
@@ -175,7 +175,7 @@ fn parsed(text: &[u8]) -> Number {
     let float = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
     match float {
         Some(float) if float.is_finite() => Number::Float(float),
-        _ => Number::Beyond,
+        _ => Number::Overflow,
     }
 }
 
@@ -225,8 +225,8 @@ mod tests {
 
     #[test]
     fn float_overflow_and_underflow() {
-        assert_eq!(read("1e400").map(|n| n.0), Some(Number::Beyond));
-        assert_eq!(read(&"9".repeat(400)).map(|n| n.0), Some(Number::Beyond));
+        assert_eq!(read("1e400").map(|n| n.0), Some(Number::Overflow));
+        assert_eq!(read(&"9".repeat(400)).map(|n| n.0), Some(Number::Overflow));
         assert_eq!(read("1e-400").map(|n| n.0), Some(Number::Float(0.0)));
     }
 

@@ -10,7 +10,7 @@
 use super::recipe::Recipe;
 use super::string::{string, unescape};
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, PAYLOAD, TOPIC, TYPE};
-use super::token::{behind, blank, first};
+use super::token::{first, skip, skip_whitespace};
 
 /// The root, which doubles as the "no node" sentinel.
 pub(super) const ROOT: u32 = 0;
@@ -46,7 +46,7 @@ pub(super) struct PathNode {
     child: u32,
     sibling: u32,
     parent: u32,
-    pub what: PathElement,
+    pub element: PathElement,
 }
 
 /// A token of a sequence: its key, and the token of the enclosing `data` object.
@@ -94,8 +94,8 @@ pub(super) struct Paths {
 
 impl Default for Paths {
     fn default() -> Paths {
-        let what = PathElement::Close;
-        let root = PathNode { head: 0, mask: 0, len: 0, tail: 0, child: ROOT, sibling: ROOT, parent: ROOT, what };
+        let element = PathElement::Close;
+        let root = PathNode { head: 0, mask: 0, len: 0, tail: 0, child: ROOT, sibling: ROOT, parent: ROOT, element };
         Paths { nodes: vec![root], tails: Vec::new(), ends: Vec::new(), recipes: 0 }
     }
 }
@@ -147,7 +147,7 @@ impl<'p> PathsView<'p> {
 impl Paths {
     /// Clears the trie if it exceeds its limit, and returns whether it did. Call only between records.
     #[inline(always)]
-    pub fn bound(&mut self) -> bool {
+    pub fn clear_if_full(&mut self) -> bool {
         let full = self.nodes.len() + self.recipes > NODES_LIMIT;
         if full {
             *self = Paths::default();
@@ -156,7 +156,7 @@ impl Paths {
     }
 
     #[inline(always)]
-    pub fn known(&self) -> PathsView<'_> {
+    pub fn view(&self) -> PathsView<'_> {
         PathsView { nodes: &self.nodes, tails: &self.tails }
     }
 
@@ -172,38 +172,39 @@ impl Paths {
         tables: &InputTables,
     ) -> bool {
         let read = || {
-            let mut ahead = blank::<LINES>(rest);
+            let mut ahead = skip_whitespace::<LINES>(rest);
             if opening {
-                ahead = blank::<LINES>(ahead.strip_prefix(b"{")?);
+                ahead = skip_whitespace::<LINES>(ahead.strip_prefix(b"{")?);
             }
             if first(ahead) == b'}' {
-                let what = if inside { PathElement::Close } else { PathElement::End(self.ends.len() as u32) };
-                return Some((behind(ahead, 1), what));
+                let element = if inside { PathElement::Close } else { PathElement::End(self.ends.len() as u32) };
+                return Some((skip(ahead, 1), element));
             }
             if !opening {
-                ahead = blank::<LINES>(ahead.strip_prefix(b",")?);
+                ahead = skip_whitespace::<LINES>(ahead.strip_prefix(b",")?);
             }
             let (key, ahead) = key::<LINES>(ahead, tables)?;
             Some((ahead, if key == DATA && !inside { PathElement::Data } else { PathElement::Value(key) }))
         };
-        let Some((ahead, what)) = read() else { return false };
-        self.add(here, &rest[..rest.len() - ahead.len()], what);
+        let Some((ahead, element)) = read() else { return false };
+        self.add(here, &rest[..rest.len() - ahead.len()], element);
         true
     }
 
-    fn add(&mut self, here: u32, raw: &[u8], what: PathElement) {
+    fn add(&mut self, here: u32, raw: &[u8], element: PathElement) {
         let at = self.nodes.len() as u32;
         let mask = u128::MAX >> (8 * HEAD.saturating_sub(raw.len()));
         let tail = self.tails.len() as u32;
         self.tails.extend_from_slice(raw.get(HEAD..).unwrap_or_default());
         let head = head(raw) & mask;
-        let node = PathNode { head, mask, len: raw.len() as u32, tail, child: ROOT, sibling: ROOT, parent: here, what };
+        let node =
+            PathNode { head, mask, len: raw.len() as u32, tail, child: ROOT, sibling: ROOT, parent: here, element };
         self.nodes.push(node);
         self.append_child(here, at);
-        if what == PathElement::Data {
-            self.nodes.push(PathNode { what: PathElement::Open, ..node });
+        if element == PathElement::Data {
+            self.nodes.push(PathNode { element: PathElement::Open, ..node });
         }
-        if let PathElement::End(_) = what {
+        if let PathElement::End(_) = element {
             let tokens = self.tokens(at);
             let last = |key| {
                 let of_key = |(_, token): &(u32, &PathToken)| token.key == key && token.inside.is_none();
@@ -230,23 +231,23 @@ impl Paths {
     }
 
     /// The nodes from the root to this one.
-    fn way(&self, at: u32) -> Vec<&PathNode> {
-        let mut way = Vec::new();
+    fn path_from_root(&self, at: u32) -> Vec<&PathNode> {
+        let mut path = Vec::new();
         let mut node = at;
         while node != ROOT {
-            way.push(&self.nodes[node as usize]);
+            path.push(&self.nodes[node as usize]);
             node = self.nodes[node as usize].parent;
         }
-        way.reverse();
-        way
+        path.reverse();
+        path
     }
 
     /// The tokens of the sequence that leads to a node, in order.
     fn tokens(&self, at: u32) -> Vec<PathToken> {
         let mut tokens = Vec::new();
         let mut inside = None;
-        for node in self.way(at) {
-            match node.what {
+        for node in self.path_from_root(at) {
+            match node.element {
                 PathElement::Value(key) => tokens.push(PathToken { key, inside, opens: false }),
                 PathElement::Data => tokens.push(PathToken { key: DATA, inside: None, opens: false }),
                 PathElement::Open => {
@@ -264,10 +265,10 @@ impl Paths {
     #[cold]
     pub fn path(&self, end: u32) -> Path {
         let PathEnd { node, event_type, kind, .. } = self.ends[end as usize];
-        let nodes = self.way(node).into_iter().map(|node| {
+        let nodes = self.path_from_root(node).into_iter().map(|node| {
             let mut bytes = node.head.to_le_bytes()[..HEAD.min(node.len as usize)].to_vec();
             bytes.extend_from_slice(&self.tails[node.tail as usize..][..(node.len as usize).saturating_sub(HEAD)]);
-            (node.what, bytes)
+            (node.element, bytes)
         });
         Path { nodes: nodes.collect(), event_type, kind }
     }
@@ -310,8 +311,8 @@ impl Paths {
 fn key<'t, const LINES: bool>(rest: &'t [u8], tables: &InputTables) -> Option<(KeyId, &'t [u8])> {
     let inside = rest.strip_prefix(b"\"")?;
     let (length, escaped) = string(inside)?;
-    let colon = blank::<LINES>(behind(inside, length + 1));
-    let ahead = blank::<LINES>(colon.strip_prefix(b":")?);
+    let colon = skip_whitespace::<LINES>(skip(inside, length + 1));
+    let ahead = skip_whitespace::<LINES>(colon.strip_prefix(b":")?);
     let name = std::str::from_utf8(&inside[..length]).ok()?;
     let key = if escaped {
         let mut unescaped = String::new();

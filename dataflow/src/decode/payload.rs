@@ -21,17 +21,17 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 /// The maximum total size of a message's records, as a multiple of the message size.
-const TAKEN_APART_TIMES: usize = 64;
+const MAX_EXPANSION_FACTOR: usize = 64;
 /// The lower bound of that limit.
-const TAKEN_APART_LEAST_BYTES: usize = 64 * 1024;
+const MIN_EXPANDED_BYTES: usize = 64 * 1024;
 /// The upper bound of that limit.
-const TAKEN_APART_MOST_BYTES: usize = 16 * MESSAGE_BYTES;
+const MAX_EXPANDED_BYTES: usize = 16 * MESSAGE_BYTES;
 
 /// The members of an object, with raw values.
 type Members<'t> = IndexMap<String, &'t RawValue>;
 
 /// Adds the records of a message under one set of decoding rules.
-pub(super) fn take_apart<'m>(
+pub(super) fn split_message<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
     payload: &[u8],
@@ -42,21 +42,21 @@ pub(super) fn take_apart<'m>(
         return buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
     }
     let before = (buffer.records.len(), buffer.bytes.len());
-    if let Err((reason, why)) = take_special(buffer, place, payload, reading) {
+    if let Err((reason, detail)) = split_slow(buffer, place, payload, reading) {
         buffer.records.truncate(before.0);
         buffer.bytes.truncate(before.1);
-        buffer.refused.push((InvalidRecord::new(place.index, (0, 0), reason, why), None));
+        buffer.refused.push((InvalidRecord::new(place.index, (0, 0), reason, detail), None));
     }
 }
 
-pub(super) type Refusal = (Reason, String);
+pub(super) type SplitError = (Reason, String);
 
-fn take_special<'m>(
+fn split_slow<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
     payload: &[u8],
     reading: &'m FormReading,
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     if payload.len() > MESSAGE_BYTES {
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
     }
@@ -85,7 +85,7 @@ fn take_special<'m>(
         buffer.push(place, reading, MessagePart::Whole, |bytes| value_object(bytes, |text| quoted(text, digits)));
         return Ok(());
     }
-    let payload = unpacked(payload).map_err(|why| (Reason::TooLarge, why))?;
+    let payload = unpacked(payload).map_err(|detail| (Reason::TooLarge, detail))?;
     // JSON objects on lines without a topic are already records.
     let is_record = || reading.topic.is_none() && payload.trim_ascii_start().first() == Some(&b'{');
     match &reading.form.format {
@@ -112,9 +112,9 @@ fn rows<'m>(
     payload: &[u8],
     reading: &'m FormReading,
     names: &[Arc<str>],
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     let Ok(text) = std::str::from_utf8(payload) else { return Err((Reason::BadText, "not UTF-8".into())) };
-    let bad_line = |why: String| (Reason::BadLine, why);
+    let bad_line = |detail: String| (Reason::BadLine, detail);
     let (layout, mut begin) = if names.is_empty() {
         let guessed = csv::guess(text, true, &WantedColumns::default()).map_err(bad_line)?;
         guessed.map_or((CsvLayout::new(b',', Vec::<Arc<str>>::new()), text.len()), |of| (of.layout, of.begin))
@@ -181,7 +181,7 @@ fn objects<'m>(
     place: MessagePlace,
     payload: &[u8],
     reading: &'m FormReading,
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     let text = std::str::from_utf8(payload);
     if let Ok(text) = text
         && text.trim_ascii_start().starts_with('[')
@@ -211,49 +211,49 @@ pub(super) fn object<'m>(
     text: &str,
     reading: &'m FormReading,
     part: MessagePart,
-) -> Result<(), Refusal> {
-    let as_it_is = |buffer: &mut RecordBuffer<'m>| {
+) -> Result<(), SplitError> {
+    let push_unchanged = |buffer: &mut RecordBuffer<'m>| {
         buffer.push(place, reading, part, |bytes| bytes.extend_from_slice(text.as_bytes()));
     };
     let Some(each) = &reading.form.each else {
-        as_it_is(buffer);
+        push_unchanged(buffer);
         return Ok(());
     };
     // The decoder reports invalid JSON and non-objects.
     let (whole, rest);
     whole = text;
     let Ok(mut outer) = serde_json::from_str::<Members<'_>>(text) else {
-        as_it_is(buffer);
+        push_unchanged(buffer);
         return Ok(());
     };
     let envelope = unwrap_row(&mut outer);
     let top = envelope.as_ref().unwrap_or(&outer);
     if top.contains_key(TABLE_MEMBER) && each.split('.').chain([&**each]).all(|name| !outer.contains_key(name)) {
         // It is a row or a command already.
-        as_it_is(buffer);
+        push_unchanged(buffer);
         return Ok(());
     }
-    let told = |key: &str| top.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
-    let told_type = || told("type").filter(|_| !reading.untyped.type_is_field);
-    let is_other = |event: String| !reading.stands_on(&event);
-    let of_event = told("event_type");
-    let of_type = told_type().filter(|event| !reading.knows(event));
-    if of_event.or_else(|| told_type().filter(|_| of_type.is_none())).is_some_and(is_other) {
-        as_it_is(buffer);
+    let string_member = |key: &str| top.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
+    let type_member = || string_member("type").filter(|_| !reading.untyped.type_is_field);
+    let is_other = |event: String| !reading.reads_event(&event);
+    let of_event = string_member("event_type");
+    let of_type = type_member().filter(|event| !reading.knows(event));
+    if of_event.or_else(|| type_member().filter(|_| of_type.is_none())).is_some_and(is_other) {
+        push_unchanged(buffer);
         return Ok(());
     }
     if of_type.is_some() {
         // This `type` describes the message, not its elements.
         outer.shift_remove("type");
     }
-    let is_there = |members: &Members<'_>, key: &str| members.contains_key(key);
+    let has_member = |members: &Members<'_>, key: &str| members.contains_key(key);
     // A dotted name is a path into nested objects, unless a field has exactly that name.
     let path = |members: &Members<'_>| {
-        if is_there(members, each) { vec![&**each] } else { each.split('.').collect::<Vec<&str>>() }
+        if has_member(members, each) { vec![&**each] } else { each.split('.').collect::<Vec<&str>>() }
     };
-    if !is_there(&outer, path(&outer)[0])
+    if !has_member(&outer, path(&outer)[0])
         && let Some(data) = outer.get("data").and_then(|data| serde_json::from_str::<Members<'_>>(data.get()).ok())
-        && is_there(&data, path(&data)[0])
+        && has_member(&data, path(&data)[0])
     {
         outer.shift_remove("data");
         outer.extend(data);
@@ -273,16 +273,16 @@ pub(super) fn object<'m>(
     };
     let elements = array.and_then(|array| serde_json::from_str::<Vec<&RawValue>>(array.get()).ok());
     let Some(elements) = elements else {
-        let came = array.map_or_else(|| "nothing".into(), |array| array.get().chars().take(40).collect::<String>());
-        return Err((Reason::NoArray, format!("each: {each} requires an array, but found {came} in {each}")));
+        let found = array.map_or_else(|| "nothing".into(), |array| array.get().chars().take(40).collect::<String>());
+        return Err((Reason::NoArray, format!("each: {each} requires an array, but found {found} in {each}")));
     };
     let start = buffer.bytes.len();
     for element in elements {
         let own = serde_json::from_str::<Members<'_>>(element.get()).ok();
-        let tells_time = own.as_ref().is_some_and(|own| TIME_NAMES.iter().any(|name| own.contains_key(*name)));
+        let has_time = own.as_ref().is_some_and(|own| TIME_NAMES.iter().any(|name| own.contains_key(*name)));
         // An element's own timestamp hides the message's, unless the event declares that field.
         let hides = |key: &str| {
-            tells_time && TIME_NAMES.contains(&key) && !reading.declared_times.iter().any(|name| **name == *key)
+            has_time && TIME_NAMES.contains(&key) && !reading.declared_times.iter().any(|name| **name == *key)
         };
         let shown =
             outer.iter().filter(|(key, _)| !hides(key) && own.as_ref().is_none_or(|own| !own.contains_key(*key)));
@@ -293,7 +293,7 @@ pub(super) fn object<'m>(
             // A non-object element is available under the array's name and as `value`.
             None => {
                 let names: &[&str] =
-                    if last == "value" || is_there(&outer, "value") { &[last] } else { &[last, "value"] };
+                    if last == "value" || has_member(&outer, "value") { &[last] } else { &[last, "value"] };
                 let names: Vec<String> = names.iter().map(|name| (*name).into()).collect();
                 members(names.iter().map(|name| (name, &element)))
             }
@@ -325,12 +325,12 @@ fn unwrap_row<'t>(object: &mut Members<'t>) -> Option<Members<'t>> {
 /// Returns the value at `path`, and the object without it.
 fn without<'t>(object: &'t RawValue, path: &[&str]) -> Option<(&'t RawValue, String)> {
     let mut own: Members<'t> = serde_json::from_str(object.get()).ok()?;
-    let (first, behind) = path.split_first()?;
-    if behind.is_empty() {
+    let (first, rest) = path.split_first()?;
+    if rest.is_empty() {
         let value = own.shift_remove(*first)?;
         return Some((value, format!("{{{}}}", members(own.iter()))));
     }
-    let (value, others) = without(own.get(*first)?, behind)?;
+    let (value, others) = without(own.get(*first)?, rest)?;
     let others = RawValue::from_string(others).ok()?;
     let left = own.iter().map(|(key, value)| (key, if **key == **first { &*others } else { *value }));
     let left: Vec<(&String, &RawValue)> = left.collect();
@@ -349,7 +349,7 @@ fn members<'t>(members: impl Iterator<Item = (&'t String, &'t &'t RawValue)>) ->
 }
 
 /// Each element repeats the members around the array, so a small message can expand a lot.
-fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), Refusal> {
+fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), SplitError> {
     let limit = size_limit(message.len());
     if buffer.bytes.len() - start > limit {
         Err((Reason::TooLarge, format!("its elements exceed {limit} bytes in total")))
@@ -360,5 +360,5 @@ fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Resul
 
 /// Returns the limit on the total size of a message's records.
 pub(super) fn size_limit(message_bytes: usize) -> usize {
-    (TAKEN_APART_TIMES * message_bytes).clamp(TAKEN_APART_LEAST_BYTES, TAKEN_APART_MOST_BYTES)
+    (MAX_EXPANSION_FACTOR * message_bytes).clamp(MIN_EXPANDED_BYTES, MAX_EXPANDED_BYTES)
 }

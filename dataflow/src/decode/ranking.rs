@@ -27,9 +27,9 @@ impl TemplateRanking {
     /// The ranks that the next record is tried against.
     #[inline(always)]
     pub fn tries(&mut self) -> impl Iterator<Item = usize> + use<> {
-        let behind = self.ranks.len().saturating_sub(FRONT);
-        let one = (behind > 0).then(|| {
-            self.turn = (self.turn + 1) % behind;
+        let others = self.ranks.len().saturating_sub(FRONT);
+        let one = (others > 0).then(|| {
+            self.turn = (self.turn + 1) % others;
             FRONT + self.turn
         });
         (0..self.ranks.len().min(FRONT)).chain(one)
@@ -43,7 +43,7 @@ impl TemplateRanking {
 
     /// Promotes the template at this rank after a match. A template outside the front moves into it.
     #[inline(always)]
-    pub fn followed(&mut self, rank: usize) {
+    pub fn promote(&mut self, rank: usize) {
         if rank > 0 {
             self.ranks.swap(rank, (rank - 1).min(FRONT - 1));
         }
@@ -66,7 +66,7 @@ mod tests {
     fn finds(order: &mut TemplateRanking, template: usize) -> bool {
         (0..32).any(|_| {
             let hit = order.tries().find(|rank| order.at(*rank) == template);
-            hit.inspect(|rank| order.followed(*rank)).is_some()
+            hit.inspect(|rank| order.promote(*rank)).is_some()
         })
     }
 
@@ -88,7 +88,7 @@ mod tests {
         for _ in 0..10 {
             let rank = order.tries().find(|rank| order.at(*rank) == 17).expect("it is in front");
             assert!(rank < FRONT);
-            order.followed(rank);
+            order.promote(rank);
         }
         assert_eq!(order.at(0), 17);
     }

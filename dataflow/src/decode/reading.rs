@@ -20,22 +20,22 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Index of an input of the plan; `None`: a type that is neither read nor declared.
-type InputPlace = Option<u32>;
+type InputIndex = Option<u32>;
 
 /// How to classify a record that has no usable `event_type` or `type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct UntypedRecord {
     /// The record's input, or `None` if it cannot be determined.
-    pub input: Option<InputPlace>,
+    pub input: Option<InputIndex>,
     /// Whether `type` is an ordinary field unless it names one of the program's event types.
     pub type_is_field: bool,
 }
 
 /// How records of one event type are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RecordFate {
+pub(super) enum Disposition {
     /// The record is accepted.
-    Taken,
+    Accepted,
     /// The streams that read this type subscribe to other topics.
     Unread,
     /// Another [`FormReading`] of the same message handles the record.
@@ -55,7 +55,7 @@ pub(super) struct FormReading {
     pub topic: Option<Arc<str>>,
     pub retained: bool,
     /// Whether the messages come from a declared source, rather than a file that replaces all sources.
-    pub is_of_source: bool,
+    pub is_from_source: bool,
     pub form: MessageForm,
     /// The codec of the form, if it has one.
     pub codec: Option<ActiveCodec>,
@@ -77,9 +77,9 @@ pub(super) struct FormReading {
     events: Vec<Arc<str>>,
     untyped_event: Option<Arc<str>>,
     /// Indexed by input.
-    fates: Box<[RecordFate]>,
+    dispositions: Box<[Disposition]>,
     /// The disposition of event types that the program does not know.
-    fate_of_unknown: RecordFate,
+    unknown_disposition: Disposition,
     /// All event types of the program.
     known: Arc<[Arc<str>]>,
 }
@@ -90,8 +90,8 @@ impl FormReading {
         self.known.iter().any(|known| **known == *event)
     }
 
-    pub fn fate(&self, input: InputPlace) -> RecordFate {
-        input.map_or(self.fate_of_unknown, |input| self.fates[input as usize])
+    pub fn disposition(&self, input: InputIndex) -> Disposition {
+        input.map_or(self.unknown_disposition, |input| self.dispositions[input as usize])
     }
 
     /// Returns whether a subscription uses these rules.
@@ -100,7 +100,7 @@ impl FormReading {
     }
 
     /// Returns whether a `.from` reads this event type in this form.
-    pub fn stands_on(&self, event: &str) -> bool {
+    pub fn reads_event(&self, event: &str) -> bool {
         self.events.iter().any(|of| **of == *event)
     }
 }
@@ -135,7 +135,7 @@ impl TopicReading {
     }
 
     /// Returns the only form, if each message is one plain JSON object.
-    pub(super) fn of_objects(&self) -> Option<&FormReading> {
+    pub(super) fn as_plain_json(&self) -> Option<&FormReading> {
         match &self.0[..] {
             [only] if only.form == MessageForm::default() && only.fields.is_empty() => Some(only),
             _ => None,
@@ -225,7 +225,7 @@ impl TopicReadings {
 
     /// Returns the CSV columns that the program expects under these rules.
     pub fn columns(&self, reading: &TopicReading) -> WantedColumns {
-        let replaces_sources = reading.0.iter().any(|form| !form.is_of_source);
+        let replaces_sources = reading.0.iter().any(|form| !form.is_from_source);
         let is_meant = |of: &&Subscription| {
             !replaces_sources || self.untyped.as_ref().map_or(of.table.is_none(), |event| *event == of.event)
         };
@@ -272,7 +272,7 @@ impl TopicReadings {
         if subscriptions.is_none() {
             let untyped = self.untyped_record(self.untyped.as_ref());
             for form in &mut reading.0 {
-                (form.untyped.input, form.is_of_source) = (untyped, false);
+                (form.untyped.input, form.is_from_source) = (untyped, false);
             }
         }
         reading
@@ -285,10 +285,10 @@ impl TopicReadings {
         let mut reading = self.form(&form, Some(event.clone()), None, false);
         (reading.subscriptions, reading.fields) = (subscriptions.to_vec(), format!("\"{TABLE_MEMBER}\":"));
         write_json_string(&mut reading.fields, table);
-        reading.fates = self
+        reading.dispositions = self
             .known
             .iter()
-            .map(|known| if known.event == *event { RecordFate::Taken } else { RecordFate::Unread })
+            .map(|known| if known.event == *event { Disposition::Accepted } else { Disposition::Unread })
             .collect();
         // Reference tables often have a column named `type`.
         reading.untyped.type_is_field = true;
@@ -320,11 +320,11 @@ impl TopicReadings {
             forms.push(self.form(&MessageForm::default(), event, topic, retained));
         }
         for place in 0..forms.len() {
-            let fate = |known: &KnownEvent| fate(&forms, place, known, &wanted);
-            forms[place].fates = self.known.iter().map(fate).collect();
-            forms[place].fate_of_unknown = if place == 0 { RecordFate::Taken } else { RecordFate::Elsewhere };
+            let disposition = |known: &KnownEvent| disposition(&forms, place, known, &wanted);
+            forms[place].dispositions = self.known.iter().map(disposition).collect();
+            forms[place].unknown_disposition = if place == 0 { Disposition::Accepted } else { Disposition::Elsewhere };
             let own: Vec<&KnownEvent> =
-                self.known.iter().filter(|known| forms[place].stands_on(&known.event)).collect();
+                self.known.iter().filter(|known| forms[place].reads_event(&known.event)).collect();
             let has_fixed_type = forms[place].codec.as_ref().is_some_and(|of| !of.codec.info.names_event_type);
             forms[place].untyped.type_is_field = has_fixed_type
                 || forms[place].has_table && topic.is_some()
@@ -353,8 +353,8 @@ impl TopicReadings {
                     let known = self.known.iter().find(|known| known.event == *event);
                     *event != of.event && known.is_some_and(|known| known.is_read && !known.subscribed_only)
                 };
-                let told = of_topic.filter(|event| !named && is_read(event));
-                std::iter::once(Some(of.event.clone())).chain(told.map(Some)).collect()
+                let derived = of_topic.filter(|event| !named && is_read(event));
+                std::iter::once(Some(of.event.clone())).chain(derived.map(Some)).collect()
             }
         }
     }
@@ -376,7 +376,7 @@ impl TopicReadings {
         FormReading {
             topic: topic.cloned(),
             retained,
-            is_of_source: true,
+            is_from_source: true,
             form: form.clone(),
             codec: match &form.format {
                 MessageFormat::Codec(used) => {
@@ -394,17 +394,17 @@ impl TopicReadings {
             subscriptions: Vec::new(),
             events: event.iter().cloned().collect(),
             untyped_event: event,
-            fates: Box::default(),
-            fate_of_unknown: RecordFate::Taken,
+            dispositions: Box::default(),
+            unknown_disposition: Disposition::Accepted,
             known: self.known.iter().map(|known| known.event.clone()).collect(),
         }
     }
 
-    fn untyped_record(&self, event: Option<&Arc<str>>) -> Option<InputPlace> {
+    fn untyped_record(&self, event: Option<&Arc<str>>) -> Option<InputIndex> {
         event.map(|event| self.input(event))
     }
 
-    fn input(&self, event: &str) -> InputPlace {
+    fn input(&self, event: &str) -> InputIndex {
         self.known.iter().position(|known| *known.event == *event).map(|place| place as u32)
     }
 }
@@ -433,16 +433,16 @@ impl FormReading {
 }
 
 /// Returns the disposition of a known event type.
-fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbered<'_>]) -> RecordFate {
-    let stands_on = |form: &FormReading| form.stands_on(&known.event);
+fn disposition(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbered<'_>]) -> Disposition {
+    let stands_on = |form: &FormReading| form.reads_event(&known.event);
     let elsewhere = if forms.iter().any(stands_on) { !stands_on(&forms[place]) } else { place > 0 };
     let is_subscribed = || wanted.iter().any(|(_, of)| of.event == known.event);
     if elsewhere {
-        RecordFate::Elsewhere
+        Disposition::Elsewhere
     } else if known.subscribed_only && !is_subscribed() {
-        RecordFate::Unread
+        Disposition::Unread
     } else {
-        RecordFate::Taken
+        Disposition::Accepted
     }
 }
 

@@ -100,9 +100,9 @@ impl Recipe {
                 outer[token.key as usize] = Some(index);
             }
         }
-        let told = |of: &Vec<Option<u32>>| TIMES.map(|key| Some((of[key as usize]?, key)));
+        let time_tokens = |of: &Vec<Option<u32>>| TIMES.map(|key| Some((of[key as usize]?, key)));
         let by_arrival = table.is_some_and(|table| table.by_arrival);
-        let times = [&inner, &outer].into_iter().flat_map(told).flatten().filter(|_| !by_arrival).collect();
+        let times = [&inner, &outer].into_iter().flat_map(time_tokens).flatten().filter(|_| !by_arrival).collect();
         let left_out = if type_key == 2 && declares_type { 0 } else { type_key };
         let of_record = if envelope.is_some() { &mut outer } else { &mut inner };
         match left_out {
@@ -118,8 +118,8 @@ impl Recipe {
         let is_outer = |key: &KeyId| inner[*key as usize].is_none() && outer[*key as usize].is_some();
         let with_outer = object.is_some() && table.is_some_and(|table| table.declared_keys.iter().any(is_outer));
         if let Some(table) = table {
-            let came = |key: KeyId| inner[key as usize].is_some();
-            for name in table.dotted.iter().filter(|name| came(name.dotted) && !came(name.field)) {
+            let is_present = |key: KeyId| inner[key as usize].is_some();
+            for name in table.dotted.iter().filter(|name| is_present(name.dotted) && !is_present(name.field)) {
                 tables.advice.dotted(table, &name.name);
             }
         }

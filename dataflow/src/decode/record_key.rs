@@ -63,11 +63,11 @@ impl RecordKey {
     }
 
     /// Finds the field in the object's `data`, or else at the top level.
-    fn find<'t>(&self, object: &'t [u8], looks_within: bool) -> Option<&'t RawValue> {
+    fn find<'t>(&self, object: &'t [u8], search_data: bool) -> Option<&'t RawValue> {
         let mut json = serde_json::Deserializer::from_slice(object);
         let MemberSearch { beside, within, .. } =
             json.deserialize_map(MemberSearch { field: &self.field, beside: None, within: None }).ok()?;
-        let within = within.filter(|_| looks_within).and_then(|data| self.find(data.get().as_bytes(), false));
+        let within = within.filter(|_| search_data).and_then(|data| self.find(data.get().as_bytes(), false));
         within.or(beside)
     }
 }

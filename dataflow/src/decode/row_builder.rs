@@ -6,7 +6,7 @@ use super::column_builder::{ChunkTexts, ColumnBuilder, fits, push};
 use super::envelope::BrokerEnvelope;
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
-use super::reading::{FormReading, RecordFate};
+use super::reading::{Disposition, FormReading};
 use super::recipe::{NO_COLUMN, Recipe, RecipeStep};
 use super::tables::{InputTable, InputTables, RestOfRecord};
 use super::token::JsonToken;
@@ -22,7 +22,7 @@ use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
 /// The maximum number of characters of a value in an error message.
-const VALUE_SHOWN: usize = 40;
+const MAX_SHOWN_CHARS: usize = 40;
 
 /// The time of a record that has none of its own.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ pub(super) struct ScannedRecord<'r> {
     /// `@offset` or BATCH, ns.
     pub offset: Option<i64>,
     /// The event time from a time field, if it has been parsed already.
-    pub told: Option<i64>,
+    pub parsed_time: Option<i64>,
 }
 
 impl<'t> RowBuilder<'t> {
@@ -133,7 +133,7 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Sets the decoding rules for the following records.
-    pub fn came_by(&mut self, reading: &'t FormReading) {
+    pub fn set_reading(&mut self, reading: &'t FormReading) {
         self.reading = Some(reading);
         if self.is_mixed {
             self.clock = i64::MIN;
@@ -142,7 +142,7 @@ impl<'t> RowBuilder<'t> {
 
     /// Sets the envelope for the following records.
     #[inline(always)]
-    pub fn came_in(&mut self, envelope: Option<&'t dyn BrokerEnvelope>) {
+    pub fn set_envelope(&mut self, envelope: Option<&'t dyn BrokerEnvelope>) {
         if std::mem::replace(&mut self.envelope, envelope).or(envelope).is_some()
             && let DefaultTime::At(arrival) = self.chunk_arrival
         {
@@ -162,8 +162,8 @@ impl<'t> RowBuilder<'t> {
 
     /// Appends a record, rolling back on error.
     #[inline(always)]
-    pub fn take(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
-        let taken = self.try_take(record);
+    pub fn append(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
+        let taken = self.try_append(record);
         if taken.is_err()
             && let Some(input) = record.recipe.input
         {
@@ -174,10 +174,11 @@ impl<'t> RowBuilder<'t> {
 
     /// Appends a record whose values a template has already read.
     #[inline(always)]
-    pub fn take_followed(&mut self, record: ScannedRecord<'_>, rest: RestOfRecord) -> bool {
-        let time = record.told.filter(|time| (self.earliest..=self.latest).contains(time));
-        let (Some(time), None) = (time, record.offset) else { return self.take_rest(record) };
-        let is_taken = |input| self.reading.is_none_or(|reading| reading.fate(Some(input)) == RecordFate::Taken);
+    pub fn append_matched(&mut self, record: ScannedRecord<'_>, rest: RestOfRecord) -> bool {
+        let time = record.parsed_time.filter(|time| (self.earliest..=self.latest).contains(time));
+        let (Some(time), None) = (time, record.offset) else { return self.append_slow(record) };
+        let is_taken =
+            |input| self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted);
         match rest {
             RestOfRecord::Row { input, whole } if is_taken(input) => {
                 let taken = &mut self.taken[input as usize];
@@ -185,16 +186,16 @@ impl<'t> RowBuilder<'t> {
                 taken.time.push(time);
                 if whole {
                     // Templates only cover records with top-level fields.
-                    taken.whole.push(place(record));
+                    taken.whole.push(raw_row(record));
                 }
             }
             RestOfRecord::Unread if self.reading.is_none() => self.no_reader += 1,
-            _ => return self.take_rest(record),
+            _ => return self.append_slow(record),
         }
         self.clock = self.clock.max(time);
         self.clocks.push(self.clock);
         if self.tables.places {
-            self.places.push(place(record));
+            self.places.push(raw_row(record));
         }
         if let DefaultTime::Before(before) = &mut self.arrival {
             *before = Some(time);
@@ -203,8 +204,8 @@ impl<'t> RowBuilder<'t> {
     }
 
     #[inline(never)]
-    fn take_rest(&mut self, record: ScannedRecord<'_>) -> bool {
-        self.take(record).is_ok()
+    fn append_slow(&mut self, record: ScannedRecord<'_>) -> bool {
+        self.append(record).is_ok()
     }
 
     /// Returns an input's columns, so that a template can fill them before the record is accepted.
@@ -220,36 +221,38 @@ impl<'t> RowBuilder<'t> {
 
     /// Removes the column values of a record that was not accepted.
     #[cold]
-    pub fn take_back(&mut self, input: Option<u32>) {
+    pub fn roll_back(&mut self, input: Option<u32>) {
         if let Some(input) = input {
             self.taken[input as usize].truncate();
         }
     }
 
     #[inline(always)]
-    fn try_take(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
+    fn try_append(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let input = record.recipe.input;
-        if let Some(fate) = self.reading.map(|reading| reading.fate(input)).filter(|fate| *fate != RecordFate::Taken) {
-            return self.pass_over(record, fate);
+        if let Some(fate) =
+            self.reading.map(|reading| reading.disposition(input)).filter(|fate| *fate != Disposition::Accepted)
+        {
+            return self.skip(record, fate);
         }
         let time = self.time_in_range(record)?;
         match input {
             Some(input) => self.row(record, input as usize, time)?,
             None => self.unread(record.span),
         }
-        self.move_clock(record, time);
+        self.advance_clock(record, time);
         Ok(())
     }
 
     /// Skips a record that no stream on its topic reads.
     #[inline(never)]
-    fn pass_over(&mut self, record: ScannedRecord<'_>, fate: RecordFate) -> Result<(), Box<DecodeError>> {
-        if fate != RecordFate::Elsewhere {
+    fn skip(&mut self, record: ScannedRecord<'_>, fate: Disposition) -> Result<(), Box<DecodeError>> {
+        if fate != Disposition::Elsewhere {
             let time = self.time_in_range(record)?;
             self.unread(record.span);
-            self.move_clock(record, time);
+            self.advance_clock(record, time);
         }
-        self.take_back(record.recipe.input);
+        self.roll_back(record.recipe.input);
         Ok(())
     }
 
@@ -272,7 +275,7 @@ impl<'t> RowBuilder<'t> {
 
     /// Advances the clock and stores the span of an accepted record.
     #[inline(always)]
-    fn move_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
+    fn advance_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
         match time {
             Some(time) if time > self.latest => self.clock = self.clock.max(self.clock_of_future(record)),
             Some(time) => self.clock = self.clock.max(time),
@@ -280,10 +283,10 @@ impl<'t> RowBuilder<'t> {
         }
         self.clocks.push(self.clock);
         if self.tables.places {
-            self.places.push(place(record));
+            self.places.push(raw_row(record));
         }
         if let Some(time) = time.filter(|time| *time < self.earliest) {
-            self.doubt_time(record, time);
+            self.warn_early_time(record, time);
         }
         if let (DefaultTime::Before(before), Some(_)) = (&mut self.arrival, time) {
             *before = time;
@@ -326,7 +329,7 @@ impl<'t> RowBuilder<'t> {
                     let (start, len) = record.tokens[object as usize].span();
                     RawRow { start, len, input: input as u32, type_key: 0 }
                 }
-                None => place(record),
+                None => raw_row(record),
             };
             taken.whole.push(row);
         }
@@ -363,11 +366,11 @@ impl<'t> RowBuilder<'t> {
                 (MessageProperty::Retained, Some(_)) => column.push_bool(reading.retained),
                 (MessageProperty::Topic, Some(topic)) => {
                     let known = self.topic.take().filter(|(known, _)| Arc::ptr_eq(known, topic));
-                    let (topic, span) = known.unwrap_or_else(|| (topic.clone(), self.texts.added(topic)));
+                    let (topic, span) = known.unwrap_or_else(|| (topic.clone(), self.texts.add(topic)));
                     _ = column.push_span(span);
                     self.topic = Some((topic, span));
                 }
-                (property, _) => push_of_envelope(column, &mut self.texts, property, self.envelope),
+                (property, _) => push_envelope_property(column, &mut self.texts, property, self.envelope),
             }
         }
     }
@@ -401,7 +404,7 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Assigns this time to the leading records that have none.
-    pub fn date(&mut self, time: i64) {
+    pub fn fill_leading_times(&mut self, time: i64) {
         for clock in &mut self.clocks {
             *clock = time.max(*clock);
         }
@@ -438,7 +441,7 @@ impl<'t> RowBuilder<'t> {
 }
 
 /// Bytes that are not UTF-8 become hexadecimal digits.
-fn push_of_envelope(
+fn push_envelope_property(
     column: &mut ColumnBuilder,
     texts: &mut ChunkTexts<'_>,
     property: &MessageProperty,
@@ -455,7 +458,7 @@ fn push_of_envelope(
         MessageProperty::Topic | MessageProperty::Retained | MessageProperty::Subscribed(_) => None,
     });
     match value {
-        Some(Value::Str(text)) => _ = column.push_span(texts.added(&text)),
+        Some(Value::Str(text)) => _ = column.push_span(texts.add(&text)),
         Some(Value::Int(int)) => _ = column.push_int(int),
         Some(Value::Time(ns)) => _ = column.push_time(ns),
         _ => column.push_null(),
@@ -464,7 +467,7 @@ fn push_of_envelope(
 
 /// Returns the span of a record, and notes whether its fields are nested in `data`.
 #[inline(always)]
-fn place(record: ScannedRecord<'_>) -> RawRow {
+fn raw_row(record: ScannedRecord<'_>) -> RawRow {
     let start = record.span.0 as u32;
     let end = record.span.1 as u32;
     let type_key = if record.recipe.object.is_some() { IN_DATA } else { record.recipe.left_out };
@@ -475,8 +478,8 @@ fn place(record: ScannedRecord<'_>) -> RawRow {
 #[cold]
 pub(super) fn shown(json: &str) -> String {
     let printable = |c: char| if c.is_control() { ' ' } else { c };
-    let mut shown: String = json.chars().take(VALUE_SHOWN).map(printable).collect();
-    if json.chars().nth(VALUE_SHOWN).is_some() {
+    let mut shown: String = json.chars().take(MAX_SHOWN_CHARS).map(printable).collect();
+    if json.chars().nth(MAX_SHOWN_CHARS).is_some() {
         shown.push('…');
     }
     shown

@@ -7,7 +7,7 @@ use super::recipe::Recipe;
 use super::string::unescape;
 use super::tables::InputTables;
 use super::template::RecordTemplate;
-use super::token::{JsonKind, JsonToken, behind, blank, first, value};
+use super::token::{JsonKind, JsonToken, first, skip, skip_whitespace, value};
 
 /// State that persists across chunks: learned key sequences and buffers.
 #[derive(Default)]
@@ -69,12 +69,12 @@ impl ScanCursor<'_> {
         let mut count = self.count;
         let stop = loop {
             let Some((at, node)) = known.find(here, rest) else { break ScanStop::Unknown };
-            let mut ahead = behind(rest, node.len as usize);
-            if first(ahead) <= b' ' && matches!(node.what, PathElement::Value(_) | PathElement::Data) {
+            let mut ahead = skip(rest, node.len as usize);
+            if first(ahead) <= b' ' && matches!(node.element, PathElement::Value(_) | PathElement::Data) {
                 // The key was learned with less trailing whitespace.
-                ahead = blank::<LINES>(ahead);
+                ahead = skip_whitespace::<LINES>(ahead);
             }
-            match node.what {
+            match node.element {
                 PathElement::End(end) => {
                     rest = ahead;
                     break ScanStop::Ended(end);
@@ -122,16 +122,20 @@ impl Scanner {
         total: usize,
         tables: &InputTables,
     ) -> Option<ScannedObject> {
-        if self.paths.bound() {
+        if self.paths.clear_if_full() {
             self.templates.clear();
             self.order.clear();
         }
         let mut walk = ScanCursor { rest, total, here: ROOT, count: 0, data: None, opening: true };
         loop {
-            match walk.walk::<LINES>(self.paths.known(), &mut self.tokens) {
+            match walk.walk::<LINES>(self.paths.view(), &mut self.tokens) {
                 ScanStop::Ended(end) => {
                     let closed = total - walk.rest.len();
-                    let after = if LINES && first(walk.rest) == b'\n' { walk.rest } else { blank::<LINES>(walk.rest) };
+                    let after = if LINES && first(walk.rest) == b'\n' {
+                        walk.rest
+                    } else {
+                        skip_whitespace::<LINES>(walk.rest)
+                    };
                     return Some(ScannedObject { end, closed, after: total - after.len() });
                 }
                 ScanStop::Unknown => {

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 /// The block size, below glibc's `rep movsb` threshold.
-const PIECE: usize = 2048;
+const BLOCK_BYTES: usize = 2048;
 
 pub fn shared(text: &str) -> Arc<str> {
     let mut copy = Arc::<[u8]>::new_uninit_slice(text.len());
     let places = Arc::get_mut(&mut copy).expect("a new Arc is unique");
-    for (to, from) in places.chunks_mut(PIECE).zip(text.as_bytes().chunks(PIECE)) {
+    for (to, from) in places.chunks_mut(BLOCK_BYTES).zip(text.as_bytes().chunks(BLOCK_BYTES)) {
         for (to, from) in to.iter_mut().zip(from) {
             to.write(*from);
         }
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn copy_equals_original() {
-        for length in [0, 1, PIECE - 1, PIECE, PIECE + 1, 5 * PIECE + 7] {
+        for length in [0, 1, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 5 * BLOCK_BYTES + 7] {
             let text: String = "aé€".chars().cycle().take(length).collect();
             assert_eq!(*shared(&text), *text);
         }

@@ -9,11 +9,11 @@ use crate::cpu::find_special;
 #[inline(always)]
 pub(super) fn plain(rest: &[u8]) -> usize {
     let mut ahead = rest;
-    while let Some((step, behind)) = ahead.split_first_chunk() {
+    while let Some((step, tail)) = ahead.split_first_chunk() {
         if let Some(index) = find_special(step) {
             return rest.len() - ahead.len() + index;
         }
-        ahead = behind;
+        ahead = tail;
     }
     rest.len() - ahead.len()
 }

@@ -66,7 +66,7 @@ pub(super) struct InputTable {
     pub needs_time: bool,
     /// Whether streams use per-key clocks for this input.
     pub has_own_clocks: bool,
-    pub said: SaidOfTimes,
+    pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
     /// Types of its columns.
@@ -98,7 +98,7 @@ pub(super) enum RestOfRecord {
 
 /// The once-per-run timestamp warnings that have been reported for an event type.
 #[derive(Debug, Default)]
-pub(super) struct SaidOfTimes {
+pub(super) struct TimeWarnings {
     pub early: AtomicBool,
     pub future: AtomicBool,
     pub unreadable: AtomicBool,
@@ -270,7 +270,7 @@ fn input_table(
         is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
         has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
-        said: SaidOfTimes::default(),
+        warned: TimeWarnings::default(),
         fields,
         columns: types,
         properties: input.properties.clone(),

@@ -66,7 +66,7 @@ struct TemplateStep {
     take: ValueAction,
     /// The nesting depth of the value.
     depth: u32,
-    behind: ConstantBytes,
+    suffix: ConstantBytes,
 }
 
 #[derive(Debug)]
@@ -81,9 +81,9 @@ pub(super) struct RecordTemplate {
     pub rest: RestOfRecord,
 }
 
-pub(super) struct FollowedRecord<'t> {
+pub(super) struct TemplateMatch<'t> {
     /// The input after the closing brace.
-    pub behind: &'t [u8],
+    pub suffix: &'t [u8],
     /// The event time, if a step has read it.
     pub time: Option<i64>,
 }
@@ -106,19 +106,19 @@ impl ConstantBytes {
         if (head ^ self.head) & self.mask != 0 {
             return None;
         }
-        let behind = rest.get(self.length..)?;
+        let suffix = rest.get(self.length..)?;
         if self.length > BLOCK && !self.tail_matches(rest) {
             return None;
         }
-        Some(behind)
+        Some(suffix)
     }
 
     #[inline(always)]
     fn tail_matches(&self, rest: &[u8]) -> bool {
         let mut ahead = &rest[BLOCK..];
         self.tail.iter().all(|(bytes, mask)| {
-            let Some((block, behind)) = ahead.split_first_chunk::<BLOCK>() else { return false };
-            ahead = behind;
+            let Some((block, suffix)) = ahead.split_first_chunk::<BLOCK>() else { return false };
+            ahead = suffix;
             (u128::from_le_bytes(*block) ^ bytes) & mask == 0
         })
     }
@@ -145,7 +145,7 @@ impl RecordTemplate {
             return None;
         }
         // Templates do not descend into a `data` object that is itself a field.
-        if recipe.object.is_none() && path.nodes.iter().any(|(what, _)| *what == PathElement::Open) {
+        if recipe.object.is_none() && path.nodes.iter().any(|(element, _)| *element == PathElement::Open) {
             return None;
         }
         let whole = recipe.input.is_some_and(|input| tables.inputs[input as usize].whole);
@@ -153,15 +153,15 @@ impl RecordTemplate {
             return None;
         }
         let mut left = recipe.clone();
-        let teller = left.settle_time(tokens);
+        let time_token = left.resolve_time_token(tokens);
         let mut takes = Vec::new();
         let mut constants = Vec::new();
         let mut constant = Vec::new();
         let mut at = 0_u32;
         let mut depth = 1;
-        for (what, bytes) in &path.nodes {
+        for (element, bytes) in &path.nodes {
             constant.extend_from_slice(bytes);
-            match what {
+            match element {
                 PathElement::Open => (at, depth) = (at + 1, 2),
                 // In another record this could be an object that holds the fields.
                 PathElement::Data => return None,
@@ -172,7 +172,7 @@ impl RecordTemplate {
                     if type_token == Some(at) {
                         constant.extend(type_text(token, text)?);
                     } else {
-                        let take = left.take(at, token.kind, teller == Some(at));
+                        let take = left.take(at, token.kind, time_token == Some(at));
                         let is_text =
                             matches!(take, ValueAction::SkipText | ValueAction::Text(_) | ValueAction::TimeText(_));
                         constant.extend(is_text.then_some(b'"'));
@@ -188,7 +188,7 @@ impl RecordTemplate {
         let length: usize = constants.iter().map(Vec::len).sum();
         let mut constants = constants.iter().map(|bytes| ConstantBytes::new(bytes));
         let begin = constants.next()?;
-        let step = |((take, depth), behind)| TemplateStep { take, depth, behind };
+        let step = |((take, depth), suffix)| TemplateStep { take, depth, suffix };
         let steps = takes.into_iter().zip(constants).map(step).collect();
         let is_read = left.steps.is_empty() && left.missing.is_empty();
         let rest = if is_read { tables.rest_of(left.input) } else { RestOfRecord::Steps };
@@ -212,7 +212,7 @@ impl RecordTemplate {
         tokens: &mut Vec<JsonToken>,
         columns: &mut [ColumnBuilder],
         texts: &mut ChunkTexts<'_>,
-    ) -> Option<FollowedRecord<'t>> {
+    ) -> Option<TemplateMatch<'t>> {
         let mut time = None;
         if tokens.len() < self.tokens {
             tokens.resize(self.tokens, JsonToken::NONE);
@@ -236,7 +236,7 @@ impl RecordTemplate {
                     let float = match number {
                         Number::Float(float) => float,
                         Number::Int(int) => int as f64,
-                        Number::Beyond => return None,
+                        Number::Overflow => return None,
                     };
                     columns.get_mut(column as usize)?.push_float(float)?;
                     rest = rest.get(length..)?;
@@ -253,9 +253,9 @@ impl RecordTemplate {
                 }
                 ValueAction::Skip => rest = value::<LINES>(rest, total, step.depth)?.1,
                 ValueAction::Token(token) => {
-                    let (value, behind) = value::<LINES>(rest, total, step.depth)?;
+                    let (value, suffix) = value::<LINES>(rest, total, step.depth)?;
                     *tokens.get_mut(token as usize)? = value;
-                    rest = behind;
+                    rest = suffix;
                 }
                 ValueAction::TimeNumber(token, column) => {
                     let (Number::Int(int), length) = number(rest)? else { return None };
@@ -274,9 +274,9 @@ impl RecordTemplate {
                     rest = rest.get(length..)?;
                 }
             }
-            rest = step.behind.strip(rest)?;
+            rest = step.suffix.strip(rest)?;
         }
-        Some(FollowedRecord { behind: rest, time })
+        Some(TemplateMatch { suffix: rest, time })
     }
 }
 
@@ -289,10 +289,10 @@ fn type_text(token: JsonToken, text: &str) -> Option<Vec<u8>> {
 
 impl Recipe {
     /// Returns the token that holds the event time in every matching record, because it has the highest precedence.
-    fn settle_time(&mut self, tokens: &[JsonToken]) -> Option<u32> {
-        let teller = self.time.or(self.times.first().map(|(teller, _)| *teller))?;
-        let mut steps = self.steps.iter().filter(|step| step.token == teller);
-        let is_plain = match (tokens[teller as usize].kind, steps.next(), steps.next()) {
+    fn resolve_time_token(&mut self, tokens: &[JsonToken]) -> Option<u32> {
+        let time_token = self.time.or(self.times.first().map(|(time_token, _)| *time_token))?;
+        let mut steps = self.steps.iter().filter(|step| step.token == time_token);
+        let is_plain = match (tokens[time_token as usize].kind, steps.next(), steps.next()) {
             (JsonKind::Int | JsonKind::Text, None, _) => true,
             (JsonKind::Int, Some(step), None) => step.action == Action::Time,
             _ => false,
@@ -300,21 +300,21 @@ impl Recipe {
         if !is_plain || !self.has_usual_times || self.nested_time.is_some() {
             return None;
         }
-        self.times = self.times.iter().copied().filter(|(token, _)| *token == teller).collect();
-        Some(teller)
+        self.times = self.times.iter().copied().filter(|(token, _)| *token == time_token).collect();
+        Some(time_token)
     }
 
     /// Chooses the template's action for a token, and removes the steps that it replaces from the recipe.
-    fn take(&mut self, token: u32, kind: JsonKind, is_teller: bool) -> ValueAction {
-        let tells_time = [self.time, self.nested_time].contains(&Some(token))
-            || self.times.iter().any(|(teller, _)| *teller == token);
+    fn take(&mut self, token: u32, kind: JsonKind, is_time_token: bool) -> ValueAction {
+        let is_time_field = [self.time, self.nested_time].contains(&Some(token))
+            || self.times.iter().any(|(time_token, _)| *time_token == token);
         let steps = self.steps.iter().filter(|step| step.token == token).count();
         let step = self.steps.iter().find(|step| step.token == token).copied();
         let number = matches!(kind, JsonKind::Int | JsonKind::Float);
         let take = match step {
-            _ if is_teller && kind == JsonKind::Text => ValueAction::TimeText(token),
-            _ if is_teller => ValueAction::TimeNumber(token, step.map_or(NO_COLUMN, |step| step.column)),
-            _ if tells_time || steps > 1 => return ValueAction::Token(token),
+            _ if is_time_token && kind == JsonKind::Text => ValueAction::TimeText(token),
+            _ if is_time_token => ValueAction::TimeNumber(token, step.map_or(NO_COLUMN, |step| step.column)),
+            _ if is_time_field || steps > 1 => return ValueAction::Token(token),
             None if kind == JsonKind::Text => return ValueAction::SkipText,
             None if number => return ValueAction::SkipNumber,
             None => return ValueAction::Skip,

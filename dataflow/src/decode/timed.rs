@@ -1,7 +1,7 @@
 //! Chunks that merge several files: extracts the event times to merge by, and translates the mixed formats.
 
 use super::decoder::Decoder;
-use super::evt::{self, batch_offset_behind};
+use super::evt::{self, batch_offset_after};
 use super::lines::line_spans;
 use super::messages::{RecordBuffer, each_record};
 use super::reading::TopicReading;
@@ -35,7 +35,7 @@ impl TimedRecord {
         }
         let behind = offset + records.len() as u64;
         let syntax = TextSyntax::Mixed(records.into_iter().map(|record| record.source).collect());
-        TextChunk { ends, behind, ..TextChunk::lines(syntax, text, offset) }
+        TextChunk { ends, end_offset: behind, ..TextChunk::lines(syntax, text, offset) }
     }
 }
 
@@ -64,12 +64,13 @@ impl RecordTimer {
             TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
             _ => record_spans(&part.text, &part.ends, &part.syntax),
         };
-        let mut places = part.places();
+        let mut places = part.offset_mapper();
         let record = |(start, end): (usize, usize)| {
             let bytes = part.text[start..end].to_vec();
-            let source = RecordSource { file: file.clone(), position: places.place(start as u64), batch: *batch };
+            let source =
+                RecordSource { file: file.clone(), position: places.original_offset(start as u64), batch: *batch };
             if part.syntax == TextSyntax::Evt {
-                *batch = batch_offset_behind(&bytes, *batch);
+                *batch = batch_offset_after(&bytes, *batch);
             }
             TimedRecord { time, source, bytes }
         };

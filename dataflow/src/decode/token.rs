@@ -60,8 +60,8 @@ impl JsonToken {
             JsonKind::False => "false",
             JsonKind::True => "true",
             JsonKind::Int | JsonKind::Float => {
-                let behind = &text[self.start as usize..];
-                number(behind.as_bytes()).map_or("null", |(_, length)| &behind[..length])
+                let after = &text[self.start as usize..];
+                number(after.as_bytes()).map_or("null", |(_, length)| &after[..length])
             }
             JsonKind::Text | JsonKind::Escaped => &text[start - 1..start + length + 1],
             JsonKind::Nested => &text[start..start + length],
@@ -98,7 +98,7 @@ impl From<Number> for JsonToken {
         match number {
             Number::Int(int) => JsonToken::new(JsonKind::Int, int as u64),
             Number::Float(float) => JsonToken::new(JsonKind::Float, float.to_bits()),
-            Number::Beyond => JsonToken::NONE,
+            Number::Overflow => JsonToken::NONE,
         }
     }
 }
@@ -111,17 +111,17 @@ pub(super) fn first(rest: &[u8]) -> u8 {
 
 /// Skips `count` bytes.
 #[inline(always)]
-pub(super) fn behind(rest: &[u8], count: usize) -> &[u8] {
+pub(super) fn skip(rest: &[u8], count: usize) -> &[u8] {
     rest.get(count..).unwrap_or_default()
 }
 
 /// Skips leading whitespace, including line breaks unless they end the record.
 #[inline(always)]
-pub(super) fn blank<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
+pub(super) fn skip_whitespace<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
     loop {
         match rest.split_first() {
-            Some((b' ' | b'\t' | b'\r', behind)) => rest = behind,
-            Some((b'\n', behind)) if !LINES => rest = behind,
+            Some((b' ' | b'\t' | b'\r', after)) => rest = after,
+            Some((b'\n', after)) if !LINES => rest = after,
             _ => return rest,
         }
     }
@@ -136,18 +136,18 @@ pub(super) fn value<const LINES: bool>(rest: &[u8], total: usize, depth: u32) ->
         b'"' => {
             let (length, escaped) = string(inside)?;
             let kind = if escaped { JsonKind::Escaped } else { JsonKind::Text };
-            Some((JsonToken::spanning(kind, total - inside.len(), length), behind(inside, length + 1)))
+            Some((JsonToken::spanning(kind, total - inside.len(), length), skip(inside, length + 1)))
         }
         b'-' | b'0'..=b'9' => {
             let (number, length) = number(rest)?;
-            Some((JsonToken { start: (total - rest.len()) as u32, ..number.into() }, behind(rest, length)))
+            Some((JsonToken { start: (total - rest.len()) as u32, ..number.into() }, skip(rest, length)))
         }
         b't' => word(rest, b"true", JsonKind::True),
         b'f' => word(rest, b"false", JsonKind::False),
         b'n' => word(rest, b"null", JsonKind::Null),
         b'[' | b'{' => {
-            let behind = nested::<LINES>(rest, depth)?;
-            Some((JsonToken::spanning(JsonKind::Nested, total - rest.len(), rest.len() - behind.len()), behind))
+            let after = nested::<LINES>(rest, depth)?;
+            Some((JsonToken::spanning(JsonKind::Nested, total - rest.len(), rest.len() - after.len()), after))
         }
         _ => None,
     }
@@ -173,30 +173,30 @@ fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
                 level += 1;
                 let object = open == b'{';
                 objects = objects << 1 | u64::from(object);
-                rest = blank::<LINES>(behind(rest, 1));
+                rest = skip_whitespace::<LINES>(skip(rest, 1));
                 if first(rest) != if object { b'}' } else { b']' } {
                     if object {
                         rest = key::<LINES>(rest)?;
                     }
                     continue;
                 }
-                (rest, level, objects) = (behind(rest, 1), level - 1, objects >> 1);
+                (rest, level, objects) = (skip(rest, 1), level - 1, objects >> 1);
             }
             // A scalar, so neither the offset nor the depth matters.
             _ => rest = value::<LINES>(rest, rest.len(), level)?.1,
         }
         while level > depth {
-            rest = blank::<LINES>(rest);
+            rest = skip_whitespace::<LINES>(rest);
             match (first(rest), objects & 1) {
                 (b',', 0) => {
-                    rest = blank::<LINES>(behind(rest, 1));
+                    rest = skip_whitespace::<LINES>(skip(rest, 1));
                     break;
                 }
                 (b',', _) => {
-                    rest = key::<LINES>(blank::<LINES>(behind(rest, 1)))?;
+                    rest = key::<LINES>(skip_whitespace::<LINES>(skip(rest, 1)))?;
                     break;
                 }
-                (b']', 0) | (b'}', 1) => (rest, level, objects) = (behind(rest, 1), level - 1, objects >> 1),
+                (b']', 0) | (b'}', 1) => (rest, level, objects) = (skip(rest, 1), level - 1, objects >> 1),
                 _ => return None,
             }
         }
@@ -210,15 +210,15 @@ fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
 fn key<const LINES: bool>(rest: &[u8]) -> Option<&[u8]> {
     let inside = rest.strip_prefix(b"\"")?;
     let (length, _) = string(inside)?;
-    let colon = blank::<LINES>(behind(inside, length + 1));
-    Some(blank::<LINES>(colon.strip_prefix(b":")?))
+    let colon = skip_whitespace::<LINES>(skip(inside, length + 1));
+    Some(skip_whitespace::<LINES>(colon.strip_prefix(b":")?))
 }
 
 /// Skips the leading JSON value and the whitespace around it. Returns `None` if it is invalid.
 pub(super) fn document<const LINES: bool>(rest: &[u8]) -> Option<&[u8]> {
-    let start = blank::<LINES>(rest);
-    let (_, behind) = value::<LINES>(start, start.len(), 0)?;
-    Some(blank::<LINES>(behind))
+    let start = skip_whitespace::<LINES>(rest);
+    let (_, after) = value::<LINES>(start, start.len(), 0)?;
+    Some(skip_whitespace::<LINES>(after))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::number::number;
-use super::payload::Refusal;
+use super::payload::SplitError;
 use super::reading::FormReading;
 use rarog_lang::eval::text::write_json_string;
 use rarog_lang::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
@@ -23,7 +23,7 @@ pub(super) fn add<'m>(
     place: MessagePlace,
     reading: &'m FormReading,
     key: &[u8],
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     if !reading.has_table {
         let topic = reading.topic.as_deref().unwrap_or_default();
         buffer

@@ -4,7 +4,7 @@ use super::decoder::InvalidRecord;
 use super::entries::entries;
 use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
-use super::payload::{Refusal, object, size_limit};
+use super::payload::{SplitError, object, size_limit};
 use super::reading::{ActiveCodec, FormReading};
 use super::tables::TIME_NAMES;
 use super::unpack::decompressed;
@@ -19,12 +19,12 @@ const MARK: &str = "{\"@decoded\":true,";
 pub(super) struct Transcoding {
     pub payload: DecodedPayload,
     /// The decoder that has already decoded the current message. It must not see the message twice.
-    by: Option<Arc<dyn PayloadDecoder>>,
+    decoded_by: Option<Arc<dyn PayloadDecoder>>,
 }
 
 impl Transcoding {
     pub fn next_message(&mut self) {
-        self.by = None;
+        self.decoded_by = None;
     }
 }
 
@@ -38,7 +38,7 @@ pub(super) fn add<'m>(
     payload: &[u8],
     reading: &'m FormReading,
     active: &ActiveCodec,
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     // A line without a topic that is an object has been decoded before.
     let unmarked = payload.strip_prefix(MARK.as_bytes()).filter(|_| !active.codec.is_verbatim);
     let members =
@@ -47,10 +47,10 @@ pub(super) fn add<'m>(
         return object(buffer, place, &format!("{{{members}"), reading, MessagePart::Whole);
     }
     let mut transcoding = std::mem::take(&mut buffer.transcoding);
-    let is_decoded = transcoding.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &active.decoder));
+    let is_decoded = transcoding.decoded_by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &active.decoder));
     let mut result = Ok(());
     if !is_decoded {
-        transcoding.by = Some(active.decoder.clone());
+        transcoding.decoded_by = Some(active.decoder.clone());
         result = decode(buffer, place.index, payload, reading.topic.as_deref(), active, &mut transcoding.payload);
     }
     let result = result.and_then(|()| add_records(buffer, place, &transcoding.payload, reading));
@@ -65,12 +65,12 @@ fn decode(
     topic: Option<&str>,
     active: &ActiveCodec,
     out: &mut DecodedPayload,
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     out.reset(0);
     let payload = if active.codec.is_verbatim {
         payload.into()
     } else {
-        decompressed(payload).map_err(|why| (Reason::TooLarge, why))?
+        decompressed(payload).map_err(|detail| (Reason::TooLarge, detail))?
     };
     out.reset(size_limit(payload.len()));
     if let Err(Rejection { reason, detail }) = active.decoder.decode(&payload, topic, out) {
@@ -88,7 +88,7 @@ fn add_records<'m>(
     place: MessagePlace,
     decoded: &DecodedPayload,
     reading: &'m FormReading,
-) -> Result<(), Refusal> {
+) -> Result<(), SplitError> {
     let MessagePlace { index, offset } = place;
     let has_rejected_part = buffer.refused.last().is_some_and(|(refused, _)| refused.index == index);
     let part =

@@ -81,14 +81,14 @@ pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Ve
     let spans = ends.iter().map(|end| {
         let begin = std::mem::replace(&mut start, *end as usize);
         let record = &text[begin..start];
-        let (from, behind) = match syntax {
+        let (from, stop) = match syntax {
             TextSyntax::Json => value_span(record),
             TextSyntax::Frames(_) | TextSyntax::Mixed(_) => (0, record.len()),
             _ => (0, record.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |at| at + 1)),
         };
-        (begin + from, begin + behind)
+        (begin + from, begin + stop)
     });
-    spans.filter(|(from, behind)| from < behind).collect()
+    spans.filter(|(from, stop)| from < stop).collect()
 }
 
 /// Translates the records at these spans. `invalid` identifies those that are not UTF-8.

@@ -28,9 +28,9 @@ pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 }
 
 /// Reads a compressed stream. Returns `None` if it is truncated or corrupt.
-fn inflated(packed: impl Read) -> Result<Option<Vec<u8>>, String> {
+fn inflated(compressed: impl Read) -> Result<Option<Vec<u8>>, String> {
     let mut plain = Vec::new();
-    match packed.take(MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain) {
+    match compressed.take(MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain) {
         Ok(length) if length > MESSAGE_BYTES => Err(format!("more than {MESSAGE_BYTES} bytes after decompression")),
         Ok(_) => Ok(Some(plain)),
         Err(_) => Ok(None),
@@ -100,10 +100,12 @@ mod tests {
 
     #[test]
     fn corrupt_compression_passes_through() {
-        let packed = zlib(b"{1}");
-        let mut wrong = packed.clone();
+        let compressed = zlib(b"{1}");
+        let mut wrong = compressed.clone();
         *wrong.last_mut().expect("it has a checksum") ^= 1;
-        for payload in [&b"x^2"[..], b"x\x9c", b"\x1f\x8bnot", &wrong, &packed[..packed.len() - 1], b"", b"\xff\xfe{"] {
+        for payload in
+            [&b"x^2"[..], b"x\x9c", b"\x1f\x8bnot", &wrong, &compressed[..compressed.len() - 1], b"", b"\xff\xfe{"]
+        {
             assert_eq!(unpacked(payload).as_deref(), Ok(payload));
         }
     }

@@ -19,15 +19,15 @@ pub struct UnreadRecord {
     pub topic: Option<Arc<str>>,
     pub event: String,
     /// Where `event` came from.
-    pub told_by: TypeOrigin,
+    pub origin: TypeOrigin,
 }
 
 impl UnreadRecord {
     /// Extracts the details from the record's JSON text.
     pub(super) fn new(topic: Option<Arc<str>>, text: &str) -> UnreadRecord {
         let object: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
-        let told = |key: &str| object[key].as_str().map(str::to_string);
-        let (event, told_by) = match (told("event_type"), told("type")) {
+        let member = |key: &str| object[key].as_str().map(str::to_string);
+        let (event, told_by) = match (member("event_type"), member("type")) {
             (Some(event), _) => (event, TypeOrigin::EventType),
             (None, Some(event)) => (event, TypeOrigin::Type),
             (None, None) => {
@@ -35,6 +35,6 @@ impl UnreadRecord {
                 (last.unwrap_or_default().to_string(), TypeOrigin::Topic)
             }
         };
-        UnreadRecord { topic, event, told_by }
+        UnreadRecord { topic, event, origin: told_by }
     }
 }

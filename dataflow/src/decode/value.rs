@@ -5,7 +5,7 @@ use super::string::{string, unescape};
 use super::token;
 use crate::whole::DeclaredFields;
 use indexmap::IndexMap;
-use rarog_lang::eval::convert::{convert, convert_written};
+use rarog_lang::eval::convert::{convert, convert_lenient};
 use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
 use rarog_lang::value::{Map, Type, Value};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
         }
         (Type::Map(_, element), b'{') => read_entries(reader, |_, json| read_as(json, element, times)),
         (Type::Record(_, fields), b'{') => read_entries(reader, |name, json| read_field(name, json, fields, times)),
-        _ => convert_written(ty, reader.value()),
+        _ => convert_lenient(ty, reader.value()),
     }
 }
 
@@ -146,9 +146,10 @@ impl<'t> ValueReader<'t> {
     fn json(&mut self) -> &'t str {
         self.peek();
         let rest = &self.text[self.pos..];
-        let behind = token::value::<false>(rest.as_bytes(), rest.len(), 0).map_or(0, |(_, behind)| behind.len());
-        self.pos = self.text.len() - behind;
-        &rest[..rest.len() - behind]
+        let remaining =
+            token::value::<false>(rest.as_bytes(), rest.len(), 0).map_or(0, |(_, remaining)| remaining.len());
+        self.pos = self.text.len() - remaining;
+        &rest[..rest.len() - remaining]
     }
 
     fn word(&mut self, length: usize, value: Value) -> Value {
@@ -165,7 +166,7 @@ impl<'t> ValueReader<'t> {
         match number {
             Number::Int(int) => Value::Int(int),
             Number::Float(float) => Value::Float(float),
-            Number::Beyond => Value::Null,
+            Number::Overflow => Value::Null,
         }
     }
 

@@ -17,7 +17,7 @@ impl ResultEncoder {
     pub fn of_nodes(plan: &Plan) -> Vec<Option<ResultEncoder>> {
         let nodes = (0..).zip(&plan.nodes).zip(plan.shown_payloads());
         nodes
-            .map(|((id, node), payload)| node.op.gives_results().then(|| ResultEncoder::new(plan, id, payload)))
+            .map(|((id, node), payload)| node.op.emits_results().then(|| ResultEncoder::new(plan, id, payload)))
             .collect()
     }
 

@@ -19,7 +19,7 @@ pub fn arithmetic(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Column {
         (OperandView::Float(a), OperandView::Float(b)) => floats(op, &a, &b, rows, |a| a, |b| b),
         (OperandView::Int(a), OperandView::Float(b)) => floats(op, &a, &b, rows, |a| a as f64, |b| b),
         (OperandView::Float(a), OperandView::Int(b)) => floats(op, &a, &b, rows, |a| a, |b| b as f64),
-        (OperandView::Str(a), OperandView::Str(b)) if op == BinOp::Add => joined(&a, &b, rows),
+        (OperandView::Str(a), OperandView::Str(b)) if op == BinOp::Add => concat_strings(&a, &b, rows),
         (a, b) => times(op, &a, &b, rows),
     };
     done.unwrap_or_else(|| {
@@ -188,7 +188,7 @@ fn times(op: BinOp, a: &OperandView, b: &OperandView, rows: usize) -> Option<Col
 }
 
 /// Concatenates strings row by row.
-fn joined(a: &TextOperand, b: &TextOperand, rows: usize) -> Option<Column> {
+fn concat_strings(a: &TextOperand, b: &TextOperand, rows: usize) -> Option<Column> {
     let texts = || (0..rows).map(|row| Some((a.get(row)?, b.get(row)?)));
     let bytes: usize = texts().map(|pair| pair.map_or(0, |(a, b)| a.len() + b.len())).sum();
     StrColumn::build(bytes, texts(), |out, (a, b)| {

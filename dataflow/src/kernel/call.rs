@@ -15,7 +15,7 @@ use std::sync::Arc;
 const NS_PER_MS: i64 = 1_000_000;
 
 /// Returns whether evaluating the function for all rows is cheaper than selecting rows.
-pub fn is_light(function: Builtin) -> bool {
+pub fn is_cheap(function: Builtin) -> bool {
     use Builtin::*;
     matches!(
         function,
@@ -44,11 +44,11 @@ pub fn call(function: Builtin, args: Vec<Operand>, rows: usize) -> Operand {
         return Operand::Const(builtin::call(function, &mut values));
     }
     let null = |arg: &Operand| matches!(arg, Operand::Const(Value::Null) | Operand::Column(Column::Null(_)));
-    if !builtin::sees_null(function) && args.iter().any(null) {
+    if !builtin::handles_null(function) && args.iter().any(null) {
         return Operand::Const(Value::Null);
     }
     let column = match &args[..] {
-        [a] => of_one(function, a, rows),
+        [a] => call_unary(function, a, rows),
         [a, Operand::Const(Value::Int(places))] if function == Builtin::Round => round_to(a, *places, rows),
         _ if matches!(function, Builtin::Min | Builtin::Max) => extreme(function, &args, rows),
         _ => None,
@@ -69,7 +69,7 @@ fn value_by_value(function: Builtin, args: &[Operand], rows: usize) -> Column {
     })
 }
 
-fn of_one(function: Builtin, a: &Operand, rows: usize) -> Option<Column> {
+fn call_unary(function: Builtin, a: &Operand, rows: usize) -> Option<Column> {
     Some(match (function, a.view()) {
         (Builtin::Floor | Builtin::Ceil | Builtin::Round, OperandView::Int(_)) => same(a),
         (Builtin::Floor, OperandView::Float(floats)) => to_ints(&floats, rows, f64::floor),
@@ -87,8 +87,8 @@ fn of_one(function: Builtin, a: &Operand, rows: usize) -> Option<Column> {
         (Builtin::Abs, OperandView::Float(floats)) => Column::Float(plain(&floats, rows, f64::abs)),
         (Builtin::Abs, OperandView::Int(ints)) => Column::Int(checked_one(&ints, rows, i64::checked_abs)),
         (Builtin::Abs, OperandView::Duration(ns)) => Column::Duration(checked_one(&ns, rows, i64::checked_abs)),
-        (_, OperandView::Float(floats)) => of_real(function, &floats, rows, |float| float)?,
-        (_, OperandView::Int(ints)) => of_real(function, &ints, rows, |int| int as f64)?,
+        (_, OperandView::Float(floats)) => call_math(function, &floats, rows, |float| float)?,
+        (_, OperandView::Int(ints)) => call_math(function, &ints, rows, |int| int as f64)?,
         _ => return None,
     })
 }
@@ -114,7 +114,7 @@ fn to_ints(floats: &PrimOperand<f64>, rows: usize, f: impl Fn(f64) -> f64) -> Co
 }
 
 #[inline(always)]
-fn of_real<T: Copy>(function: Builtin, a: &PrimOperand<T>, rows: usize, float: impl Fn(T) -> f64) -> Option<Column> {
+fn call_math<T: Copy>(function: Builtin, a: &PrimOperand<T>, rows: usize, float: impl Fn(T) -> f64) -> Option<Column> {
     let f = match function {
         Builtin::Sqrt => f64::sqrt,
         Builtin::Ln => f64::ln,

@@ -44,50 +44,52 @@ pub fn mirrored(op: BinOp) -> BinOp {
 }
 
 /// The result of a comparison.
-pub enum Answer {
+pub enum PredicateResult {
     /// Null in every row.
     Null,
     /// One flag per row, and the validity mask.
     Rows(Vec<bool>, Valid),
 }
 
-impl Answer {
+impl PredicateResult {
     pub fn into_operand(self, rows: usize) -> Operand {
         match self {
-            Answer::Null => Operand::Column(Column::Null(rows)),
-            Answer::Rows(values, valid) => Operand::Column(Column::Bool(Prim { values: Arc::new(values), valid })),
+            PredicateResult::Null => Operand::Column(Column::Null(rows)),
+            PredicateResult::Rows(values, valid) => {
+                Operand::Column(Column::Bool(Prim { values: Arc::new(values), valid }))
+            }
         }
     }
 }
 
 /// Compares two operands of which one at least is a column.
-pub fn compare(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
+pub fn compare(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> PredicateResult {
     let valid = |a: &Valid, b: &Valid| both(a, b);
     match (a.view(), b.view()) {
-        (OperandView::Null, _) | (_, OperandView::Null) => Answer::Null,
+        (OperandView::Null, _) | (_, OperandView::Null) => PredicateResult::Null,
         (OperandView::Int(a), OperandView::Int(b))
         | (OperandView::Time(a), OperandView::Time(b))
         | (OperandView::Duration(a), OperandView::Duration(b)) => {
-            Answer::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
+            PredicateResult::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
         }
         (OperandView::Float(a), OperandView::Float(b)) => {
-            Answer::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
+            PredicateResult::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
         }
         (OperandView::Int(a), OperandView::Float(b)) => {
-            Answer::Rows(int_float(op, &a, &b, rows), valid(a.valid(), b.valid()))
+            PredicateResult::Rows(int_float(op, &a, &b, rows), valid(a.valid(), b.valid()))
         }
         (OperandView::Float(a), OperandView::Int(b)) => {
-            Answer::Rows(int_float(mirrored(op), &b, &a, rows), valid(a.valid(), b.valid()))
+            PredicateResult::Rows(int_float(mirrored(op), &b, &a, rows), valid(a.valid(), b.valid()))
         }
         (OperandView::Bool(a), OperandView::Bool(b)) if matches!(op, BinOp::Eq | BinOp::Ne) => {
-            Answer::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
+            PredicateResult::Rows(holds(op, &a, &b, rows), valid(a.valid(), b.valid()))
         }
         (OperandView::Str(a), OperandView::Str(b)) => texts(op, &a, &b, rows),
         (OperandView::Any, _) | (_, OperandView::Any) => values(op, a, b, rows),
         _ => match op {
-            BinOp::Eq => Answer::Rows(vec![false; rows], both(&a.valid(rows), &b.valid(rows))),
-            BinOp::Ne => Answer::Rows(vec![true; rows], both(&a.valid(rows), &b.valid(rows))),
-            _ => Answer::Null,
+            BinOp::Eq => PredicateResult::Rows(vec![false; rows], both(&a.valid(rows), &b.valid(rows))),
+            BinOp::Ne => PredicateResult::Rows(vec![true; rows], both(&a.valid(rows), &b.valid(rows))),
+            _ => PredicateResult::Null,
         },
     }
 }
@@ -110,7 +112,7 @@ struct Accept(u8);
 
 impl Accept {
     #[inline]
-    fn take(self, order: Ordering) -> bool {
+    fn accepts(self, order: Ordering) -> bool {
         self.0 >> (order as i8 + 1) & 1 == 1
     }
 }
@@ -135,7 +137,7 @@ fn int_float(op: BinOp, ints: &PrimOperand<i64>, floats: &PrimOperand<f64>, rows
         (PrimOperand::One(int), floats) if exact(*int) => holds(op, &PrimOperand::One(*int as f64), floats, rows),
         _ => {
             let accept = ordered(op);
-            zip(ints, floats, rows, |int, float| accept.take(compare_int_float(int, float)))
+            zip(ints, floats, rows, |int, float| accept.accepts(compare_int_float(int, float)))
         }
     }
 }
@@ -168,7 +170,7 @@ fn int_bound(op: BinOp, float: f64) -> IntBound {
     }
 }
 
-fn texts(op: BinOp, a: &TextOperand, b: &TextOperand, rows: usize) -> Answer {
+fn texts(op: BinOp, a: &TextOperand, b: &TextOperand, rows: usize) -> PredicateResult {
     let equality = matches!(op, BinOp::Eq | BinOp::Ne);
     match (a, b) {
         (TextOperand::Each(column), TextOperand::One(text)) | (TextOperand::One(text), TextOperand::Each(column))
@@ -176,17 +178,17 @@ fn texts(op: BinOp, a: &TextOperand, b: &TextOperand, rows: usize) -> Answer {
         {
             let text = text.as_bytes();
             let want = op == BinOp::Eq;
-            answers(rows, |row| Some((column.bytes(row)? == text) == want))
+            eval_predicate(rows, |row| Some((column.bytes(row)? == text) == want))
         }
         _ => {
             let accept = ordered(op);
-            answers(rows, |row| Some(accept.take(a.bytes(row)?.cmp(b.bytes(row)?))))
+            eval_predicate(rows, |row| Some(accept.accepts(a.bytes(row)?.cmp(b.bytes(row)?))))
         }
     }
 }
 
 /// Compares mixed values row by row. The common case is ints and floats against a constant.
-fn values(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
+fn values(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> PredicateResult {
     match (a, b) {
         (Operand::Column(Column::Any(values)), Operand::Const(Value::Int(number))) => {
             return numbers(op, values, b, |int| int.cmp(number), |float| compare_int_float(*number, float).reverse());
@@ -199,7 +201,7 @@ fn values(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
     }
     let mut left = Value::Null;
     let mut right = Value::Null;
-    answers(rows, |row| match ops::binary(op, a.at(row, &mut left), b.at(row, &mut right)) {
+    eval_predicate(rows, |row| match ops::binary(op, a.at(row, &mut left), b.at(row, &mut right)) {
         Value::Bool(answer) => Some(answer),
         _ => None,
     })
@@ -212,13 +214,13 @@ fn numbers(
     number: &Operand,
     ints: impl Fn(i64) -> Ordering,
     floats: impl Fn(f64) -> Ordering,
-) -> Answer {
+) -> PredicateResult {
     let accept = ordered(op);
     let mut scratch = Value::Null;
     let number = number.at(0, &mut scratch);
-    answers(values.len(), |row| match &values[row] {
-        Value::Int(int) => Some(accept.take(ints(*int))),
-        Value::Float(float) => Some(accept.take(floats(*float))),
+    eval_predicate(values.len(), |row| match &values[row] {
+        Value::Int(int) => Some(accept.accepts(ints(*int))),
+        Value::Float(float) => Some(accept.accepts(floats(*float))),
         other => match ops::binary(op, other, number) {
             Value::Bool(answer) => Some(answer),
             _ => None,
@@ -227,8 +229,8 @@ fn numbers(
 }
 
 /// Flags computed row by row; `None` is null.
-pub fn answers(rows: usize, answer: impl FnMut(usize) -> Option<bool>) -> Answer {
+pub fn eval_predicate(rows: usize, answer: impl FnMut(usize) -> Option<bool>) -> PredicateResult {
     let answers: Vec<Option<bool>> = (0..rows).map(answer).collect();
     let values = answers.iter().map(|answer| *answer == Some(true)).collect();
-    Answer::Rows(values, super::operand::flags(answers.iter().map(Option::is_some)))
+    PredicateResult::Rows(values, super::operand::flags(answers.iter().map(Option::is_some)))
 }

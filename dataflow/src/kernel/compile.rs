@@ -6,7 +6,7 @@
 
 use super::contains::ConstantSet;
 
-use super::node::{KernelNode, Second};
+use super::node::{KernelNode, ShortCircuit};
 use super::traits::{Traits, operands, takes_lambda};
 use rarog_lang::plan::{BinOp, Builtin, Expr, Function};
 use rarog_lang::value::{Type, Value};
@@ -28,14 +28,14 @@ pub struct KernelCompiler<'p> {
     pub(super) calls_left: Cell<u32>,
     /// Whether the function being inlined has an expression that cannot be vectorized. The interpreter cannot take over
     /// within a body, because it would lack the locals.
-    pub(super) unfit: Cell<bool>,
+    pub(super) needs_interpreter: Cell<bool>,
 }
 
 impl<'p> KernelCompiler<'p> {
     /// Creates a compiler and analyzes the functions.
     pub fn new(functions: &'p [Function]) -> KernelCompiler<'p> {
         let traits = Traits::new(functions);
-        KernelCompiler { functions, traits, calls_left: Cell::new(INLINED_CALLS), unfit: Cell::new(false) }
+        KernelCompiler { functions, traits, calls_left: Cell::new(INLINED_CALLS), needs_interpreter: Cell::new(false) }
     }
 
     /// Compiles an expression.
@@ -45,7 +45,7 @@ impl<'p> KernelCompiler<'p> {
 
     /// An expression that is left to the interpreter.
     fn row(&self, expr: &Expr) -> KernelNode {
-        self.unfit.set(true);
+        self.needs_interpreter.set(true);
         KernelNode::Row(Box::new(expr.clone()))
     }
 
@@ -69,18 +69,18 @@ impl<'p> KernelCompiler<'p> {
             Expr::Binary(op, a, b) => KernelNode::Binary(*op, two(a, b)),
             Expr::And(a, b) | Expr::Or(a, b) => {
                 let sides = two(a, b);
-                let second = self.second(&[b], &sides[1..]);
+                let second = self.short_circuit(&[b], &sides[1..]);
                 KernelNode::Connect(matches!(expr, Expr::Or(..)), sides, second)
             }
             Expr::Coalesce(a, b) => {
                 let sides = two(a, b);
-                let second = self.second(&[b], &sides[1..]);
+                let second = self.short_circuit(&[b], &sides[1..]);
                 KernelNode::Coalesce(sides, second)
             }
             Expr::IsNull(a) => KernelNode::IsNull(one(a)),
             Expr::If(c, a, b) => {
                 let parts = Box::new([node(c), node(a), node(b)]);
-                let second = self.second(&[a, b], &parts[1..]);
+                let second = self.short_circuit(&[a, b], &parts[1..]);
                 KernelNode::If(parts, second)
             }
             Expr::In(a, b) => match &**b {
@@ -111,7 +111,7 @@ impl<'p> KernelCompiler<'p> {
                 let mut later = vec![arg];
                 for (arg, node) in nodes.chain([(first, node(first))]) {
                     let sides = Box::new([node, last]);
-                    let second = self.second(&later, &sides[1..]);
+                    let second = self.short_circuit(&later, &sides[1..]);
                     last = KernelNode::Coalesce(sides, second);
                     later.push(arg);
                 }
@@ -148,13 +148,13 @@ impl<'p> KernelCompiler<'p> {
     }
 
     /// Decides on which rows short-circuited operands are evaluated.
-    pub(super) fn second(&self, operands: &[&Expr], nodes: &[KernelNode]) -> Second {
+    pub(super) fn short_circuit(&self, operands: &[&Expr], nodes: &[KernelNode]) -> ShortCircuit {
         if operands.iter().any(|operand| self.traits.can_hit(operand)) {
-            Second::Needed
+            ShortCircuit::Needed
         } else if nodes.iter().any(KernelNode::costly) {
-            Second::Useful
+            ShortCircuit::Useful
         } else {
-            Second::All
+            ShortCircuit::All
         }
     }
 }

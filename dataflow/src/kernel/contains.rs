@@ -1,7 +1,7 @@
 //! The `in` operator for array elements, map keys, substrings and integer ranges.
 
 use super::arithmetic::map;
-use super::compare::{Answer, answers};
+use super::compare::{PredicateResult, eval_predicate};
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, both};
 use hashbrown::HashSet;
 use rarog_lang::eval::access::{range, range_contains};
@@ -10,7 +10,7 @@ use rarog_lang::value::Value;
 use std::sync::Arc;
 
 /// Sets up to this size use a linear search.
-const FEW: usize = 8;
+const LINEAR_SEARCH_MAX: usize = 8;
 
 /// A constant array, with its numbers and strings indexed for lookup.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl<T: std::hash::Hash + Eq> SetElements<T> {
     fn new(items: impl Iterator<Item = T>) -> SetElements<T> {
         let items: Vec<T> = items.collect();
         match items.len() {
-            ..=FEW => SetElements::Few(items),
+            ..=LINEAR_SEARCH_MAX => SetElements::Few(items),
             _ => SetElements::Many(items.into_iter().collect()),
         }
     }
@@ -104,7 +104,7 @@ pub fn among(a: &Operand, set: &ConstantSet, rows: usize) -> Operand {
         let hits = values.clone();
         valid = both(&valid, &super::operand::flags(hits.into_iter()));
     }
-    Answer::Rows(values, valid).into_operand(rows)
+    PredicateResult::Rows(values, valid).into_operand(rows)
 }
 
 /// `a in b`
@@ -117,10 +117,10 @@ pub fn contains(a: &Operand, b: &Operand, rows: usize) -> Operand {
     match (a.view(), b.view()) {
         (OperandView::Str(TextOperand::One(part)), OperandView::Str(texts)) => {
             let finder = memchr::memmem::Finder::new(part);
-            answers(rows, |row| Some(finder.find(texts.bytes(row)?).is_some())).into_operand(rows)
+            eval_predicate(rows, |row| Some(finder.find(texts.bytes(row)?).is_some())).into_operand(rows)
         }
         (OperandView::Str(parts), OperandView::Str(texts)) => {
-            answers(rows, |row| Some(texts.get(row)?.contains(parts.get(row)?))).into_operand(rows)
+            eval_predicate(rows, |row| Some(texts.get(row)?.contains(parts.get(row)?))).into_operand(rows)
         }
         _ => one_by_one(a, b, rows),
     }
@@ -138,7 +138,7 @@ pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Oper
         if range_contains(&Value::Int(0), bounds.clone()) != Value::Null {
             let (from, to) = bounds.map_or((1, 0), |bounds| bounds.into_inner());
             let values = ints.values.iter().map(|int| (from <= *int) & (*int <= to)).collect();
-            return Answer::Rows(values, ints.valid.clone()).into_operand(rows);
+            return PredicateResult::Rows(values, ints.valid.clone()).into_operand(rows);
         }
     }
     let mut a = Value::Null;
@@ -148,13 +148,13 @@ pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Oper
         let bounds = range(from.at(row, &mut b), to.at(row, &mut c), included);
         flag(range_contains(x.at(row, &mut a), bounds))
     };
-    answers(rows, answer).into_operand(rows)
+    eval_predicate(rows, answer).into_operand(rows)
 }
 
 fn one_by_one(a: &Operand, b: &Operand, rows: usize) -> Operand {
     let mut left = Value::Null;
     let mut right = Value::Null;
-    answers(rows, |row| flag(ops::contains(a.at(row, &mut left), b.at(row, &mut right)))).into_operand(rows)
+    eval_predicate(rows, |row| flag(ops::contains(a.at(row, &mut left), b.at(row, &mut right)))).into_operand(rows)
 }
 
 fn flag(value: Value) -> Option<bool> {

@@ -2,10 +2,10 @@
 
 use super::arithmetic::{arithmetic, unary};
 use super::call::call;
-use super::compare::{Answer, compare, is_comparison, negated};
+use super::compare::{PredicateResult, compare, is_comparison, negated};
 use super::contains;
 use super::logic::{blend, connect, truth};
-use super::node::{KernelNode, Second};
+use super::node::{KernelNode, ShortCircuit};
 use super::operand::Operand;
 use super::row;
 use super::scope::{Mask, RowScope, matching};
@@ -105,9 +105,9 @@ impl Evaluation<'_> {
                     return Mask::All(ops::binary(*op, a, b) == Value::Bool(want));
                 }
                 match compare(if want { *op } else { negated(*op) }, &a, &b, scope.len()) {
-                    Answer::Null => Mask::All(false),
-                    Answer::Rows(values, None) => Mask::Rows(values),
-                    Answer::Rows(values, valid) => Mask::Rows(matching(&values, &valid, true)),
+                    PredicateResult::Null => Mask::All(false),
+                    PredicateResult::Rows(values, None) => Mask::Rows(values),
+                    PredicateResult::Rows(values, valid) => Mask::Rows(matching(&values, &valid, true)),
                 }
             }
             KernelNode::Connect(absorbing, sides, second) => {
@@ -128,12 +128,12 @@ impl Evaluation<'_> {
         &mut self,
         absorbing: bool,
         sides: &[KernelNode; 2],
-        second: Second,
+        second: ShortCircuit,
         want: bool,
         scope: &RowScope,
     ) -> Mask {
         let [a, b] = sides;
-        if second == Second::Needed && want != absorbing {
+        if second == ShortCircuit::Needed && want != absorbing {
             let prim = self.connect(absorbing, sides, second, scope);
             return Mask::Rows(matching(&prim.values, &prim.valid, want));
         }
@@ -144,7 +144,7 @@ impl Evaluation<'_> {
             Mask::All(_) => return self.holds(b, want, scope),
             Mask::Rows(flags) => flags,
         };
-        if second == Second::All {
+        if second == ShortCircuit::All {
             match self.holds(b, want, scope) {
                 Mask::All(flag) if flag == either => return Mask::All(flag),
                 Mask::All(_) => {}
@@ -162,7 +162,7 @@ impl Evaluation<'_> {
             return Mask::Rows(flags);
         }
         let picked: Vec<bool> = flags.iter().map(|flag| *flag != either).collect();
-        self.picking(&picked, scope, |run, inner, places| {
+        self.with_selection(&picked, scope, |run, inner, places| {
             let mask = run.holds(b, want, inner).into_flags(inner.len());
             for (&place, flag) in places.iter().zip(mask) {
                 flags[place as usize] = flag;
@@ -172,7 +172,7 @@ impl Evaluation<'_> {
     }
 
     /// Calls `inner` on the flagged rows of a scope, if any, passing their indices in the scope.
-    fn picking(&mut self, flags: &[bool], scope: &RowScope, inner: impl FnOnce(&mut Self, &RowScope, &[u32])) {
+    fn with_selection(&mut self, flags: &[bool], scope: &RowScope, inner: impl FnOnce(&mut Self, &RowScope, &[u32])) {
         let places = indices(flags);
         if places.is_empty() {
             return;
@@ -199,7 +199,7 @@ impl Evaluation<'_> {
     /// Values of a node at the flagged rows of a scope; elsewhere they are unspecified.
     fn eval_where(&mut self, node: &KernelNode, flags: &[bool], scope: &RowScope) -> Operand {
         let mut operand = Operand::Const(Value::Null);
-        self.picking(flags, scope, |run, inner, places| {
+        self.with_selection(flags, scope, |run, inner, places| {
             operand = match run.eval(node, inner) {
                 Operand::Column(column) if places.len() < flags.len() => {
                     let mut from = vec![0; flags.len()];
@@ -250,12 +250,18 @@ impl Evaluation<'_> {
         }
     }
 
-    fn connect(&mut self, absorbing: bool, sides: &[KernelNode; 2], second: Second, scope: &RowScope) -> Prim<bool> {
+    fn connect(
+        &mut self,
+        absorbing: bool,
+        sides: &[KernelNode; 2],
+        second: ShortCircuit,
+        scope: &RowScope,
+    ) -> Prim<bool> {
         let [a, b] = sides;
         let rows = scope.len();
         let a = self.eval(a, scope);
         let a = truth(&a, rows);
-        if second == Second::All {
+        if second == ShortCircuit::All {
             let b = self.eval(b, scope);
             return connect(absorbing, &a, &truth(&b, rows));
         }
@@ -267,7 +273,7 @@ impl Evaluation<'_> {
         connect(absorbing, &a, &truth(&b, rows))
     }
 
-    fn coalesce(&mut self, sides: &[KernelNode; 2], second: Second, scope: &RowScope) -> Operand {
+    fn coalesce(&mut self, sides: &[KernelNode; 2], second: ShortCircuit, scope: &RowScope) -> Operand {
         let [a, b] = sides;
         let rows = scope.len();
         let a = self.eval(a, scope);
@@ -278,7 +284,7 @@ impl Evaluation<'_> {
         }
         let Some(valid) = a.valid(rows) else { return a };
         let b = match second {
-            Second::All => self.eval(b, scope),
+            ShortCircuit::All => self.eval(b, scope),
             _ => {
                 let open: Vec<bool> = valid.iter().map(|valid| !valid).collect();
                 self.eval_where(b, &open, scope)
@@ -287,7 +293,7 @@ impl Evaluation<'_> {
         Operand::Column(blend(&valid, &a, &b))
     }
 
-    fn choose(&mut self, parts: &[KernelNode; 3], second: Second, scope: &RowScope) -> Operand {
+    fn choose(&mut self, parts: &[KernelNode; 3], second: ShortCircuit, scope: &RowScope) -> Operand {
         let [condition, a, b] = parts;
         let mask = match self.holds(condition, true, scope) {
             Mask::All(true) => return self.eval(a, scope),
@@ -295,7 +301,7 @@ impl Evaluation<'_> {
             Mask::Rows(mask) => mask,
         };
         let (a, b) = match second {
-            Second::All => (self.eval(a, scope), self.eval(b, scope)),
+            ShortCircuit::All => (self.eval(a, scope), self.eval(b, scope)),
             _ => {
                 let others: Vec<bool> = mask.iter().map(|flag| !flag).collect();
                 (self.eval_where(a, &mask, scope), self.eval_where(b, &others, scope))

@@ -19,9 +19,9 @@ impl KernelCompiler<'_> {
         self.calls_left.set(left);
         let args = args.iter().zip(&callee.params).map(|(arg, (_, ty))| converted(ty, self.node_at(arg, depth)));
         let args = args.collect();
-        let outer = self.unfit.replace(false);
+        let outer = self.needs_interpreter.replace(false);
         let body = self.statements(&callee.body, depth);
-        let unfit = self.unfit.replace(outer);
+        let unfit = self.needs_interpreter.replace(outer);
         let body = body.filter(|_| !unfit)?;
         Some(KernelNode::Inlined(args, Box::new(converted(&callee.ret, body))))
     }
@@ -63,7 +63,7 @@ impl KernelCompiler<'_> {
         }
         let parts =
             [self.node_at(condition, depth), self.statements(body, depth)?, self.arms(arms, otherwise, rest, depth)?];
-        let second = self.second(&[], &parts[1..]);
+        let second = self.short_circuit(&[], &parts[1..]);
         Some(KernelNode::If(Box::new(parts), second))
     }
 }

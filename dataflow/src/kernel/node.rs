@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The rows on which a short-circuited operand is evaluated. This does not affect values, because hitting a limit is an
 /// expression's only side effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Second {
+pub enum ShortCircuit {
     /// All rows, because that is cheaper than selecting.
     All,
     /// Only the rows where it can change the result, because it is expensive.
@@ -40,11 +40,11 @@ pub enum KernelNode {
     /// Comparisons, arithmetic, bits.
     Binary(BinOp, Box<[KernelNode; 2]>),
     /// `and` (absorbing false), `or` (absorbing true).
-    Connect(bool, Box<[KernelNode; 2]>, Second),
+    Connect(bool, Box<[KernelNode; 2]>, ShortCircuit),
     /// `??`
-    Coalesce(Box<[KernelNode; 2]>, Second),
+    Coalesce(Box<[KernelNode; 2]>, ShortCircuit),
     /// `if c then a else b`
-    If(Box<[KernelNode; 3]>, Second),
+    If(Box<[KernelNode; 3]>, ShortCircuit),
     /// `is null`
     IsNull(Box<KernelNode>),
     /// `in`
@@ -89,7 +89,7 @@ impl KernelNode {
             | KernelNode::Row(_) => true,
             KernelNode::Convert(ty, a) => !matches!(ty, Type::Int | Type::Float | Type::Bool | Type::Any) || a.costly(),
             KernelNode::Call(function, args) => {
-                !super::call::is_light(*function) || args.iter().any(KernelNode::costly)
+                !super::call::is_cheap(*function) || args.iter().any(KernelNode::costly)
             }
         }
     }

@@ -1,15 +1,15 @@
 //! Converts flags to row indices without a branch per row.
 
 /// The positions of the set bits in a byte, lowest first, and their count.
-struct BitPlaces {
+struct BitPositions {
     places: [u8; 8],
     count: u8,
 }
 
-const TABLE: [BitPlaces; 256] = table();
+const TABLE: [BitPositions; 256] = table();
 
-const fn table() -> [BitPlaces; 256] {
-    let mut table = [const { BitPlaces { places: [0; 8], count: 0 } }; 256];
+const fn table() -> [BitPositions; 256] {
+    let mut table = [const { BitPositions { places: [0; 8], count: 0 } }; 256];
     let mut bits = 0;
     while bits < 256 {
         let mut place = 0;

@@ -1,6 +1,6 @@
 //! Vectorized string functions that avoid allocating a value per row.
 
-use super::compare::answers;
+use super::compare::eval_predicate;
 use super::operand::{Operand, OperandView, TextOperand};
 use crate::column::{Column, Prim, StrColumn};
 use rarog_lang::eval::nesting::TEXT_BYTES;
@@ -31,7 +31,7 @@ fn lengths(a: &Operand, rows: usize) -> Option<Column> {
 
 fn tested(a: &Operand, b: &Operand, rows: usize, test: impl Fn(&[u8], &[u8]) -> bool) -> Option<Column> {
     let (OperandView::Str(texts), OperandView::Str(parts)) = (a.view(), b.view()) else { return None };
-    match answers(rows, |row| Some(test(texts.bytes(row)?, parts.bytes(row)?))).into_operand(rows) {
+    match eval_predicate(rows, |row| Some(test(texts.bytes(row)?, parts.bytes(row)?))).into_operand(rows) {
         Operand::Column(column) => Some(column),
         Operand::Const(_) => None,
     }

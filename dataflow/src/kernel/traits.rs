@@ -7,7 +7,7 @@ use rarog_lang::value::Type;
 
 /// A function that makes more calls than this can exhaust the step limit together with others. At or below it, no
 /// expression has enough call sites to do so.
-const CALLS: u64 = CALL_DEPTH as u64;
+const MAX_CALLS: u64 = CALL_DEPTH as u64;
 
 /// The maximum number of string-growing calls in a function. With more, its steps are counted.
 const REWRITES: usize = 4;
@@ -89,7 +89,7 @@ fn limited(bodies: &[Summary], callers: &[Vec<usize>]) -> Vec<bool> {
         if bodies[function].loops {
             continue;
         }
-        limited[function] = heights[function] > CALL_DEPTH || calls[function] > CALLS;
+        limited[function] = heights[function] > CALL_DEPTH || calls[function] > MAX_CALLS;
         for &caller in &callers[function] {
             heights[caller] = heights[caller].max(heights[function].saturating_add(1));
             calls[caller] = calls[caller].saturating_add(calls[function]);
@@ -107,7 +107,7 @@ fn building(functions: &[Function], bodies: &[Summary], callers: &[Vec<usize>]) 
     let mut building = vec![false; bodies.len()];
     let mut open: Vec<usize> = (0..bodies.len()).filter(|&function| bodies[function].builds).collect();
     while let Some(function) = open.pop() {
-        if !building[function] && !is_simple(&functions[function].ret) {
+        if !building[function] && !is_scalar(&functions[function].ret) {
             building[function] = true;
             open.extend(&callers[function]);
         }
@@ -115,7 +115,7 @@ fn building(functions: &[Function], bodies: &[Summary], callers: &[Vec<usize>]) 
     building
 }
 
-fn is_simple(ty: &Type) -> bool {
+fn is_scalar(ty: &Type) -> bool {
     !matches!(ty, Type::Any | Type::Array(_) | Type::Map(..) | Type::Record(..))
 }
 
@@ -124,7 +124,7 @@ fn is_built(expr: &Expr) -> bool {
     use Builtin::*;
     match expr {
         Expr::Array(_) | Expr::Map(_) | Expr::Range(..) | Expr::Slice(..) | Expr::Record | Expr::Apply(..) => true,
-        Expr::Convert(ty, _) => !is_simple(ty) && *ty != Type::Any,
+        Expr::Convert(ty, _) => !is_scalar(ty) && *ty != Type::Any,
         Expr::Call(function, _) => matches!(
             function,
             Reverse

@@ -4,7 +4,7 @@
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::numbers::{Compensated, Moments, Sum};
 use super::sketch::Sketch;
-use super::sparse::Moved;
+use super::sparse::SlotMapping;
 use crate::column::{Column, Prim};
 use crate::cpu::{prefetch, prefetch_all};
 use crate::key_hash::hash_value;
@@ -150,7 +150,7 @@ impl Accumulators {
     }
 
     /// Drops the unused slots.
-    pub fn give_back(&mut self, moved: &Moved) {
+    pub fn compact(&mut self, moved: &SlotMapping) {
         match self {
             Accumulators::Count(all) => moved.keep(all),
             Accumulators::Sum(all) => moved.keep(all),

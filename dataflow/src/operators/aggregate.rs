@@ -10,7 +10,7 @@
 use super::OperatorContext;
 use super::accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use super::key::partition_text;
-use super::sparse::{Moved, Sparse};
+use super::sparse::{CompactionTrigger, SlotMapping};
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
 use crate::kernel::Kernel;
@@ -185,10 +185,10 @@ impl Groups {
     }
 
     /// Drops the unused slots.
-    pub fn give_back(&mut self, moved: &Moved) {
+    pub fn compact(&mut self, moved: &SlotMapping) {
         self.slots = moved.len();
         for states in &mut self.states {
-            states.give_back(moved);
+            states.compact(moved);
         }
     }
 
@@ -216,7 +216,7 @@ impl Groups {
             }
         };
         fits.then_some(())
-            .ok_or_else(|| SnapshotError::Misfit("it was written for different aggregate functions".into()))
+            .ok_or_else(|| SnapshotError::Incompatible("it was written for different aggregate functions".into()))
     }
 
     /// Sets a group to the values of another one that `time_avg` carries past `time`. Returns whether there are any.
@@ -255,7 +255,7 @@ impl Groups {
     }
 
     /// Merges group `from` into `slot`, and resets it.
-    pub fn take_over(&mut self, slot: usize, from: usize, calls: &AggregateCalls) {
+    pub fn absorb(&mut self, slot: usize, from: usize, calls: &AggregateCalls) {
         let mut moved = calls.groups();
         moved.grow(1);
         moved.merge(0, self, from);
@@ -268,16 +268,16 @@ impl Groups {
 pub struct GroupPool {
     groups: Groups,
     free: Vec<usize>,
-    sparse: Sparse,
+    sparse: CompactionTrigger,
 }
 
 impl GroupPool {
     pub fn new(groups: Groups) -> GroupPool {
-        GroupPool { groups, free: Vec::new(), sparse: Sparse::default() }
+        GroupPool { groups, free: Vec::new(), sparse: CompactionTrigger::default() }
     }
 
     /// Allocates an empty group.
-    pub fn take(&mut self) -> usize {
+    pub fn allocate(&mut self) -> usize {
         self.free.pop().unwrap_or_else(|| {
             let slot = self.groups.slots;
             self.groups.grow(slot + 1);
@@ -286,19 +286,19 @@ impl GroupPool {
     }
 
     /// Resets a group and frees its slot.
-    pub fn give_back(&mut self, slot: usize) {
+    pub fn release(&mut self, slot: usize) {
         self.groups.reset(slot);
         self.free.push(slot);
     }
 
     /// Compacts the slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot mapping.
-    pub fn shrink(&mut self, records: usize) -> Option<Moved> {
+    pub fn shrink(&mut self, records: usize) -> Option<SlotMapping> {
         let slots = self.groups.slots;
         if !self.sparse.is_due(slots - self.free.len(), slots, records) {
             return None;
         }
-        let moved = Moved::without(slots, std::mem::take(&mut self.free));
-        self.groups.give_back(&moved);
+        let moved = SlotMapping::without(slots, std::mem::take(&mut self.free));
+        self.groups.compact(&moved);
         Some(moved)
     }
 

@@ -41,12 +41,12 @@ impl Operator for AggregateRunning {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        from.replaced(|id| _ = self.table.forget(id, None))?;
+        from.replaced(|id| _ = self.table.remove_by_id(id, None))?;
         from.each(|(key, states)| {
             let slot = self.table.restore(key);
             self.groups.restore(slot, states, from)
         })?;
-        self.table.go_on_since(from.goes_on_since());
+        self.table.resume_from(from.resume_point());
         Ok(())
     }
 

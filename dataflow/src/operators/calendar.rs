@@ -38,7 +38,7 @@ struct SlotRun {
 }
 
 /// The local times at which slots start, in ns since 1970-01-01 00:00 local time.
-enum Beginnings {
+enum SlotStarts {
     /// Multiples of `width`, plus `offset`.
     Every { width: i64, offset: i64 },
     /// An explicit ascending list.
@@ -51,7 +51,7 @@ struct ClockChange {
     /// The time of the transition, in ns.
     at: i64,
     /// The UTC offset from then on, in ns.
-    ahead: i64,
+    utc_offset: i64,
 }
 
 /// A cache of the slots in use, shared by all threads and pipelines.
@@ -71,32 +71,32 @@ impl Slots {
     }
 
     fn cut(calendar: &Calendar, changes: &[ClockChange]) -> Slots {
-        let beginnings = Beginnings::of(calendar);
+        let beginnings = SlotStarts::of(calendar);
         let width = calendar.period.even().map_or(calendar.period.length().1, |(_, slide, _)| slide);
         let mut slots = Slots { runs: Vec::new(), width };
         // With this origin, slot numbers fit in i64 for any width.
         let mut number = i128::from(i64::MIN.div_euclid(width));
-        let mut before = changes.first().map_or(0, |change| change.ahead);
-        for (index, ClockChange { at, ahead }) in changes.iter().copied().enumerate() {
+        let mut before = changes.first().map_or(0, |change| change.utc_offset);
+        for (index, ClockChange { at, utc_offset }) in changes.iter().copied().enumerate() {
             let until = changes.get(index + 1).map_or(i128::from(i64::MAX) + 1, |next| next.at.into());
             let at = i128::from(at);
-            let ahead = i128::from(ahead);
-            let would_show = at + i128::from(before);
-            let shows = at + ahead;
+            let utc_offset = i128::from(utc_offset);
+            let local_before = at + i128::from(before);
+            let local_after = at + utc_offset;
             // A repeated local time starts a slot only if a whole slot fits in the overlap.
-            let comes_again = would_show - shows >= width.into();
-            let next = beginnings.from(if comes_again { shows } else { shows.max(would_show) });
-            let skipped = beginnings.from(would_show).is_some_and(|skipped| skipped < shows);
-            if skipped && next != Some(shows) {
+            let repeats = local_before - local_after >= width.into();
+            let next = beginnings.from(if repeats { local_after } else { local_after.max(local_before) });
+            let skipped = beginnings.from(local_before).is_some_and(|skipped| skipped < local_after);
+            if skipped && next != Some(local_after) {
                 number = slots.add(number, at..at + 1);
             }
-            let mut next = next.map(|shown| shown - ahead);
+            let mut next = next.map(|local| local - utc_offset);
             while let Some(begin) = next.filter(|begin| *begin < until) {
-                let end = if let Beginnings::Every { .. } = beginnings { until } else { begin + 1 };
+                let end = if let SlotStarts::Every { .. } = beginnings { until } else { begin + 1 };
                 number = slots.add(number, begin..end);
-                next = beginnings.from(end + ahead).map(|shown| shown - ahead);
+                next = beginnings.from(end + utc_offset).map(|local| local - utc_offset);
             }
-            before = ahead as i64;
+            before = utc_offset as i64;
         }
         slots
     }
@@ -112,54 +112,54 @@ impl Slots {
 
     /// Returns the number of the slot that contains `time`.
     pub fn number(&self, time: i128) -> i128 {
-        let behind = self.runs.partition_point(|run| i128::from(run.begin) <= time);
-        let run = &self.runs[behind.saturating_sub(1)];
+        let next_run = self.runs.partition_point(|run| i128::from(run.begin) <= time);
+        let run = &self.runs[next_run.saturating_sub(1)];
         let number = i128::from(run.number) + (time - i128::from(run.begin)).div_euclid(self.width.into());
         // The last slot of a run may be longer than the others.
-        let next = self.runs.get(behind.max(1)).map(|next| i128::from(next.number) - 1);
+        let next = self.runs.get(next_run.max(1)).map(|next| i128::from(next.number) - 1);
         next.map_or(number, |last| number.min(last))
     }
 
     /// Returns the start time of a slot.
     pub fn begin(&self, number: i128) -> i128 {
-        let behind = self.runs.partition_point(|run| i128::from(run.number) <= number);
-        let run = &self.runs[behind.saturating_sub(1)];
+        let next_run = self.runs.partition_point(|run| i128::from(run.number) <= number);
+        let run = &self.runs[next_run.saturating_sub(1)];
         i128::from(run.begin) + (number - i128::from(run.number)) * i128::from(self.width)
     }
 }
 
-impl Beginnings {
-    fn of(calendar: &Calendar) -> Beginnings {
+impl SlotStarts {
+    fn of(calendar: &Calendar) -> SlotStarts {
         if let Some((_, slide, first)) = calendar.period.even() {
-            return Beginnings::Every { width: slide, offset: first + calendar.offset };
+            return SlotStarts::Every { width: slide, offset: first + calendar.offset };
         }
         let months = if calendar.period == Period::Year { 1..=1 } else { 1..=12 };
         let firsts = YEARS.flat_map(|year| months.clone().map(move |month| date(year, month, 1).at(0, 0, 0, 0)));
-        let shown = firsts.filter_map(|first| Offset::UTC.to_timestamp(first).ok());
-        Beginnings::Listed(shown.map(|shown| shown.as_nanosecond() + i128::from(calendar.offset)).collect())
+        let local = firsts.filter_map(|first| Offset::UTC.to_timestamp(first).ok());
+        SlotStarts::Listed(local.map(|local| local.as_nanosecond() + i128::from(calendar.offset)).collect())
     }
 
     /// Returns the first slot start at or after this local time.
-    fn from(&self, shown: i128) -> Option<i128> {
+    fn from(&self, local: i128) -> Option<i128> {
         match self {
-            Beginnings::Every { width, offset } => {
+            SlotStarts::Every { width, offset } => {
                 let width = i128::from(*width);
                 let offset = i128::from(*offset);
-                Some(offset - (offset - shown).div_euclid(width) * width)
+                Some(offset - (offset - local).div_euclid(width) * width)
             }
-            Beginnings::Listed(listed) => listed.get(listed.partition_point(|listed| *listed < shown)).copied(),
+            SlotStarts::Listed(listed) => listed.get(listed.partition_point(|listed| *listed < local)).copied(),
         }
     }
 }
 
 /// Returns a zone's offset transitions, starting with its offset at `i64::MIN`.
 fn clock_changes(zone: &TimeZone) -> Vec<ClockChange> {
-    let ahead = |offset: Offset| i64::from(offset.seconds()) * 1_000_000_000;
+    let utc_offset = |offset: Offset| i64::from(offset.seconds()) * 1_000_000_000;
     let first = Timestamp::from_nanosecond(i64::MIN.into()).unwrap_or(Timestamp::MIN);
-    let mut changes = vec![ClockChange { at: i64::MIN, ahead: ahead(zone.to_offset(first)) }];
+    let mut changes = vec![ClockChange { at: i64::MIN, utc_offset: utc_offset(zone.to_offset(first)) }];
     for change in zone.following(first) {
         let Ok(at) = i64::try_from(change.timestamp().as_nanosecond()) else { break };
-        changes.push(ClockChange { at, ahead: ahead(change.offset()) });
+        changes.push(ClockChange { at, utc_offset: utc_offset(change.offset()) });
     }
     changes
 }

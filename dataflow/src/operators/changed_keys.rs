@@ -21,13 +21,13 @@ struct KeyChanges {
     /// Slots in which something has changed since the last snapshot.
     slots: Vec<u32>,
     /// Keys removed since the last snapshot.
-    gone: Vec<EntryId>,
+    removed: Vec<EntryId>,
     round: RewriteRound,
 }
 
 impl KeyChanges {
     fn new(round: RewriteRound) -> KeyChanges {
-        KeyChanges { is_listed: Vec::new(), slots: Vec::new(), gone: Vec::new(), round }
+        KeyChanges { is_listed: Vec::new(), slots: Vec::new(), removed: Vec::new(), round }
     }
 
     fn list(&mut self, slot: usize) {
@@ -61,7 +61,7 @@ impl ChangedKeys {
     /// Records the removal of a key.
     pub fn remove(&mut self, id: impl FnOnce() -> EntryId) {
         if let Some(changes) = &mut self.changes {
-            changes.gone.push(id());
+            changes.removed.push(id());
         }
     }
 
@@ -97,8 +97,8 @@ impl ChangedKeys {
         }
         let first = || Box::new(KeyChanges::new(RewriteRound::first()));
         let changes = self.changes.get_or_insert_with(first);
-        for id in changes.gone.drain(..) {
-            into.gone(part.map_or(id, |part| id.within(part)));
+        for id in changes.removed.drain(..) {
+            into.tombstone(part.map_or(id, |part| id.within(part)));
         }
         let round = changes.round.advance(0..slots, changes.slots.len(), into);
         let is_listed = |slot: usize| changes.is_listed.get(slot).copied().unwrap_or_default();
@@ -106,7 +106,7 @@ impl ChangedKeys {
         let looked_at = written.len();
         let all = slots.saturating_sub(changes.slots.len());
         written.retain(|slot| is_used(*slot));
-        into.samples(EntrySample { entries: written.len(), looked_at, all });
+        into.samples(EntrySample { entries: written.len(), scanned: looked_at, all });
         written.extend(changes.slots.iter().map(|slot| *slot as usize));
         for slot in changes.slots.drain(..) {
             changes.is_listed[slot as usize] = false;
@@ -117,7 +117,7 @@ impl ChangedKeys {
 
     /// Resumes tracking after a restore. All entries were written by `snapshot` or later. With `None`, incremental
     /// snapshots cannot build on the restored state.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
         self.changes = snapshot.map(|snapshot| Box::new(KeyChanges::new(RewriteRound::since(snapshot))));
         self.is_restored = true;
     }

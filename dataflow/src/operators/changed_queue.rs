@@ -59,7 +59,7 @@ impl ChangedQueue {
 
     /// Resumes tracking after restoring entries written by `snapshot` or later. With `None`, incremental snapshots
     /// cannot build on them.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>, entries: usize) {
+    pub fn resume_from(&mut self, snapshot: Option<u64>, entries: usize) {
         (self.round, self.written, self.is_restored) = (snapshot.map(RewriteRound::since), entries, true);
     }
 }

@@ -6,7 +6,7 @@ use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Plan;
 
 /// The maximum number of characters of a record in a report.
-const SHOWN: usize = 200;
+const MAX_SHOWN_CHARS: usize = 200;
 
 /// A record that moved a source's clock.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ impl ClockMover {
     fn text(&self, plan: &Plan) -> String {
         let event = self.records.input(self.record).and_then(|input| plan.inputs.get(input as usize));
         let record = to_text(&self.records.get(self.record));
-        let shown: String = record.chars().take(SHOWN).collect();
+        let shown: String = record.chars().take(MAX_SHOWN_CHARS).collect();
         let more = if shown.len() < record.len() { "…" } else { "" };
         format!("{} {shown}{more}", event.map_or("a record", |input| &input.event))
     }

@@ -141,10 +141,10 @@ impl Continuity {
     }
 
     /// Reclaims memory after a burst of keys. `records` is the size of the last chunk.
-    pub fn give_back(&mut self, records: usize) {
-        let Some(moved) = self.table.give_back(records) else { return };
+    pub fn compact(&mut self, records: usize) {
+        let Some(moved) = self.table.compact(records) else { return };
         moved.keep(&mut self.keys);
-        self.held.give_back(&moved);
+        self.held.compact(&moved);
         for slots in self.due.values_mut() {
             *slots = slots.iter().filter_map(|slot| moved.to(*slot)).collect();
         }
@@ -169,8 +169,8 @@ impl Continuity {
         self.held.restore(slot, held, from)
     }
 
-    /// See [`KeyTable::go_on_since`].
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.table.go_on_since(snapshot);
+    /// See [`KeyTable::resume_from`].
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.table.resume_from(snapshot);
     }
 }

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Up to this many panes, merging them directly is just as cheap.
-const MERGED_AT_ONCE: u64 = 4;
+const DIRECT_MERGE_PANES: u64 = 4;
 
 /// A run of consecutive records of a key, as long as the greatest common divisor of size and slide.
 struct CountPane {
@@ -32,7 +32,7 @@ struct CountPane {
     /// One group in slot 0.
     groups: Option<Groups>,
     /// The aggregate from this pane to the end of its block, computed once a window starts in the block.
-    rest: Option<Box<PartialAggregate>>,
+    suffix: Option<Box<PartialAggregate>>,
     records: Vec<WindowRecord>,
 }
 
@@ -61,7 +61,7 @@ struct PartialAggregate {
 }
 
 impl PartialAggregate {
-    fn nothing(calls: &AggregateCalls) -> PartialAggregate {
+    fn empty(calls: &AggregateCalls) -> PartialAggregate {
         PartialAggregate { min: i64::MAX, max: i64::MIN, groups: group(calls) }
     }
 
@@ -161,7 +161,7 @@ impl KeyPanes {
                 min: time,
                 max: time,
                 groups: calls.map(group),
-                rest: None,
+                suffix: None,
                 records: Vec::new(),
             });
         }
@@ -180,9 +180,9 @@ impl KeyPanes {
 
     /// Merges the panes, which must be full and form a window.
     fn merged(&mut self, calls: &AggregateCalls, width: u64) -> PartialAggregate {
-        let mut merged = PartialAggregate::nothing(calls);
+        let mut merged = PartialAggregate::empty(calls);
         let panes = self.panes.len() as u64;
-        if panes <= MERGED_AT_ONCE || !calls.merge_cheaply() {
+        if panes <= DIRECT_MERGE_PANES || !calls.merge_cheaply() {
             for pane in &self.panes {
                 merged.add(pane);
             }
@@ -191,9 +191,9 @@ impl KeyPanes {
         let end = self.seen / width;
         let block = (end - panes).next_multiple_of(panes);
         let before = (block + panes - end) as usize;
-        self.make_rests(calls, before);
-        self.begin(calls, block, end);
-        if let Some(rest) = self.panes.front().and_then(|pane| pane.rest.as_ref()).filter(|_| before > 0) {
+        self.build_suffixes(calls, before);
+        self.extend_prefix(calls, block, end);
+        if let Some(rest) = self.panes.front().and_then(|pane| pane.suffix.as_ref()).filter(|_| before > 0) {
             merged.merge(rest);
         }
         if let Some(prefix) = &self.prefix {
@@ -203,24 +203,24 @@ impl KeyPanes {
     }
 
     /// Computes the suffix aggregates of the block that ends after `panes` panes, unless they exist already.
-    fn make_rests(&mut self, calls: &AggregateCalls, panes: usize) {
-        if panes == 0 || self.panes[0].rest.is_some() {
+    fn build_suffixes(&mut self, calls: &AggregateCalls, panes: usize) {
+        if panes == 0 || self.panes[0].suffix.is_some() {
             return;
         }
         for index in (0..panes).rev() {
-            let mut rest = PartialAggregate::nothing(calls);
+            let mut rest = PartialAggregate::empty(calls);
             rest.add(&self.panes[index]);
-            if let Some(behind) = self.panes.get(index + 1).and_then(|pane| pane.rest.as_ref()) {
-                rest.merge(behind);
+            if let Some(next) = self.panes.get(index + 1).and_then(|pane| pane.suffix.as_ref()) {
+                rest.merge(next);
             }
-            self.panes[index].rest = Some(Box::new(rest));
+            self.panes[index].suffix = Some(Box::new(rest));
         }
     }
 
     /// Extends the prefix of a block up to `end`.
-    fn begin(&mut self, calls: &AggregateCalls, block: u64, end: u64) {
+    fn extend_prefix(&mut self, calls: &AggregateCalls, block: u64, end: u64) {
         let known = self.prefix.take().filter(|prefix| prefix.block == block);
-        let anew = || Box::new(CountPrefix { block, until: block, part: PartialAggregate::nothing(calls) });
+        let anew = || Box::new(CountPrefix { block, until: block, part: PartialAggregate::empty(calls) });
         let mut prefix = known.unwrap_or_else(anew);
         let new = (end - prefix.until) as usize;
         for pane in self.panes.range(self.panes.len() - new..) {
@@ -273,12 +273,12 @@ impl CountWindow {
         if let (Some(groups), Some(states)) = (&mut groups, states) {
             groups.restore(0, states, from)?;
         }
-        let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.held(held)).collect();
+        let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.align(held)).collect();
         // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
         for held in &mut records {
             held.rank.0 = held.rank.0.max(min).min(max);
         }
-        Ok(CountPane { count, key, min, max, groups, rest: None, records })
+        Ok(CountPane { count, key, min, max, groups, suffix: None, records })
     }
 }
 
@@ -299,7 +299,7 @@ impl Operator for CountWindow {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let realign = ColumnAlignment::new(&from.common()?, context.input_layout(0));
         from.replaced(|id| {
-            if let Some(slot) = self.table.forget(id, None) {
+            if let Some(slot) = self.table.remove_by_id(id, None) {
                 self.contents[slot] = KeyPanes::default();
             }
         })?;
@@ -310,7 +310,7 @@ impl Operator for CountWindow {
             self.contents[slot] = KeyPanes { panes: panes.collect::<Result<_, _>>()?, seen, prefix: None };
             Ok(())
         })?;
-        self.table.go_on_since(from.goes_on_since());
+        self.table.resume_from(from.resume_point());
         Ok(())
     }
 
@@ -367,7 +367,7 @@ impl Operator for CountWindow {
             }
             self.forget(slot);
         }
-        if let Some(moved) = self.table.give_back(rows.len()) {
+        if let Some(moved) = self.table.compact(rows.len()) {
             moved.keep(&mut self.contents);
         }
         if self.table.len() > MAX_KEYS {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The minimum retention beyond `within`, in event time: 1 min.
-const MEMORY_NS: i64 = 60_000_000_000;
+const MIN_GRACE_NS: i64 = 60_000_000_000;
 
 pub struct Distinct {
     by: Vec<Kernel>,
@@ -81,12 +81,12 @@ impl Distinct {
             if new && slot == self.times.len() {
                 self.times.push(0);
             }
-            if new || self.is_over(slot, rows.time[row], w) {
+            if new || self.is_expired(slot, rows.time[row], w) {
                 selected.push(row as u32);
                 self.count += 1;
                 self.pass(slot, if self.forgets { self.count } else { rows.time[row] }, new);
                 if self.forgets && self.passed.len() > MAX_KEYS {
-                    self.forget_oldest();
+                    self.evict_oldest();
                 }
             }
         }
@@ -94,16 +94,16 @@ impl Distinct {
     }
 
     /// Returns whether a slot has expired, so that a record at `time` passes again.
-    fn is_over(&self, slot: usize, time: i64, w: i64) -> bool {
+    fn is_expired(&self, slot: usize, time: i64, w: i64) -> bool {
         let Some(within) = self.within else { return false };
         let over = self.times[slot].saturating_add(within);
-        time >= over || w >= over.saturating_add(memory(within))
+        time >= over || w >= over.saturating_add(grace_period(within))
     }
 
     fn pass(&mut self, slot: usize, time: i64, new: bool) {
         self.passed.touch(slot);
         let before = std::mem::replace(&mut self.times[slot], time);
-        if self.forgets || self.remembered().is_some() {
+        if self.forgets || self.retention().is_some() {
             if !new {
                 self.by_time.remove(&(before, slot as u32));
             }
@@ -111,20 +111,20 @@ impl Distinct {
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some((_, slot)) = self.by_time.pop_first() {
             self.passed.remove(slot as usize);
         }
     }
 
     /// Returns how long a value is retained after its time. For windows with corrections, that time is the window end.
-    fn remembered(&self) -> Option<i64> {
-        self.corrected.or_else(|| self.within.map(|within| within.saturating_add(memory(within))))
+    fn retention(&self) -> Option<i64> {
+        self.corrected.or_else(|| self.within.map(|within| within.saturating_add(grace_period(within))))
     }
 
     /// Evicts the values that can no longer suppress a duplicate.
-    fn forget(&mut self, w: i64) {
-        let Some(remembered) = self.remembered() else { return };
+    fn evict_expired(&mut self, w: i64) {
+        let Some(remembered) = self.retention() else { return };
         while let Some((time, slot)) = self.by_time.first().copied() {
             if w < time.saturating_add(remembered) {
                 break;
@@ -137,8 +137,8 @@ impl Distinct {
 
 impl Distinct {
     /// Reclaims memory after a burst of values. `records` is the size of the last chunk.
-    fn give_back(&mut self, records: usize) {
-        if let Some(moved) = self.passed.give_back(records) {
+    fn compact(&mut self, records: usize) {
+        if let Some(moved) = self.passed.compact(records) {
             moved.keep(&mut self.times);
             let by_time = std::mem::take(&mut self.by_time);
             let to = |(time, slot): (i64, u32)| Some((time, moved.to(slot as usize)? as u32));
@@ -158,8 +158,8 @@ fn without_nulls(record: Value) -> Value {
     }
 }
 
-fn memory(within: i64) -> i64 {
-    within.max(MEMORY_NS)
+fn grace_period(within: i64) -> i64 {
+    within.max(MIN_GRACE_NS)
 }
 
 /// Rows that are the first of their values in their window, or at least `within` after the last one that passed.
@@ -198,7 +198,7 @@ impl Operator for Distinct {
         self.watermark.restore(from.common()?);
         let whole = self.by.is_empty();
         from.replaced(|id| {
-            if let Some(slot) = self.passed.forget(id, None) {
+            if let Some(slot) = self.passed.remove_by_id(id, None) {
                 self.by_time.remove(&(self.times[slot], slot as u32));
             }
         })?;
@@ -212,7 +212,7 @@ impl Operator for Distinct {
             self.pass(slot, time, true);
             Ok(())
         })?;
-        self.passed.go_on_since(from.goes_on_since());
+        self.passed.resume_from(from.resume_point());
         Ok(())
     }
 
@@ -237,16 +237,16 @@ impl Operator for Distinct {
             }
         });
         self.watermark.pass(chunk);
-        self.forget(self.watermark.now());
-        self.give_back(rows.as_ref().map_or(0, Rows::len));
-        if self.remembered().is_none() && self.passed.len() > MAX_KEYS {
+        self.evict_expired(self.watermark.now());
+        self.compact(rows.as_ref().map_or(0, Rows::len));
+        if self.retention().is_none() && self.passed.len() > MAX_KEYS {
             context.too_many_keys(".distinct", "add within:, or on_full: \"forget\"");
         }
         rows?.select(&selected?)
     }
 
     fn due(&mut self) -> Option<i128> {
-        let (remembered, (time, _)) = self.remembered().zip(self.by_time.first().copied())?;
+        let (remembered, (time, _)) = self.retention().zip(self.by_time.first().copied())?;
         Some(i128::from(time) + i128::from(remembered))
     }
 

@@ -44,8 +44,8 @@ pub struct EnrichAnswer {
 
 impl EnrichAnswer {
     /// Creates a failed response.
-    pub fn error(why: &str) -> EnrichAnswer {
-        EnrichAnswer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(why.into()) }
+    pub fn error(reason: &str) -> EnrichAnswer {
+        EnrichAnswer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(reason.into()) }
     }
 
     /// Creates a response from cached fields.
@@ -88,8 +88,8 @@ pub struct EnrichRequest {
 
 impl EnrichRequest {
     /// Fails the request for all records.
-    pub fn fail(self, why: &str) {
-        (self.reply)(vec![EnrichAnswer::error(why); self.keys.len()]);
+    pub fn fail(self, reason: &str) {
+        (self.reply)(vec![EnrichAnswer::error(reason); self.keys.len()]);
     }
 }
 
@@ -159,9 +159,9 @@ impl StatelessOperator for Enrich {
         let mut kept = Vec::with_capacity(rows.len());
         for (row, answer) in answers.iter().enumerate() {
             match (&answer.fields, &fallback) {
-                (Err(why), None) => {
+                (Err(reason), None) => {
                     let connector = &context.plan().connectors[self.plan.connector as usize].name;
-                    let detail = format!("{connector}: {why}; set fallback: to keep such records");
+                    let detail = format!("{connector}: {reason}; set fallback: to keep such records");
                     context.dead("no_answer", detail, chunk, &rows, context.input_layout(0), row);
                 }
                 _ => kept.push(row as u32),

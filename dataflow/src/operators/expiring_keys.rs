@@ -74,7 +74,7 @@ impl<T: Default> ExpiringKeys<T> {
                 }
             }
         }
-        if let Some(moved) = self.table.give_back(records) {
+        if let Some(moved) = self.table.compact(records) {
             moved.keep(&mut self.entries);
             let end = |Reverse((end, slot)): Reverse<(i64, usize)>| Some(Reverse((end, moved.to(slot)?)));
             self.ends = std::mem::take(&mut self.ends).into_iter().filter_map(end).collect();
@@ -106,8 +106,8 @@ impl<T: Default> ExpiringKeys<T> {
         self.insert(slot, active, value);
     }
 
-    /// See [`KeyTable::go_on_since`].
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.table.go_on_since(snapshot);
+    /// See [`KeyTable::resume_from`].
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.table.resume_from(snapshot);
     }
 }

@@ -4,7 +4,7 @@
 //! represented in its first record, so operators that keep their own contents also store that representation.
 
 use super::changed_keys::ChangedKeys;
-use super::sparse::{Moved, Sparse};
+use super::sparse::{CompactionTrigger, SlotMapping};
 use crate::arrival::Arrival;
 use crate::batch::Rows;
 use crate::column::Column;
@@ -169,7 +169,7 @@ impl KeyColumns {
     }
 
     /// Returns whether a row's key, which must equal `key`, also has the same representation.
-    fn looks_like(&self, row: usize, key: &[Value]) -> bool {
+    fn is_identical(&self, row: usize, key: &[Value]) -> bool {
         self.columns.iter().zip(key).all(|(column, value)| match (column, value) {
             (Column::Str(_), Value::Str(_)) => true,
             (column, value) => match (column.get(row), value) {
@@ -181,7 +181,7 @@ impl KeyColumns {
 
     /// Returns a row's key, sharing the equal `key` if its representation is identical.
     pub fn like(&self, row: usize, key: &Arc<[Value]>) -> Arc<[Value]> {
-        if !self.varies() || self.looks_like(row, key) { key.clone() } else { self.values(row) }
+        if !self.varies() || self.is_identical(row, key) { key.clone() } else { self.values(row) }
     }
 
     /// Prefetches the text of a row's key.
@@ -261,7 +261,7 @@ pub struct KeyTable {
     table: HashTable<u32>,
     entries: Vec<KeyEntry>,
     free: Vec<u32>,
-    sparse: Sparse,
+    sparse: CompactionTrigger,
     changed: ChangedKeys,
 }
 
@@ -341,7 +341,7 @@ impl KeyTable {
             }
             let found = self.find(columns, row);
             if let Some(slot) = found.filter(|_| varies) {
-                self.show_earlier(slot, columns, row, at(row).0);
+                self.update_representation(slot, columns, row, at(row).0);
             }
             slots.push(found.unwrap_or_else(|| {
                 let (time, began) = at(row);
@@ -352,7 +352,7 @@ impl KeyTable {
     }
 
     /// Keeps the representation from the earliest record.
-    fn show_earlier(&mut self, slot: usize, columns: &KeyColumns, row: usize, time: i64) {
+    fn update_representation(&mut self, slot: usize, columns: &KeyColumns, row: usize, time: i64) {
         let entry = &mut self.entries[slot];
         if time < entry.time {
             entry.time = time;
@@ -419,7 +419,7 @@ impl KeyTable {
 
     /// Removes a key that an incremental snapshot deletes or replaces, and returns its slot. For `part`, see
     /// [`EntryId::within`].
-    pub fn forget(&mut self, id: EntryId, part: Option<i128>) -> Option<usize> {
+    pub fn remove_by_id(&mut self, id: EntryId, part: Option<i128>) -> Option<usize> {
         let is_it = |slot: &u32| {
             let known = self.entries[*slot as usize].id();
             part.map_or(known, |part| known.within(part)) == id
@@ -430,11 +430,11 @@ impl KeyTable {
     }
 
     /// Compacts the slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot mapping.
-    pub fn give_back(&mut self, records: usize) -> Option<Moved> {
+    pub fn compact(&mut self, records: usize) -> Option<SlotMapping> {
         if !self.sparse.is_due(self.len(), self.entries.len(), records) {
             return None;
         }
-        let moved = Moved::without(self.entries.len(), self.free.iter().map(|slot| *slot as usize));
+        let moved = SlotMapping::without(self.entries.len(), self.free.iter().map(|slot| *slot as usize));
         moved.keep(&mut self.entries);
         self.changed.moved(|slot| moved.to(slot));
         self.free = Vec::new();
@@ -470,8 +470,8 @@ impl KeyTable {
 
     /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
     /// rewrite everything.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.changed.go_on_since(snapshot);
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.changed.resume_from(snapshot);
     }
 
     /// Returns the id of a key's snapshot entry.

@@ -97,7 +97,7 @@ impl OperatorContext {
             }
         });
         let Some(reader) = self.late.reader else {
-            self.late_letters(chunk, &parts.collect::<Vec<_>>());
+            self.report_dead_letters(chunk, &parts.collect::<Vec<_>>());
             return None;
         };
         let plan = self.plan();
@@ -131,7 +131,7 @@ impl OperatorContext {
     }
 
     /// Reports the rows of each port as dead letters, in arrival order.
-    fn late_letters(&self, chunk: &Chunk, parts: &[(usize, Rows)]) {
+    fn report_dead_letters(&self, chunk: &Chunk, parts: &[(usize, Rows)]) {
         let encoders: Vec<Encoder> = parts.iter().map(|(port, _)| Encoder::new(self.input_layout(*port))).collect();
         let rows_of = |part: usize| {
             let rows = &parts[part].1;
@@ -149,14 +149,14 @@ impl OperatorContext {
                 index,
                 position: None,
                 stream: Some(self.stream()),
-                detail: self.why_late(chunk, index as usize, parts[part].1.time[row]),
+                detail: self.late_detail(chunk, index as usize, parts[part].1.time[row]),
                 raw,
             });
         }
     }
 
     /// Explains why a record was late, and suggests remedies.
-    fn why_late(&self, chunk: &Chunk, index: usize, time: i64) -> String {
+    fn late_detail(&self, chunk: &Chunk, index: usize, time: i64) -> String {
         let read = "late(…) of the stream receives the late records";
         let Some(movers) = &self.late.movers else {
             return format!(

@@ -54,7 +54,7 @@ impl Lookup {
         let by_watermark =
             self.plan.wait == LookupWait::Watermark && !context.table(1).read().is_backdated_by(chunk.seq);
         let is_loading = chunk.loading && !chunk.end && self.plan.wait != LookupWait::Nothing;
-        let at_once = match rows {
+        let immediate = match rows {
             Some(rows) if is_loading || by_watermark => {
                 let waits = |row: &u32| {
                     is_loading
@@ -83,7 +83,7 @@ impl Lookup {
                 Some(phase::TIMER)
             }
         });
-        Rows::in_order(released.into_iter().chain(at_once).collect())
+        Rows::in_order(released.into_iter().chain(immediate).collect())
     }
 
     fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {

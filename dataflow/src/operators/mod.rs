@@ -221,13 +221,13 @@ impl OperatorContext {
     }
 
     /// Fails the pipeline because an operator whose state never expires has more than [`MAX_KEYS`] keys.
-    pub fn too_many_keys(&self, operator: &str, way_out: &str) {
+    pub fn too_many_keys(&self, operator: &str, hint: &str) {
         if self.shared.start.hands_over {
             return;
         }
         let stream = self.stream();
         self.shared.fail(format!(
-            "stream {stream}: {operator} keeps more than max_keys = {MAX_KEYS} keys, and nothing ever frees them; {way_out}"
+            "stream {stream}: {operator} keeps more than max_keys = {MAX_KEYS} keys, and nothing ever frees them; {hint}"
         ));
     }
 

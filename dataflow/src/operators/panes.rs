@@ -7,7 +7,7 @@
 
 use super::grid::Grid;
 use super::key::{KeyColumns, KeyTable, SavedKey};
-use super::sparse::Moved;
+use super::sparse::SlotMapping;
 use crate::arrival::Arrival;
 use crate::cpu::prefetch_all;
 use rarog_lang::value::Value;
@@ -38,9 +38,9 @@ pub struct KeyContent<P> {
     /// The non-empty panes, in time order.
     pub panes: VecDeque<Pane<P>>,
     /// Whether an unfired window contains a record of this key.
-    waits: bool,
+    is_pending: bool,
     /// The expiry time of the last pane, as registered in [`Panes::expiries`].
-    leaves: i128,
+    expires: i128,
     /// Firing counts by window end, for corrected windows and for fired windows that end after the watermark.
     fired: Vec<(i128, u64)>,
 }
@@ -75,12 +75,12 @@ pub struct Panes<P> {
     /// End of the next window that fires.
     next: Option<i128>,
     /// The other keys, by the expiry time of their last pane. Stale entries are ignored.
-    leaving: BTreeMap<i128, Vec<u32>>,
+    expiries: BTreeMap<i128, Vec<u32>>,
 }
 
 impl<P> KeyContent<P> {
     fn new() -> KeyContent<P> {
-        KeyContent { panes: VecDeque::new(), waits: false, leaves: i128::MIN, fired: Vec::new() }
+        KeyContent { panes: VecDeque::new(), is_pending: false, expires: i128::MIN, fired: Vec::new() }
     }
 
     /// Returns the indices of the panes in `start..end`.
@@ -107,7 +107,7 @@ impl<P> Panes<P> {
             contents: Vec::new(),
             waiting: Vec::new(),
             next: None,
-            leaving: BTreeMap::new(),
+            expiries: BTreeMap::new(),
         }
     }
 
@@ -126,8 +126,8 @@ impl<P> Panes<P> {
 
     /// Returns when the next window fires or the next key expires.
     pub fn due(&self) -> Option<i128> {
-        let leaves = self.leaving.first_key_value().map(|(leaves, _)| *leaves);
-        self.next.into_iter().chain(leaves).min()
+        let expires = self.expiries.first_key_value().map(|(expires, _)| *expires);
+        self.next.into_iter().chain(expires).min()
     }
 
     /// Returns whether all windows of a pane are past their allowed lateness at `w`.
@@ -180,13 +180,13 @@ impl<P> Panes<P> {
             Some(last) if last.start < start => Err(panes.len()),
             _ => panes.binary_search_by_key(&start, |pane| pane.start),
         };
-        let came = (record.time, record.began);
+        let order = (record.time, record.began);
         let place = match found {
             Ok(place) => {
                 let pane = &mut panes[place];
                 pane.began = pane.began.min(record.began);
-                if came < pane.earliest {
-                    pane.earliest = came;
+                if order < pane.earliest {
+                    pane.earliest = order;
                     pane.key = columns.like(row, &pane.key);
                 }
                 place
@@ -195,8 +195,8 @@ impl<P> Panes<P> {
                 let key = columns.like(row, self.keys.key(slot));
                 let began = record.began;
                 let is_overtaken = place < panes.len();
-                panes.insert(place, Pane { start, key, earliest: came, began, is_overtaken, state: state() });
-                self.expect(slot, start, w);
+                panes.insert(place, Pane { start, key, earliest: order, began, is_overtaken, state: state() });
+                self.schedule(slot, start, w);
                 place
             }
         };
@@ -204,29 +204,29 @@ impl<P> Panes<P> {
     }
 
     /// Schedules the next firing or the expiry of a key that has a new pane.
-    fn expect(&mut self, slot: usize, start: i128, w: i128) {
+    fn schedule(&mut self, slot: usize, start: i128, w: i128) {
         let content = &mut self.contents[slot];
         match self.grid.next_end(start, w) {
             Some(end) => {
                 self.next = Some(self.next.map_or(end, |next| next.min(end)));
-                if !content.waits {
-                    content.waits = true;
+                if !content.is_pending {
+                    content.is_pending = true;
                     self.waiting.push(slot as u32);
                 }
             }
-            None if !content.waits => self.leave(slot),
+            None if !content.is_pending => self.schedule_expiry(slot),
             None => {}
         }
     }
 
     /// Schedules the expiry of a key without pending windows.
-    fn leave(&mut self, slot: usize) {
+    fn schedule_expiry(&mut self, slot: usize) {
         let content = &mut self.contents[slot];
         let Some(last) = content.panes.back() else { return };
-        let leaves = self.grid.last_end(last.start) + self.lateness;
-        if leaves > content.leaves {
-            content.leaves = leaves;
-            self.leaving.entry(leaves).or_default().push(slot as u32);
+        let expires = self.grid.last_end(last.start) + self.lateness;
+        if expires > content.expires {
+            content.expires = expires;
+            self.expiries.entry(expires).or_default().push(slot as u32);
         }
     }
 
@@ -247,7 +247,7 @@ impl<P> Panes<P> {
     }
 
     /// Marks the window with this end as fired. Panes that are no longer needed are passed to `on_drop`.
-    pub fn fired(&mut self, end: i128, mut gone: impl FnMut(usize, P)) {
+    pub fn fired(&mut self, end: i128, mut on_drop: impl FnMut(usize, P)) {
         let mut next: Option<i128> = None;
         let waiting = std::mem::take(&mut self.waiting);
         for slot in waiting {
@@ -257,7 +257,7 @@ impl<P> Panes<P> {
             let closed = |pane: &Pane<P>, at: i128| grid.last_end(pane.start) <= at;
             let done = content.panes.partition_point(|pane| closed(pane, end - lateness));
             for pane in content.panes.drain(..done) {
-                gone(slot as usize, pane.state);
+                on_drop(slot as usize, pane.state);
             }
             content.fired.retain(|(fired, _)| fired + lateness > end);
             let first = content.panes.get(content.panes.partition_point(|pane| closed(pane, end)));
@@ -267,8 +267,8 @@ impl<P> Panes<P> {
                     self.waiting.push(slot);
                 }
                 None => {
-                    content.waits = false;
-                    self.leaving.entry(end).or_default().push(slot);
+                    content.is_pending = false;
+                    self.expiries.entry(end).or_default().push(slot);
                 }
             }
         }
@@ -276,20 +276,20 @@ impl<P> Panes<P> {
     }
 
     /// Removes the keys whose windows are all past their allowed lateness at `w`.
-    pub fn free(&mut self, w: i128, mut gone: impl FnMut(usize, P)) {
-        while let Some(entry) = self.leaving.first_entry().filter(|entry| *entry.key() <= w) {
+    pub fn free(&mut self, w: i128, mut on_drop: impl FnMut(usize, P)) {
+        while let Some(entry) = self.expiries.first_entry().filter(|entry| *entry.key() <= w) {
             for slot in entry.remove() {
                 let content = &mut self.contents[slot as usize];
                 let last = content.panes.back().map(|pane| self.grid.last_end(pane.start) + self.lateness);
-                if content.waits {
+                if content.is_pending {
                     continue;
                 }
                 if last.is_some_and(|last| last > w) {
-                    self.leave(slot as usize);
+                    self.schedule_expiry(slot as usize);
                     continue;
                 }
                 for pane in content.panes.drain(..) {
-                    gone(slot as usize, pane.state);
+                    on_drop(slot as usize, pane.state);
                 }
                 *content = KeyContent::new();
                 self.keys.remove(slot as usize);
@@ -299,12 +299,12 @@ impl<P> Panes<P> {
 
     /// Compacts the key slots after a chunk of `records` records, if occupancy has stayed low. Returns the slot
     /// mapping.
-    pub fn give_back(&mut self, records: usize) -> Option<Moved> {
-        let moved = self.keys.give_back(records)?;
+    pub fn compact(&mut self, records: usize) -> Option<SlotMapping> {
+        let moved = self.keys.compact(records)?;
         moved.keep(&mut self.contents);
         let to = |slots: &[u32]| slots.iter().filter_map(|slot| Some(moved.to(*slot as usize)? as u32)).collect();
         self.waiting = to(&self.waiting);
-        for slots in self.leaving.values_mut() {
+        for slots in self.expiries.values_mut() {
             *slots = to(slots);
         }
         Some(moved)
@@ -384,7 +384,7 @@ impl<P> Panes<P> {
         let open = panes.iter().find(|pane| self.grid.last_end(pane.start) > w).or(panes.last()).map(|pane| pane.start);
         self.contents[slot] = KeyContent { panes: panes.into(), fired, ..KeyContent::new() };
         if let Some(start) = open {
-            self.expect(slot, start, w);
+            self.schedule(slot, start, w);
         }
         slot
     }
@@ -455,9 +455,9 @@ mod tests {
         for key in 8_990..9_002 {
             add(&mut panes, key, 12, 10);
         }
-        assert!((0..9).all(|_| panes.give_back(0).is_none()), "compaction is amortized over records");
+        assert!((0..9).all(|_| panes.compact(0).is_none()), "compaction is amortized over records");
         assert_eq!(panes.keys.slots(), 9_000);
-        let moved = (0..9_000).find_map(|_| panes.give_back(100)).expect("few slots are used");
+        let moved = (0..9_000).find_map(|_| panes.compact(100)).expect("few slots are used");
         assert_eq!((moved.len(), panes.keys.slots(), panes.contents.len()), (12, 12, 12));
         for key in 8_980..8_992 {
             add(&mut panes, key, 13, 10);

@@ -55,9 +55,9 @@ impl StatelessOperator for Process {
         for row in 0..rows.len() {
             let values = args.iter().map(|column| column.get(row)).collect();
             let before = pos.len();
-            let came = ResultRank::of(&rows, row);
+            let input_rank = ResultRank::of(&rows, row);
             for (index, (_, fields)) in (0..).zip(evaluator.process(self.function, values)) {
-                rank.push(came.numbered(rows.pos[row], index));
+                rank.push(input_rank.numbered(rows.pos[row], index));
                 pos.push(rows.pos[row]);
                 time.push(rows.time[row]);
                 from.push(row as u32);

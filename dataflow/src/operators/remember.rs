@@ -87,7 +87,7 @@ impl Operator for Remember {
             self.values.restore(entry);
             Ok(())
         })?;
-        self.values.go_on_since(from.goes_on_since());
+        self.values.resume_from(from.resume_point());
         Ok(())
     }
 

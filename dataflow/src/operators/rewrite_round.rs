@@ -19,14 +19,14 @@ const ROUND: usize = 200;
 const ROUND_ENTRIES: usize = 1000;
 const LONGEST_ROUND: usize = 1000;
 /// The minimum per snapshot. It is small in debug builds, so that tests exercise partial rounds.
-const LEAST: usize = if cfg!(debug_assertions) { 1 } else { 256 };
+const MIN_ENTRIES: usize = if cfg!(debug_assertions) { 1 } else { 256 };
 /// In the first round, a snapshot writes this many entries, or a hundredth of all if that is more.
-const FIRST_LEAST: usize = if cfg!(debug_assertions) { 4 } else { 10_000 };
+const FIRST_MIN_ENTRIES: usize = if cfg!(debug_assertions) { 4 } else { 10_000 };
 const FIRST_ROUND: usize = 100;
 
 /// Returns the number of entries to rewrite in addition to the changed ones.
 pub fn share(all: usize, changed: usize) -> usize {
-    (changed / 2).max(all.div_ceil(ROUND).min(ROUND_ENTRIES)).max(all.div_ceil(LONGEST_ROUND)).max(LEAST)
+    (changed / 2).max(all.div_ceil(ROUND).min(ROUND_ENTRIES)).max(all.div_ceil(LONGEST_ROUND)).max(MIN_ENTRIES)
 }
 
 /// The round in which all entries are written again.
@@ -69,8 +69,8 @@ impl RewriteRound {
         }
         let count = match self.since {
             Some(_) => share(all.len(), changed),
-            None if into.is_to_be_complete() => all.len(),
-            None => all.len().div_ceil(FIRST_ROUND).max(FIRST_LEAST),
+            None if into.must_be_complete() => all.len(),
+            None => all.len().div_ceil(FIRST_ROUND).max(FIRST_MIN_ENTRIES),
         };
         let next = self.next.min(all.end);
         let round = next..(next + count).min(all.end);
@@ -80,7 +80,7 @@ impl RewriteRound {
         }
         into.since(self.since.unwrap_or(self.began));
         if self.since.is_none() {
-            into.leave_out();
+            into.mark_partial();
         }
         round
     }

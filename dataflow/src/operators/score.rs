@@ -22,7 +22,7 @@ pub struct Score {
 impl Score {
     pub fn new(plan: &plan::Score, context: &OperatorContext) -> Result<Score, String> {
         let model = Model::from_url(&plan.model)
-            .map_err(|why| format!("cannot use the model of {}: {why}", context.stream()))?;
+            .map_err(|error| format!("cannot use the model of {}: {error}", context.stream()))?;
         let inputs = plan.inputs.iter().map(|input| context.kernel(input, context.input_layout(0))).collect();
         Ok(Score { model, inputs, columns: plan.columns.clone(), registers: Vec::new() })
     }

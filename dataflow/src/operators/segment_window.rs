@@ -238,11 +238,11 @@ impl SegmentWindow {
     }
 
     /// Reclaims memory after a burst of keys. `records` is the size of the last chunk.
-    fn give_back(&mut self, records: usize) {
-        let Some(moved) = self.table.give_back(records) else { return };
+    fn compact(&mut self, records: usize) {
+        let Some(moved) = self.table.compact(records) else { return };
         moved.keep(&mut self.segments);
         if let Some((_, groups)) = &mut self.aggregate {
-            groups.give_back(&moved);
+            groups.compact(&moved);
         }
         let queued = self.segments.iter().enumerate().filter_map(|(slot, key)| Some(Reverse((key.queued?, slot))));
         self.ends = queued.collect();
@@ -268,7 +268,7 @@ impl Operator for SegmentWindow {
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         from.each(|(key, mut segments, states): (SavedKey, KeySegments, Option<Vec<SavedAccumulator<'_>>>)| {
             if let Some(Segment { records, .. }) = &mut segments.open {
-                *records = std::mem::take(records).into_iter().map(|held| realign.held(held)).collect();
+                *records = std::mem::take(records).into_iter().map(|held| realign.align(held)).collect();
             }
             let slot = self.table.restore(key);
             self.grow();
@@ -279,7 +279,7 @@ impl Operator for SegmentWindow {
                 .zip(states)
                 .map_or(Ok(()), |((_, groups), states)| groups.restore(slot, states, from))
         })?;
-        self.table.go_on_since(from.goes_on_since());
+        self.table.resume_from(from.resume_point());
         Ok(())
     }
 
@@ -299,7 +299,7 @@ impl Operator for SegmentWindow {
         }
         self.fire(turn.progress.reached(), &mut turn);
         self.watermark.pass(chunk);
-        self.give_back(rows.as_ref().map_or(0, Rows::len));
+        self.compact(rows.as_ref().map_or(0, Rows::len));
         if self.bounds.max.is_none() && self.table.len() > MAX_KEYS {
             context.too_many_keys(".window(while_same:)", "add max: d");
         }

@@ -11,7 +11,7 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use super::changed_queue::ChangedQueue;
 use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey, prefetch_texts};
-use super::sparse::{Moved, Sparse};
+use super::sparse::{CompactionTrigger, SlotMapping};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
@@ -32,7 +32,7 @@ use std::sync::Arc;
 /// How many rows ahead sessions are prefetched.
 const AHEAD: usize = 8;
 /// More sessions would not stay in the cache.
-const MOST_PREFETCHED: usize = 2048;
+const MAX_PREFETCHED: usize = 2048;
 
 /// An open session. Its aggregate's states are in the slot of its id.
 struct OpenSession {
@@ -60,13 +60,13 @@ pub struct SessionWindow {
     /// The ends of closed sessions, by key hash.
     closed: HashMap<u64, i64, foldhash::fast::RandomState>,
     /// The same entries in expiry order.
-    leaving: VecDeque<(i64, u64)>,
-    changed_leaving: ChangedQueue,
+    expiry_queue: VecDeque<(i64, u64)>,
+    changed_expiries: ChangedQueue,
     ends: SessionEnds,
     states: Option<SessionStates>,
     free: Vec<u32>,
     ids: u32,
-    sparse: Sparse,
+    sparse: CompactionTrigger,
     instances: u64,
 }
 
@@ -101,13 +101,13 @@ impl SessionWindow {
             table: KeyTable::default(),
             open: Vec::new(),
             closed: HashMap::default(),
-            leaving: VecDeque::new(),
-            changed_leaving: ChangedQueue::default(),
+            expiry_queue: VecDeque::new(),
+            changed_expiries: ChangedQueue::default(),
             ends: SessionEnds::new(),
             states,
             free: Vec::new(),
             ids: 0,
-            sparse: Sparse::default(),
+            sparse: CompactionTrigger::default(),
             instances: 0,
         }
     }
@@ -140,19 +140,19 @@ impl SessionWindow {
             for &ClosedSession { slot, end, .. } in &closed[first..] {
                 let key = self.table.hash(slot);
                 self.closed.insert(key, end);
-                self.leaving.push_back((end, key));
+                self.expiry_queue.push_back((end, key));
                 if let Some(next) = self.open[slot].front_mut() {
                     next.before = end;
                     self.table.touch(slot);
                 }
             }
         }
-        while let Some((end, key)) = self.leaving.front().copied() {
-            if i128::from(end) + self.known_for() >= w {
+        while let Some((end, key)) = self.expiry_queue.front().copied() {
+            if i128::from(end) + self.retention() >= w {
                 break;
             }
-            self.leaving.pop_front();
-            self.changed_leaving.trim(1);
+            self.expiry_queue.pop_front();
+            self.changed_expiries.trim(1);
             if self.closed.get(&key) == Some(&end) {
                 self.closed.remove(&key);
             }
@@ -167,7 +167,7 @@ impl SessionWindow {
         let is_due = |index: &usize| heap.get(*index).is_some_and(|Reverse((end, _))| *end < w);
         due.extend(Some(0).filter(is_due));
         // Breadth first through the heap's array. Another layout would only make this useless.
-        while let Some(&index) = due.get(next).filter(|_| next < MOST_PREFETCHED) {
+        while let Some(&index) = due.get(next).filter(|_| next < MAX_PREFETCHED) {
             due.extend([2 * index + 1, 2 * index + 2].into_iter().filter(is_due));
             prefetch(&self.open[heap[index].0.1]);
             self.table.prefetch(heap[index].0.1);
@@ -188,21 +188,21 @@ impl SessionWindow {
     #[inline]
     fn is_due(&self, w: i128) -> bool {
         self.next_end().is_some_and(|end| i128::from(end) < w)
-            || self.leaving.front().is_some_and(|(end, _)| i128::from(*end) + self.known_for() < w)
+            || self.expiry_queue.front().is_some_and(|(end, _)| i128::from(*end) + self.retention() < w)
     }
 
     /// Returns how long the end of a closed session is retained.
-    fn known_for(&self) -> i128 {
+    fn retention(&self) -> i128 {
         2 * i128::from(self.gap)
     }
 
     fn report(&mut self, closed: Vec<ClosedSession>, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
         let mut results = self.states.as_ref().map(|states| AggregateResults::new(&states.calls));
         let mut releases = ReleasedRows::new(context);
-        for of in closed.iter().take(MOST_PREFETCHED) {
+        for of in closed.iter().take(MAX_PREFETCHED) {
             prefetch_shared(&of.session.key);
         }
-        for of in closed.iter().take(MOST_PREFETCHED) {
+        for of in closed.iter().take(MAX_PREFETCHED) {
             prefetch_texts(&of.session.key);
         }
         for ClosedSession { mut session, slot, end, pos } in closed {
@@ -288,8 +288,8 @@ impl SessionWindow {
     }
 
     /// Reclaims memory after a burst of keys or sessions. `records` is the size of the last chunk.
-    fn give_back(&mut self, records: usize) {
-        if let Some(moved) = self.table.give_back(records) {
+    fn compact(&mut self, records: usize) {
+        if let Some(moved) = self.table.compact(records) {
             moved.keep(&mut self.open);
             let end = |Reverse((end, slot)): Reverse<(i64, usize)>| Some(Reverse((end, moved.to(slot)?)));
             self.ends =
@@ -297,13 +297,13 @@ impl SessionWindow {
         }
         let ids = self.ids as usize;
         if self.sparse.is_due(ids - self.free.len(), ids, records) {
-            let moved = Moved::without(ids, std::mem::take(&mut self.free).into_iter().map(|id| id as usize));
+            let moved = SlotMapping::without(ids, std::mem::take(&mut self.free).into_iter().map(|id| id as usize));
             for session in self.open.iter_mut().flatten() {
                 session.id = moved.to(session.id as usize).expect("an open session has its id") as u32;
             }
             self.ids = moved.len() as u32;
             if let Some(states) = &mut self.states {
-                states.groups.give_back(&moved);
+                states.groups.compact(&moved);
             }
         }
     }
@@ -319,7 +319,7 @@ impl SessionWindow {
         session.before = session.before.max(other.before);
         session.records.extend(other.records);
         if let Some(states) = &mut self.states {
-            states.groups.take_over(session.id as usize, other.id as usize, &states.calls);
+            states.groups.absorb(session.id as usize, other.id as usize, &states.calls);
         }
         self.free.push(other.id);
     }
@@ -440,7 +440,7 @@ impl SessionWindow {
         self.begin(slot, index, saved.last, saved.began, saved.key);
         let session = &mut self.open[slot][index];
         (session.first, session.before) = (saved.first, before);
-        session.records = saved.records.into_owned().into_iter().map(|held| realign.held(held)).collect();
+        session.records = saved.records.into_owned().into_iter().map(|held| realign.align(held)).collect();
         match (&mut self.states, saved.states) {
             (Some(states), Some(saved)) => states.groups.restore(session.id as usize, saved, from),
             _ => Ok(()),
@@ -464,8 +464,8 @@ impl Operator for SessionWindow {
             let sessions = self.open[slot].iter().map(|session| (session.before, self.saved(session))).collect();
             into.entry(self.table.id(slot), &SavedKeySessions::Open(self.table.saved(slot), sessions));
         }
-        for place in self.changed_leaving.take(0..self.leaving.len(), 0, into) {
-            let (end, key) = self.leaving[place];
+        for place in self.changed_expiries.take(0..self.expiry_queue.len(), 0, into) {
+            let (end, key) = self.expiry_queue[place];
             // Only a key's latest closed session is retained.
             if self.closed.get(&key) == Some(&end) {
                 into.entry(EntryId { hash: key, check: key }, &SavedKeySessions::Closed(key, end));
@@ -477,7 +477,7 @@ impl Operator for SessionWindow {
         let (watermark, columns) = from.common()?;
         self.watermark.restore(watermark);
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
-        let forgotten = i128::from(self.watermark.now()) - self.known_for();
+        let forgotten = i128::from(self.watermark.now()) - self.retention();
         let mut take = |entry: SavedKeySessions<'_>| match entry {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
@@ -490,7 +490,7 @@ impl Operator for SessionWindow {
             SavedKeySessions::Closed(_, end) if i128::from(end) < forgotten => Ok(()),
             SavedKeySessions::Closed(key, end) => {
                 self.closed.insert(key, end);
-                self.leaving.push_back((end, key));
+                self.expiry_queue.push_back((end, key));
                 Ok(())
             }
         };
@@ -500,9 +500,9 @@ impl Operator for SessionWindow {
             }),
             _ => from.each(take),
         }?;
-        self.leaving.make_contiguous().sort_unstable();
-        self.table.go_on_since(from.goes_on_since());
-        self.changed_leaving.go_on_since(from.goes_on_since(), self.leaving.len());
+        self.expiry_queue.make_contiguous().sort_unstable();
+        self.table.resume_from(from.resume_point());
+        self.changed_expiries.resume_from(from.resume_point(), self.expiry_queue.len());
         Ok(())
     }
 
@@ -526,7 +526,7 @@ impl Operator for SessionWindow {
             self.remove_if_empty(slot);
         }
         self.watermark.pass(chunk);
-        self.give_back(rows.as_ref().map_or(0, Rows::len));
+        self.compact(rows.as_ref().map_or(0, Rows::len));
         results
     }
 
@@ -536,7 +536,7 @@ impl Operator for SessionWindow {
 
     fn due(&mut self) -> Option<i128> {
         let end = |session: &OpenSession| i128::from(session.last.saturating_add(self.gap)) + 1;
-        let leaves = self.leaving.front().map(|(end, _)| i128::from(*end) + self.known_for() + 1);
+        let leaves = self.expiry_queue.front().map(|(end, _)| i128::from(*end) + self.retention() + 1);
         self.open.iter().filter_map(|sessions| sessions.front().map(end)).chain(leaves).min()
     }
 

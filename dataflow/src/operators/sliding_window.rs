@@ -32,7 +32,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Up to this many panes, merging them directly is just as cheap.
-const MERGED_AT_ONCE: i128 = 4;
+const DIRECT_MERGE_PANES: i128 = 4;
 /// How far ahead panes and keys are prefetched.
 const AHEAD: usize = 8;
 
@@ -41,7 +41,7 @@ struct PaneSlots {
     /// The pane's own accumulators, in [`SlidingWindow::parts`].
     slot: usize,
     /// The aggregate from this pane to the end of its block, in [`SlidingWindow::merged`].
-    rest: Option<usize>,
+    suffix: Option<usize>,
 }
 
 /// One key's prefix aggregate of a block.
@@ -112,7 +112,7 @@ impl SlidingWindow {
             parts: GroupPool::new(calls.groups()),
             merged: GroupPool::new(calls.groups()),
             scratch,
-            prepares: grid.panes() > MERGED_AT_ONCE && calls.merge_cheaply(),
+            prepares: grid.panes() > DIRECT_MERGE_PANES && calls.merge_cheaply(),
             continuity: Continuity::new(&grid, empty, aggregate, &calls),
             horizon: i64::MAX,
             slots: Vec::new(),
@@ -163,7 +163,7 @@ impl SlidingWindow {
         panes.free(w, |slot, part| {
             free(part, parts, merged);
             if let Some(prefix) = prefixes.get_mut(slot).and_then(Option::take) {
-                merged.give_back(prefix.slot);
+                merged.release(prefix.slot);
             }
         });
     }
@@ -173,32 +173,32 @@ impl SlidingWindow {
         let start = self.grid.start(end);
         let block = self.grid.block(start);
         let next = if start == block { block } else { self.grid.block_end(block) };
-        self.begin(slot, next, end);
+        self.extend_prefix(slot, next, end);
         if start == block {
             return;
         }
         let content = self.panes.content_mut(slot);
-        let rest = content.between(start, next);
-        if rest.is_empty() || content.panes[rest.start].state.rest.is_some() {
+        let suffix = content.between(start, next);
+        if suffix.is_empty() || content.panes[suffix.start].state.suffix.is_some() {
             return;
         }
         self.scratch.reset(0);
-        for pane in content.panes.range_mut(rest).rev() {
+        for pane in content.panes.range_mut(suffix).rev() {
             self.scratch.merge(0, self.parts.groups(), pane.state.slot);
-            let made = self.merged.take();
+            let made = self.merged.allocate();
             self.merged.groups_mut().merge(made, &self.scratch, 0);
-            pane.state.rest = Some(made);
+            pane.state.suffix = Some(made);
         }
     }
 
     /// Extends the prefix of a block up to `end`.
-    fn begin(&mut self, slot: usize, block: i128, end: i128) {
+    fn extend_prefix(&mut self, slot: usize, block: i128, end: i128) {
         if self.prefixes.len() <= slot {
             self.prefixes.resize_with(slot + 1, || None);
         }
         let merged = &mut self.merged;
         let prefix =
-            self.prefixes[slot].get_or_insert_with(|| BlockPrefix { block, until: block, slot: merged.take() });
+            self.prefixes[slot].get_or_insert_with(|| BlockPrefix { block, until: block, slot: merged.allocate() });
         if prefix.block != block {
             merged.groups_mut().reset(prefix.slot);
             (prefix.block, prefix.until) = (block, block);
@@ -224,12 +224,12 @@ impl SlidingWindow {
             let boundary = self.grid.block_end(self.grid.block(start));
             let alone = start == self.grid.block(start);
             let last = &content.panes[window.end - 1];
-            match first.state.rest.filter(|_| !alone && first.start < boundary) {
+            match first.state.suffix.filter(|_| !alone && first.start < boundary) {
                 None => (self.merged.groups(), prefix),
-                Some(rest) if last.start < boundary => (self.merged.groups(), rest),
-                Some(rest) => {
+                Some(suffix) if last.start < boundary => (self.merged.groups(), suffix),
+                Some(suffix) => {
                     self.scratch.reset(0);
-                    self.scratch.merge(0, self.merged.groups(), rest);
+                    self.scratch.merge(0, self.merged.groups(), suffix);
                     self.scratch.merge(0, self.merged.groups(), prefix);
                     (&self.scratch, 0)
                 }
@@ -273,7 +273,7 @@ impl SlidingWindow {
                 continue;
             }
             if self.panes.has_fired(start, w) {
-                self.add_behind(input, row, start, w, results);
+                self.add_late(input, row, start, w, results);
                 row += 1;
             } else {
                 reached = reached.min(reaches(Some(self.grid.first_end(start))));
@@ -296,7 +296,7 @@ impl SlidingWindow {
             }
             let key = self.slots[index] as usize;
             let parts = &mut self.parts;
-            let new = || PaneSlots { slot: parts.take(), rest: None };
+            let new = || PaneSlots { slot: parts.allocate(), suffix: None };
             let part =
                 self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), &input.columns, row, new);
             self.slots[index] = part.slot as u32;
@@ -308,7 +308,7 @@ impl SlidingWindow {
     }
 
     /// Adds a row to a pane with fired windows, and corrects those within the allowed lateness.
-    fn add_behind(&mut self, input: &WindowInput, row: usize, start: i128, w: i128, results: &mut AggregateResults) {
+    fn add_late(&mut self, input: &WindowInput, row: usize, start: i128, w: i128, results: &mut AggregateResults) {
         let key = self.panes.slot(&input.columns, row);
         let grid = &self.grid;
         let corrected: Vec<i128> = self.panes.corrected(start, w).filter(|_| self.lateness > 0).collect();
@@ -329,11 +329,11 @@ impl SlidingWindow {
     }
 
     /// Reclaims memory after a burst of keys or panes. `records` is the size of the last chunk.
-    fn give_back(&mut self, records: usize) {
+    fn compact(&mut self, records: usize) {
         if let Some(continuity) = &mut self.continuity {
-            continuity.give_back(records);
+            continuity.compact(records);
         }
-        if let Some(moved) = self.panes.give_back(records) {
+        if let Some(moved) = self.panes.compact(records) {
             moved.keep(&mut self.prefixes);
         }
         if let Some(moved) = self.parts.shrink(records) {
@@ -342,9 +342,11 @@ impl SlidingWindow {
             }
         }
         if let Some(moved) = self.merged.shrink(records) {
-            let rests = self.panes.states_mut().filter_map(|part| part.rest.as_mut());
+            let suffixes = self.panes.states_mut().filter_map(|part| part.suffix.as_mut());
             let prefixes = self.prefixes.iter_mut().flatten().map(|prefix| &mut prefix.slot);
-            rests.chain(prefixes).for_each(|slot| *slot = moved.to(*slot).expect("prefixes and suffixes have slots"));
+            suffixes
+                .chain(prefixes)
+                .for_each(|slot| *slot = moved.to(*slot).expect("prefixes and suffixes have slots"));
         }
     }
 
@@ -363,8 +365,8 @@ impl SlidingWindow {
         let content = self.panes.content_mut(key);
         let of_block = content.between(block, self.grid.block_end(block));
         for pane in content.panes.range_mut(of_block) {
-            if let Some(rest) = pane.state.rest.take() {
-                self.merged.give_back(rest);
+            if let Some(suffix) = pane.state.suffix.take() {
+                self.merged.release(suffix);
             }
         }
     }
@@ -372,9 +374,9 @@ impl SlidingWindow {
 
 /// Frees the accumulators of a pane.
 fn free(part: PaneSlots, parts: &mut GroupPool, merged: &mut GroupPool) {
-    parts.give_back(part.slot);
-    if let Some(rest) = part.rest {
-        merged.give_back(rest);
+    parts.release(part.slot);
+    if let Some(suffix) = part.suffix {
+        merged.release(suffix);
     }
 }
 
@@ -400,14 +402,14 @@ impl SlidingWindow {
         let (key, panes, fired) = key;
         let mut parts = Vec::with_capacity(panes.len());
         for Pane { start, key, earliest, began, is_overtaken, state } in panes {
-            let slot = self.parts.take();
+            let slot = self.parts.allocate();
             self.parts.groups_mut().restore(slot, state, from)?;
-            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots { slot, rest: None } });
+            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots { slot, suffix: None } });
         }
         let slot = self.panes.restore((key, parts, fired), self.watermark.now().into());
         // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
         let Some((block, until, states)) = prefix.filter(|_| self.prepares) else { return Ok(()) };
-        let merged = self.merged.take();
+        let merged = self.merged.allocate();
         self.merged.groups_mut().restore(merged, states, from)?;
         self.prefixes.resize_with(self.prefixes.len().max(slot + 1), || None);
         self.prefixes[slot] = Some(BlockPrefix { block, until, slot: merged });
@@ -445,11 +447,11 @@ impl Operator for SlidingWindow {
                     ContinuedEntry::Panes(saved) => self.restore_key(saved, from),
                     ContinuedEntry::Continuity(saved) => continuity.restore(saved, from),
                 })?;
-                continuity.go_on_since(from.goes_on_since());
+                continuity.resume_from(from.resume_point());
                 self.continuity = Some(continuity);
             }
         }
-        self.panes.keys.go_on_since(from.goes_on_since());
+        self.panes.keys.resume_from(from.resume_point());
         Ok(())
     }
 
@@ -476,7 +478,7 @@ impl Operator for SlidingWindow {
         }
         self.fire(progress.reached(), &progress, &mut results);
         self.watermark.pass(chunk);
-        self.give_back(rows.as_ref().map_or(0, Rows::len));
+        self.compact(rows.as_ref().map_or(0, Rows::len));
         let results = results.rows(&mut self.calls, chunk, context);
         let Some(continuity) = &self.continuity else { return results };
         if continuity.keys() > MAX_KEYS && self.calls.holds_values() {

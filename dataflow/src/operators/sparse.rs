@@ -8,7 +8,7 @@
 //! in waves keep their slots. Invariant: slots keep their order.
 
 /// Smaller tables are never compacted. The limit is tiny in debug builds, so that tests exercise compaction.
-const LEAST_SLOTS: usize = if cfg!(debug_assertions) { 2 } else { 1024 };
+const MIN_SLOTS: usize = if cfg!(debug_assertions) { 2 } else { 1024 };
 /// Compaction requires an occupancy of at most one in this many slots.
 const SPARSE_SHARE: usize = 4;
 /// The number of scanned slots that one record amortizes.
@@ -18,15 +18,15 @@ const RECORDS_PER_CHUNK: usize = 16;
 
 /// Decides when to compact slots.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Sparse {
+pub struct CompactionTrigger {
     /// The number of records since occupancy became low.
     records: usize,
 }
 
-impl Sparse {
+impl CompactionTrigger {
     /// Returns whether to compact after a chunk of `records` records, with `used` of `slots` occupied.
     pub fn is_due(&mut self, used: usize, slots: usize, records: usize) -> bool {
-        if slots < LEAST_SLOTS || used > slots / SPARSE_SHARE {
+        if slots < MIN_SLOTS || used > slots / SPARSE_SHARE {
             self.records = 0;
             return false;
         }
@@ -40,27 +40,27 @@ impl Sparse {
 }
 
 /// The mapping from old to new slots after compaction.
-pub struct Moved {
+pub struct SlotMapping {
     /// The new index of each slot, or [`UNUSED`].
     to: Vec<u32>,
     used: usize,
 }
 
-const GONE: u32 = u32::MAX;
+const UNUSED: u32 = u32::MAX;
 
-impl Moved {
+impl SlotMapping {
     /// Creates the mapping that drops the `free` slots.
-    pub fn without(slots: usize, free: impl IntoIterator<Item = usize>) -> Moved {
+    pub fn without(slots: usize, free: impl IntoIterator<Item = usize>) -> SlotMapping {
         let mut to = vec![0; slots];
         for slot in free {
-            to[slot] = GONE;
+            to[slot] = UNUSED;
         }
         let mut used = 0;
-        for slot in to.iter_mut().filter(|slot| **slot != GONE) {
+        for slot in to.iter_mut().filter(|slot| **slot != UNUSED) {
             *slot = used;
             used += 1;
         }
-        Moved { to, used: used as usize }
+        SlotMapping { to, used: used as usize }
     }
 
     /// Number of slots that are left.
@@ -70,14 +70,14 @@ impl Moved {
 
     /// Returns the new index of a slot, if it was in use.
     pub fn to(&self, slot: usize) -> Option<usize> {
-        self.to.get(slot).filter(|to| **to != GONE).map(|to| *to as usize)
+        self.to.get(slot).filter(|to| **to != UNUSED).map(|to| *to as usize)
     }
 
     /// Compacts a slot-indexed vector, which may be shorter than the mapping.
     pub fn keep<T>(&self, all: &mut Vec<T>) {
         let mut kept = Vec::with_capacity(self.used.min(all.len()));
         let moved = std::mem::take(all).into_iter().zip(&self.to);
-        kept.extend(moved.filter(|(_, to)| **to != GONE).map(|(one, _)| one));
+        kept.extend(moved.filter(|(_, to)| **to != UNUSED).map(|(one, _)| one));
         *all = kept;
     }
 }
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn compacts_after_sustained_low_occupancy() {
-        let mut sparse = Sparse::default();
+        let mut sparse = CompactionTrigger::default();
         let mut waits = |used, slots| (1..).take(1000).find(|_| sparse.is_due(used, slots, 1000));
-        assert_eq!(waits(10, LEAST_SLOTS - 1), None);
+        assert_eq!(waits(10, MIN_SLOTS - 1), None);
         assert_eq!(waits(500_000, 1_000_000), None);
         assert_eq!(waits(10, 1_000_000), Some(1_000_000 / SLOTS_PER_RECORD / (1000 + RECORDS_PER_CHUNK) + 1));
         // Waves of keys keep their slots.
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn compaction_preserves_order() {
-        let moved = Moved::without(5, [0, 3]);
+        let moved = SlotMapping::without(5, [0, 3]);
         assert_eq!(
             (0..6).map(|slot| moved.to(slot)).collect::<Vec<_>>(),
             [None, Some(0), Some(1), None, Some(2), None]

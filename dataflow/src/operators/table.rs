@@ -217,8 +217,8 @@ impl Updates {
                     refresh.has_keys = Some(true);
                 }
                 (Some(TableCommand::Clear), None) => {
-                    if let Some(why) = writer.clear(pos, time) {
-                        warnings.superseded(why, time, context);
+                    if let Some(reason) = writer.clear(pos, time) {
+                        warnings.superseded(reason, time, context);
                     }
                 }
                 _ if !has_key || is_ignored => {}
@@ -227,8 +227,8 @@ impl Updates {
                 (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
                 (None, None) => {
                     let superseded = writer.put(pos, key, time, (!deletes).then_some(row));
-                    if let Some(why) = superseded {
-                        warnings.superseded(why, time, context);
+                    if let Some(reason) = superseded {
+                        warnings.superseded(reason, time, context);
                     }
                 }
             }
@@ -237,7 +237,7 @@ impl Updates {
 }
 
 /// Returns the `key`, `before` and `after` columns of changes.
-fn shown(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
+fn change_columns(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
     let (before, after): (Vec<_>, Vec<_>) =
         changes.iter().map(|of| (of.before.as_deref(), of.after.as_deref())).unzip();
     let key = key_column(&table.table, &ColumnSource::Key, changes.iter().map(|change| &change.key));
@@ -269,8 +269,9 @@ impl TableClocks<'_> {
     fn advance(&mut self, writer: &mut TableWriter<'_>, to: usize, limit: i64) {
         loop {
             self.record = self.due(writer.rows()).map_or(to, |due| due.max(self.record).min(to));
-            let behind = if self.record < self.own.records() { self.own.before(self.record + 1) } else { self.last };
-            writer.expire(self.record, if self.record == to { behind.min(limit) } else { behind });
+            let watermark_after =
+                if self.record < self.own.records() { self.own.before(self.record + 1) } else { self.last };
+            writer.expire(self.record, if self.record == to { watermark_after.min(limit) } else { watermark_after });
             writer.compact(self.record, self.of_lookups.before(self.record));
             if self.record == to {
                 return;
@@ -314,7 +315,7 @@ impl Operator for Table {
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
         let columns = if context.shared.counters.gauges.is_watched() {
-            shown(&rows, &changes)
+            change_columns(&rows, &changes)
         } else {
             vec![Column::Null(changes.len()); context.layout().columns.len()]
         };

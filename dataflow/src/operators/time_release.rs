@@ -143,12 +143,12 @@ impl Operator for TimeRelease {
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         from.each(|(key, mut panes, fired): SavedPanes<Vec<WindowRecord>>| {
             for Pane { state, .. } in &mut panes {
-                *state = std::mem::take(state).into_iter().map(|held| realign.held(held)).collect();
+                *state = std::mem::take(state).into_iter().map(|held| realign.align(held)).collect();
             }
             self.panes.restore((key, panes, fired), w);
             Ok(())
         })?;
-        self.panes.keys.go_on_since(from.goes_on_since());
+        self.panes.keys.resume_from(from.resume_point());
         Ok(())
     }
 
@@ -171,7 +171,7 @@ impl Operator for TimeRelease {
         }
         self.fire(progress.reached(), &progress, &mut releases);
         self.watermark.pass(chunk);
-        self.panes.give_back(rows.as_ref().map_or(0, Rows::len));
+        self.panes.compact(rows.as_ref().map_or(0, Rows::len));
         releases.rows()
     }
 

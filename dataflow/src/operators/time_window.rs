@@ -150,7 +150,7 @@ impl Operator for TimeWindow {
         let grid = &self.grid;
         self.windows.retain(|start, _| grid.last_end(*start) > closed);
         let windows = &mut self.windows;
-        from.replaced(|id| _ = windows.iter_mut().find_map(|(start, of)| of.keys.forget(id, Some(*start))))?;
+        from.replaced(|id| _ = windows.iter_mut().find_map(|(start, of)| of.keys.remove_by_id(id, Some(*start))))?;
         from.each(|(start, key, states): (i128, SavedKey, Vec<SavedAccumulator<'_>>)| {
             if self.grid.last_end(start) <= self.closed {
                 return Ok(());
@@ -161,7 +161,7 @@ impl Operator for TimeWindow {
             content.groups.restore(slot, states, from)
         })?;
         for content in self.windows.values_mut() {
-            content.keys.go_on_since(from.goes_on_since());
+            content.keys.resume_from(from.resume_point());
         }
         Ok(())
     }

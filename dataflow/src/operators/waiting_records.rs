@@ -128,10 +128,10 @@ impl<T: TieBreaker> WaitingRecords<T> {
         is_same: bool,
     ) -> Result<(), SnapshotError> {
         from.each(|UnansweredRecord { record, released, tie }| {
-            self.insert(UnansweredRecord { record: columns.held(record), released, tie });
+            self.insert(UnansweredRecord { record: columns.align(record), released, tie });
             Ok(())
         })?;
-        self.changed.go_on_since(from.goes_on_since().filter(|_| is_same));
+        self.changed.resume_from(from.resume_point().filter(|_| is_same));
         Ok(())
     }
 }

@@ -88,7 +88,7 @@ impl ColumnAlignment {
     }
 
     /// Converts a saved record to the current layout. Columns that were not saved are null.
-    pub fn held(&self, held: WindowRecord) -> WindowRecord {
+    pub fn align(&self, held: WindowRecord) -> WindowRecord {
         let value = |place: &Option<usize>| place.and_then(|place| held.values.get(place).cloned()).unwrap_or_default();
         WindowRecord { values: self.0.iter().map(value).collect(), ..held }
     }

@@ -4,7 +4,7 @@
 
 use super::envelope::{Envelope, EnvelopeContent, SentRows};
 use super::wire::{self, WireError};
-use crate::arrival::ArrivalPlace;
+use crate::arrival::ArrivalKey;
 use crate::batch::{Chunk, Rows};
 use crate::operators::PartialAggregates;
 use crate::run_state::OutputRows;
@@ -17,7 +17,7 @@ pub struct CompleteChunk {
     /// Per port.
     pub ports: Vec<Vec<Rows>>,
     /// The arrival positions of all peers' rows, if they were sent.
-    pub places: Vec<ArrivalPlace>,
+    pub places: Vec<ArrivalKey>,
     /// Only a single sender combines rows.
     pub partials: Option<PartialAggregates>,
     pub outputs: Vec<OutputRows>,
@@ -28,7 +28,7 @@ struct IncompleteChunk {
     /// Envelopes from other processes do not have it.
     chunk: Option<Arc<Chunk>>,
     ports: Vec<Vec<Rows>>,
-    places: Vec<ArrivalPlace>,
+    places: Vec<ArrivalKey>,
     partials: Option<PartialAggregates>,
     outputs: Vec<OutputRows>,
 }

@@ -57,9 +57,9 @@ impl OperatorRunner {
             // A barrier's snapshot provides the size for free.
             if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
                 let began = Instant::now();
-                let mut weighed = SnapshotWriter::weighing(version);
+                let mut weighed = SnapshotWriter::measuring(version);
                 operator.snapshot(&mut weighed, context);
-                size_meter.weighed(gauges, context.node, weighed.state_bytes(), began);
+                size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
             }
             let mut snapshot = match chunk.barrier {
                 Barrier::None => return (rows, late),

@@ -72,11 +72,11 @@ impl<'scope> CollectorInputs<'scope> {
         let CollectorInputs { shared, edges, nodes, expected, expected_of_own } = self;
         let align = ChunkAligner::new(nodes.len(), expected, true, shared.start.chunk);
         let layout = shared.layout;
-        let mail = scope.concatenate(edges);
+        let envelopes = scope.concatenate(edges);
         let collector = Collector { align: align.with_own(layout.process, expected_of_own), nodes, shared };
         match layout.peers() {
-            1 => collector.render(mail, Pipeline),
-            _ => collector.render(mail, Exchange::new(|envelope: &Envelope| envelope.to)),
+            1 => collector.render(envelopes, Pipeline),
+            _ => collector.render(envelopes, Exchange::new(|envelope: &Envelope| envelope.to)),
         }
     }
 }
@@ -88,10 +88,10 @@ struct Collector {
 }
 
 impl Collector {
-    fn render(mut self, mail: EnvelopeStream<'_>, pact: impl ParallelizationContract<Tick, Vec<Envelope>>) {
+    fn render(mut self, envelopes: EnvelopeStream<'_>, pact: impl ParallelizationContract<Tick, Vec<Envelope>>) {
         let mut open = true;
         let shared = self.shared.clone();
-        mail.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
+        envelopes.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
             move |(from, frontier), _| {
                 from.for_each(|_, data| {
                     shared.guard(
@@ -105,7 +105,7 @@ impl Collector {
                 });
                 if open && frontier.is_empty() {
                     open = false;
-                    shared.come_through();
+                    shared.finish();
                 }
             }
         });
@@ -135,7 +135,7 @@ impl Collector {
             completed.add_outputs(of_rules);
             self.shared.host.completed(completed);
             if is_own {
-                self.shared.chunk_through();
+                self.shared.chunk_completed();
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The messages on timely edges: the rows of a chunk, with their destination port and peer.
 
-use crate::arrival::ArrivalPlace;
+use crate::arrival::ArrivalKey;
 use crate::batch::{Chunk, Rows};
 use crate::operators::PartialAggregates;
 use crate::run_state::OutputRows;
@@ -34,7 +34,7 @@ pub enum EnvelopeContent {
 pub struct SentRows {
     pub rows: Option<Rows>,
     /// The arrival positions of the sender's rows for all peers, if the receiver needs row numbers.
-    pub places: Option<Arc<Vec<ArrivalPlace>>>,
+    pub places: Option<Arc<Vec<ArrivalKey>>>,
     pub partials: Option<PartialAggregates>,
     /// The outputs of a rule set, for the collector of the same process.
     pub outputs: Vec<OutputRows>,

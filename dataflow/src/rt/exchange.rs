@@ -85,7 +85,7 @@ pub fn address<'scope>(
         InputRouting::Single => enclose(edge, port, 0, true, layout),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
             let numbered = numbering.as_ref().zip(batch.rows.as_ref());
-            let places = numbered.map(|(order, rows)| Arc::new(arrival::places(order, port as usize, rows)));
+            let places = numbered.map(|(order, rows)| Arc::new(arrival::sort_keys(order, port as usize, rows)));
             let own = SentRows { places: places.clone(), ..SentRows::of(batch.rows) };
             let of_others = match take {
                 InputRouting::Replicated => wire::pack_rows(&own),
@@ -141,7 +141,7 @@ impl KeyScatter {
 
     fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
         let Some(rows) = rows else { return Vec::new() };
-        let places = self.numbering.as_ref().map(|order| Arc::new(arrival::places(order, self.port, &rows)));
+        let places = self.numbering.as_ref().map(|order| Arc::new(arrival::sort_keys(order, self.port, &rows)));
         let columns = self.keys.of(&rows);
         let peers = shared.layout.peers();
         let mut parts = vec![Vec::with_capacity(rows.len() / peers + rows.len() / 8); peers];

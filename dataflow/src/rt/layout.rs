@@ -36,7 +36,7 @@ impl PeerLayout {
     /// Selects what this process restores of the states of a checkpoint.
     pub fn states_of_process(self, plan: &Plan, states: &OperatorStates) -> OperatorStates {
         let select = |(node, state): (&u32, &OperatorState)| {
-            let take = route::take(&plan.nodes[*node as usize], &[], self);
+            let take = route::input_routing(&plan.nodes[*node as usize], &[], self);
             let is_own = |bin: u8| match take {
                 // Every peer keeps the clocks of all keys.
                 InputRouting::Keyed => plan.key_clock(*node).is_some() || self.is_local(peer(bin, self.peers())),

@@ -54,7 +54,7 @@ impl PreparedOperators {
         let nodes =
             (0..).zip(&plan.nodes).filter(|(_, node)| !matches!(node.op, Op::Input(_) | Op::Late { .. } | Op::View(_)));
         let prepare = || {
-            let built = nodes.map(|(id, _)| Ok((id, built(&shared, id, clock_mode, &start.states)?)));
+            let built = nodes.map(|(id, _)| Ok((id, build_restored(&shared, id, clock_mode, &start.states)?)));
             built.collect::<Result<OperatorsByNode, String>>()
         };
         let operators = shared.guard(|| "restoring state".into(), prepare);
@@ -81,7 +81,7 @@ impl PreparedOperators {
                     }
                     LaterState::Whole(state) => {
                         let states = [(*id, state.clone())].into();
-                        *operator = built(&self.shared, *id, self.clock_mode, &states)?;
+                        *operator = build_restored(&self.shared, *id, self.clock_mode, &states)?;
                     }
                 }
             }
@@ -128,7 +128,7 @@ impl PreparedOperators {
 }
 
 /// Builds the operator of a node for a single peer, and restores its state if there is one.
-fn built(
+fn build_restored(
     shared: &Arc<RunState>,
     id: NodeId,
     clock_mode: ClockMode,

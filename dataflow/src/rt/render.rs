@@ -29,7 +29,7 @@ use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
 
 /// The minimum number of rules on one stream that are combined into one operator.
-const LEAST_RULES: usize = 4;
+const MIN_RULES: usize = 4;
 
 /// The output stream of a node, and its distribution.
 type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
@@ -115,7 +115,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let input = |(port, input): (usize, &NodeId)| {
             let rendered = self.rendered[*input as usize].clone();
             let (edge, spread) = rendered.ok_or(format!("node {id} of the plan reads one that comes after it"))?;
-            if spread != Spread::Replicated || route::take(node, &[], layout).reads_copy(&node.op, port) {
+            if spread != Spread::Replicated || route::input_routing(node, &[], layout).reads_copy(&node.op, port) {
                 return Ok((edge, spread));
             }
             let is_first = layout.process == 0;
@@ -132,36 +132,36 @@ impl<'scope> GraphBuilder<'scope, '_> {
     }
 
     /// Builds the chain of a node and the successors that need no exchange. Also returns its output distribution.
-    fn chain(&self, id: NodeId, take: InputRouting, spreads: &[Spread]) -> Result<(OperatorChain, Spread), String> {
+    fn chain(&self, id: NodeId, routing: InputRouting, spreads: &[Spread]) -> Result<(OperatorChain, Spread), String> {
         let plan = &self.shared.plan;
         let layout = self.shared.layout;
         let mut last = id;
-        let mut runners = vec![self.runner(id, take)?];
-        let mut spread = route::spread(take, spreads);
+        let mut runners = vec![self.runner(id, routing)?];
+        let mut spread = route::spread(routing, spreads);
         while let Some(next) = self.readers.next(plan, last) {
-            let take = route::take(&plan.nodes[next as usize], &[spread], layout);
-            if take != InputRouting::InPlace && layout.peers() > 1 || spread == Spread::Replicated {
+            let routing = route::input_routing(&plan.nodes[next as usize], &[spread], layout);
+            if routing != InputRouting::InPlace && layout.peers() > 1 || spread == Spread::Replicated {
                 break;
             }
-            runners.push(self.runner(next, take)?);
-            (last, spread) = (next, route::spread(take, &[spread]));
+            runners.push(self.runner(next, routing)?);
+            (last, spread) = (next, route::spread(routing, &[spread]));
         }
         let thread = self.scope.index() - layout.first_peer();
         let mut chain = OperatorChain::new(runners, self.shared.counters.gauges.turn_of_thread(thread));
-        if thread == 0 && (layout.process == 0 || take != InputRouting::Single) {
+        if thread == 0 && (layout.process == 0 || routing != InputRouting::Single) {
             chain.begin();
         }
         Ok((chain, spread))
     }
 
     /// Builds the operator of a node, with its initial state.
-    fn runner(&self, id: NodeId, take: InputRouting) -> Result<OperatorRunner, String> {
+    fn runner(&self, id: NodeId, routing: InputRouting) -> Result<OperatorRunner, String> {
         let start = &self.shared.start;
         let layout = self.shared.layout;
         let peer = self.scope.index();
         let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
         let numbering = context.numbering().filter(|_| layout.peers() == 1);
-        let sharing = take.sharing(peer, layout);
+        let sharing = routing.sharing(peer, layout);
         if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
             return Ok(OperatorRunner::new(operator, context, numbering, sharing));
         }
@@ -175,7 +175,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         }
         let mut operator = operators::build(&context)?;
         debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
-        if let Some(state) = start.states.get(&id).filter(|_| take.runs_at(peer, layout)) {
+        if let Some(state) = start.states.get(&id).filter(|_| routing.runs_at(peer, layout)) {
             restore(&mut *operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
         }
         Ok(OperatorRunner::new(operator, context, numbering, sharing))
@@ -188,28 +188,29 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let peer = self.scope.index();
         let inputs = self.inputs(id)?;
         let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
-        let take = route::take(node, &spreads, layout);
-        let (chain, spread) = self.chain(id, take, &spreads)?;
+        let routing = route::input_routing(node, &spreads, layout);
+        let (chain, spread) = self.chain(id, routing, &spreads)?;
         let ids = chain.nodes().collect();
         let waits = matches!(node.op, Op::Enrich(_));
-        let is_exchanged = take != InputRouting::InPlace && layout.peers() > 1;
+        let is_exchanged = routing != InputRouting::InPlace && layout.peers() > 1;
         if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged) {
             return Ok((ids, (direct(edge.clone(), chain), spread)));
         }
         let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
-        let mut mail = self.addressed(inputs, take, chain.context());
+        let mut envelopes = self.addressed(inputs, routing, chain.context());
         if let Some(chunks) = self.chunks.clone().filter(|_| is_exchanged) {
-            let runs_here = take.runs_at(peer, layout);
+            let runs_here = routing.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
                 if let Some(batch) = runs_here.then_some(batch) {
                     give(batch);
                 }
             });
-            mail.push(enclose(chunks, 0, peer, false, layout));
+            envelopes.push(enclose(chunks, 0, peer, false, layout));
             expected += 1;
         }
-        let mail = self.scope.concatenate(mail);
-        let align = ChunkAligner::new(spreads.len(), expected, take != InputRouting::InPlace, self.shared.start.chunk);
+        let envelopes = self.scope.concatenate(envelopes);
+        let align =
+            ChunkAligner::new(spreads.len(), expected, routing != InputRouting::InPlace, self.shared.start.chunk);
         let numbering = chain.context().numbering().filter(|_| layout.peers() > 1);
         let step = AlignedChain { chain, align, numbering, complete: VecDeque::new() };
         let wake_for_answers = |info: OperatorInfo| {
@@ -220,12 +221,12 @@ impl<'scope> GraphBuilder<'scope, '_> {
         };
         let edge = if is_exchanged {
             let pact = Exchange::new(|envelope: &Envelope| envelope.to);
-            mail.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
+            envelopes.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
                 wake_for_answers(info);
                 step.logic(capability)
             })
         } else {
-            mail.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
+            envelopes.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
                 wake_for_answers(info);
                 step.logic(capability)
             })
@@ -244,7 +245,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let plan = &self.shared.plan;
         let mut rules = self.readers.rules(plan, id);
         rules.retain(|rule| !rule.iter().any(|node| gathered.contains(node)));
-        if rules.len() < LEAST_RULES || *spread == Spread::Replicated || self.shared.counters.tracer.is_some() {
+        if rules.len() < MIN_RULES || *spread == Spread::Replicated || self.shared.counters.tracer.is_some() {
             return Ok(Vec::new());
         }
         let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0);
@@ -263,15 +264,15 @@ impl<'scope> GraphBuilder<'scope, '_> {
     fn addressed(
         &self,
         inputs: Vec<RenderedNode<'scope>>,
-        take: InputRouting,
+        routing: InputRouting,
         context: &OperatorContext,
     ) -> Vec<EnvelopeStream<'scope>> {
         if let ([(own, Spread::Local)], Some(chunks)) = (&inputs[..], &self.chunks)
-            && let Some(exchange) = CombiningExchange::new(take, context)
+            && let Some(exchange) = CombiningExchange::new(routing, context)
         {
             return vec![exchange.render(own.clone(), chunks.clone())];
         }
-        (0..).zip(inputs).map(|(port, input)| address(input, port, take, context)).collect()
+        (0..).zip(inputs).map(|(port, input)| address(input, port, routing, context)).collect()
     }
 
     /// Connects all outputs, all leaves and the chunk stream to the collector.

@@ -31,7 +31,7 @@ pub fn join_watermarks(
     clock_mode: ClockMode,
     mut replicas: Vec<ReplicaStates>,
 ) -> Result<Vec<OperatorStates>, String> {
-    let goes_by_it = |id: &NodeId| plan.nodes[*id as usize].op.goes_by_watermark() && plan.key_clock(*id).is_none();
+    let uses_watermark = |id: &NodeId| plan.nodes[*id as usize].op.uses_watermark() && plan.key_clock(*id).is_none();
     let mut spans: BTreeMap<NodeId, WatermarkSpan> = BTreeMap::new();
     // The most advanced replica, with its watermark. Its common part has the clocks from which all replicas resume.
     let mut farthest: BTreeMap<NodeId, (i64, usize)> = BTreeMap::new();
@@ -39,7 +39,7 @@ pub fn join_watermarks(
         // A replica without keyed state need not hold back the watermark. All operators count, because one's state can
         // become another's input.
         let holds = of.states.values().any(|state| !state.bins.is_empty());
-        for (id, state) in of.states.iter().filter(|(id, _)| goes_by_it(id)) {
+        for (id, state) in of.states.iter().filter(|(id, _)| uses_watermark(id)) {
             let watermark: SavedWatermark =
                 SnapshotReader::new(state, 0, 1).front().map_err(|error| error.to_string())?;
             let now = watermark.now();

@@ -97,7 +97,7 @@ pub fn is_replicated(op: &Op) -> bool {
 }
 
 /// Chooses the routing for a node, given the distribution of its inputs.
-pub fn take(node: &Node, inputs: &[Spread], layout: PeerLayout) -> InputRouting {
+pub fn input_routing(node: &Node, inputs: &[Spread], layout: PeerLayout) -> InputRouting {
     let is_split = |spread: &Spread| matches!(spread, Spread::All | Spread::PerProcess);
     let is_distributed = layout.processes > 1;
     match node.op.properties().distribution {
@@ -128,8 +128,8 @@ pub fn key(plan: &Plan, node: NodeId, port: usize) -> Vec<Expr> {
 }
 
 /// Returns the distribution of a node's output.
-pub fn spread(take: InputRouting, inputs: &[Spread]) -> Spread {
-    match take {
+pub fn spread(routing: InputRouting, inputs: &[Spread]) -> Spread {
+    match routing {
         InputRouting::InPlace => inputs.first().copied().unwrap_or(Spread::Local),
         InputRouting::Keyed => Spread::All,
         InputRouting::Single => Spread::One,
@@ -143,7 +143,7 @@ pub fn leaves_process(plan: &Plan) -> Vec<bool> {
     let layout = PeerLayout { process: 0, processes: 2, threads: 1 };
     let mut leaves: Vec<bool> = Vec::with_capacity(plan.nodes.len());
     for node in &plan.nodes {
-        let moves = !matches!(take(node, &[], layout), InputRouting::InPlace | InputRouting::PerProcess);
+        let moves = !matches!(input_routing(node, &[], layout), InputRouting::InPlace | InputRouting::PerProcess);
         leaves.push(moves || node.inputs.iter().any(|input| leaves[*input as usize]));
     }
     leaves

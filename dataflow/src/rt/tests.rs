@@ -155,13 +155,13 @@ impl Intake for Chunks {
 
 /// Keeps results as text, and counts dead letters by reason.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct CollectingHost {
     completed: std::sync::atomic::AtomicU64,
     pub(crate) lines: Mutex<Vec<String>>,
     pub(crate) dead: Mutex<BTreeMap<&'static str, u64>>,
 }
 
-impl Host for Kept {
+impl Host for CollectingHost {
     fn completed(&self, completed: CompletedChunk) {
         self.completed.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         for output in completed.outputs {
@@ -178,8 +178,8 @@ impl Host for Kept {
     fn log(&self, _: &str, _: String) {}
 }
 
-pub(crate) fn job(plan: Plan, intake: Arc<dyn Intake>) -> (PipelineJob, Arc<Kept>) {
-    let kept = Arc::new(Kept::default());
+pub(crate) fn job(plan: Plan, intake: Arc<dyn Intake>) -> (PipelineJob, Arc<CollectingHost>) {
+    let kept = Arc::new(CollectingHost::default());
     let counters = Arc::new(Counters::new(&plan));
     let clock_mode = ClockMode { sources: 1, replay: true };
     (
@@ -343,17 +343,17 @@ fn install_and_drop_while_others_run() {
 
 /// Counts the observed rows by node.
 #[derive(Debug, Default)]
-struct Seen {
+struct CountingObserver {
     rows: Mutex<BTreeMap<u32, u64>>,
     limit: u64,
 }
 
-impl RecordObserver for Seen {
+impl RecordObserver for CountingObserver {
     fn nodes(&self) -> &[NodeId] {
         &[]
     }
 
-    fn see(&self, node: u32, rows: &Rows) {
+    fn observe(&self, node: u32, rows: &Rows) {
         *self.rows.lock().entry(node).or_default() += rows.len() as u64;
     }
     fn is_done(&self) -> bool {
@@ -369,8 +369,8 @@ fn operator_rows_are_counted_and_observed() {
     for workers in [1, 2] {
         let (job, _) = job(plan(0), Chunks::of(&readings, 64));
         let counters = job.counters.clone();
-        let all = Arc::new(Seen { limit: u64::MAX, ..Seen::default() });
-        let some = Arc::new(Seen { limit: 100, ..Seen::default() });
+        let all = Arc::new(CountingObserver { limit: u64::MAX, ..CountingObserver::default() });
+        let some = Arc::new(CountingObserver { limit: 100, ..CountingObserver::default() });
         counters.gauges.watch(all.clone());
         counters.gauges.watch(some.clone());
         assert!(counters.gauges.read().iter().all(|passed| *passed == OperatorCounts::default()));

@@ -12,18 +12,18 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
     let read = plan.inputs.iter().enumerate().filter(|(index, _)| is_read(*index));
     let names: Vec<&str> = read.map(|(_, input)| &*input.event).collect();
     let names = names.join(", ");
-    let Some(UnreadRecord { topic: Some(topic), event, told_by }) = record else {
-        let is_type = record.is_some_and(|record| record.told_by == TypeOrigin::Type);
+    let Some(UnreadRecord { topic: Some(topic), event, origin: told_by }) = record else {
+        let is_type = record.is_some_and(|record| record.origin == TypeOrigin::Type);
         let event = names.split(", ").next().filter(|event| is_type && !event.is_empty());
-        let way_out = event.map(|event| format!("; if \"type\" is a field, declare it in the event {event}"));
+        let hint = event.map(|event| format!("; if \"type\" is a field, declare it in the event {event}"));
         return format!(
             "received events of a type that no stream reads; the streams read {names}{}",
-            way_out.unwrap_or_default()
+            hint.unwrap_or_default()
         );
     };
     let of_topic = |of: &&Subscription| of.topic.as_ref().is_some_and(|pattern| pattern.matches(topic));
     let subscription = plan.subscriptions.iter().find(of_topic);
-    let way_out = match (told_by, subscription) {
+    let hint = match (told_by, subscription) {
         (TypeOrigin::Topic, Some(of)) if of.untyped == UntypedMessage::LastPart => {
             let connector = plan.connectors.get(of.connector as usize).map_or("C", |connector| &connector.name);
             let pattern = of.topic.as_ref().map(|pattern| pattern.with_fields()).unwrap_or_default();
@@ -35,7 +35,7 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
     let event = shown(event);
     let topic = shown(topic);
     format!(
-        "a message at {topic} has the type \"{event}\", which no stream reads from there; the streams read {names}{way_out}"
+        "a message at {topic} has the type \"{event}\", which no stream reads from there; the streams read {names}{hint}"
     )
 }
 

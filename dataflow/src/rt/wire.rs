@@ -132,7 +132,7 @@ impl ChunkPacker {
         let reads_late = |node: &rarog_lang::plan::Node| {
             matches!(node.op, Op::Late { .. }) && plan.layouts[node.layout as usize].open
         };
-        let needs_clocks = |op: &Op| op.goes_by_watermark() || op.has_state();
+        let needs_clocks = |op: &Op| op.uses_watermark() || op.has_state();
         ChunkPacker {
             has_clocks: plan.nodes.iter().any(|node| needs_clocks(&node.op)),
             tolerance: (!plan.nodes.iter().any(reads_late)).then(|| terms.map(|term| term.delay).min().unwrap_or(0)),

@@ -54,7 +54,7 @@ impl PipelineJob {
         let plan = self.plan.clone();
         let host = self.host.clone();
         let counters = self.counters.clone();
-        RunState::new(plan, host, counters, self.start.clone(), changes, end.given_up.clone())
+        RunState::new(plan, host, counters, self.start.clone(), changes, end.cancelled.clone())
     }
 }
 
@@ -62,7 +62,7 @@ enum ThreadCommand {
     Install(PipelineJob, Arc<RunOutcome>),
     Drop(Arc<RunOutcome>),
     /// Exit when the last pipeline has ended.
-    Leave,
+    Exit,
 }
 
 /// The eventual result of a pipeline run.
@@ -73,14 +73,14 @@ pub struct RunOutcome {
     /// Called when the run ends.
     waker: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     /// Whether the run was cancelled.
-    given_up: Arc<AtomicBool>,
+    cancelled: Arc<AtomicBool>,
 }
 
 impl RunOutcome {
     /// Creates the outcome for a job that is about to start.
     fn of(job: &PipelineJob) -> RunOutcome {
-        let given_up = job.start.operators.as_ref().map(|prepared| prepared.halted()).unwrap_or_default();
-        RunOutcome { given_up, ..RunOutcome::default() }
+        let cancelled = job.start.operators.as_ref().map(|prepared| prepared.halted()).unwrap_or_default();
+        RunOutcome { cancelled, ..RunOutcome::default() }
     }
 
     /// Sets the result unless it is already set, and wakes all waiters.
@@ -101,8 +101,8 @@ impl RunOutcome {
     }
 
     /// Cancels the run, interrupting evaluations in progress. Their results are discarded.
-    pub fn give_up(&self) {
-        self.given_up.store(true, Ordering::Release);
+    pub fn cancel(&self) {
+        self.cancelled.store(true, Ordering::Release);
     }
 
     fn wake(&self) {
@@ -160,7 +160,7 @@ impl RunHandle {
 
     /// Drops the pipeline with its state and in-flight data, and blocks until it is gone.
     pub fn drop_now(&self) {
-        self.end.give_up();
+        self.end.cancel();
         // If the thread has exited, its pipelines have already ended.
         if self.commands.send(ThreadCommand::Drop(self.end.clone())).is_ok() {
             self.thread.unpark();
@@ -210,7 +210,7 @@ impl Drop for WorkerThread {
     /// Waits for the pipelines to end, unless the current thread is panicking, because then they might never end.
     fn drop(&mut self) {
         // Sending fails only if the thread has already exited.
-        _ = self.commands.send(ThreadCommand::Leave);
+        _ = self.commands.send(ThreadCommand::Exit);
         if let Some(join) = self.join.take().filter(|_| !std::thread::panicking()) {
             join.thread().unpark();
             _ = join.join();
@@ -267,7 +267,7 @@ impl Pipelines {
     fn take_commands(&mut self) {
         loop {
             match self.commands.try_recv() {
-                Ok(command) => self.obey(command),
+                Ok(command) => self.handle(command),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => {
                     self.closed = true;
@@ -279,15 +279,15 @@ impl Pipelines {
 
     fn wait_for_command(&mut self) {
         match self.commands.recv() {
-            Ok(command) => self.obey(command),
+            Ok(command) => self.handle(command),
             Err(_) => self.closed = true,
         }
     }
 
-    fn obey(&mut self, command: ThreadCommand) {
+    fn handle(&mut self, command: ThreadCommand) {
         match command {
             ThreadCommand::Install(job, end) => self.install(job, end),
-            ThreadCommand::Leave => self.closed = true,
+            ThreadCommand::Exit => self.closed = true,
             ThreadCommand::Drop(end) => {
                 let number = self.installed.iter().find(|(_, it)| Arc::ptr_eq(&it.end, &end)).map(|(id, _)| *id);
                 if let Some(number) = number {
@@ -315,7 +315,7 @@ impl Pipelines {
             return;
         }
         self.seen = changes;
-        let over = |it: &InstalledPipeline| it.shared.failed() || it.shared.is_through();
+        let over = |it: &InstalledPipeline| it.shared.failed() || it.shared.is_finished();
         let numbers: Vec<usize> = self.installed.iter().filter(|(_, it)| over(it)).map(|(id, _)| *id).collect();
         for number in numbers {
             let ended = self.installed.get(&number).map_or(Ok(()), |it| it.shared.ended());

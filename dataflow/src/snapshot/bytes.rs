@@ -15,7 +15,7 @@ pub enum SnapshotError {
     Damaged,
     /// The state is intact but incompatible with the operator.
     #[error("{0}")]
-    Misfit(String),
+    Incompatible(String),
 }
 
 /// Appends a value.

@@ -92,7 +92,7 @@ impl LaterState {
 pub struct StateChanges(pub(super) OperatorState);
 
 /// The length that marks a tombstone.
-const GONE: u32 = u32::MAX;
+const TOMBSTONE: u32 = u32::MAX;
 
 impl EntryId {
     /// Derives the id of this key's entry in one part of a state, such as a window.
@@ -119,8 +119,8 @@ pub(super) fn write(bytes: &mut Vec<u8>, id: EntryId, entry: impl FnOnce(&mut Ve
 }
 
 /// Appends a tombstone.
-pub(super) fn write_gone(bytes: &mut Vec<u8>, id: EntryId) {
-    id.write(bytes, GONE);
+pub(super) fn write_tombstone(bytes: &mut Vec<u8>, id: EntryId) {
+    id.write(bytes, TOMBSTONE);
 }
 
 /// An entry's id, its bytes (`None` for a tombstone), and the remaining input.
@@ -132,7 +132,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<ReadEntry<'_>, SnapshotError> {
     let id = take(head).zip(take(&head[8..])).map(|(hash, check)| EntryId { hash, check });
     let length = head[16..].try_into().map(u32::from_le_bytes).map_err(|_| SnapshotError::Damaged)?;
     let id = id.ok_or(SnapshotError::Damaged)?;
-    if length == GONE {
+    if length == TOMBSTONE {
         return Ok((id, None, rest));
     }
     let (entry, rest) = rest.split_at_checked(length as usize).ok_or(SnapshotError::Damaged)?;
@@ -173,7 +173,7 @@ impl<'s> LatestEntries<'s> {
         for (id, entry) in &self.entries {
             match entry {
                 Some(entry) => write(&mut bytes, *id, |bytes| bytes.extend_from_slice(entry)),
-                None => write_gone(&mut bytes, *id),
+                None => write_tombstone(&mut bytes, *id),
             }
         }
         bytes
@@ -267,7 +267,7 @@ mod tests {
             let id = EntryId { hash: 0, check: *key };
             match entry {
                 Some(entry) => write(&mut bytes, id, |bytes| bytes.extend_from_slice(entry)),
-                None => write_gone(&mut bytes, id),
+                None => write_tombstone(&mut bytes, id),
             }
         }
         OperatorState {

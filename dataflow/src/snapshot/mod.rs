@@ -52,7 +52,7 @@ pub struct SnapshotWriter {
     /// The lowest and highest bin that [`SnapshotWriter::keyed`] has written.
     keyed_bins: (u8, u8),
     /// Set if entries are only measured.
-    weighed: Option<WeighedEntries>,
+    measured: Option<MeasuredEntries>,
     /// The estimated size of all incrementally tracked entries.
     entries: SizeEstimate,
     /// The bytes written for those entries.
@@ -64,7 +64,7 @@ pub struct SnapshotWriter {
     /// This peer's index, and the number of peers that share the bins.
     peer: (usize, usize),
     /// Whether all state that no snapshot contains yet must be written.
-    is_to_be_complete: bool,
+    must_be_complete: bool,
     /// Whether state was left for later snapshots.
     is_partial: bool,
     /// Whether a run that starts from it gets exactly the chunks that follow it.
@@ -73,14 +73,14 @@ pub struct SnapshotWriter {
 
 /// Entries whose bytes are counted and not kept.
 #[derive(Clone, Copy, Debug, Default)]
-struct WeighedEntries {
+struct MeasuredEntries {
     count: usize,
     bytes: usize,
 }
 
 /// The number of entries that are measured exactly. After that, one in `SAMPLE_INTERVAL` is measured and extrapolated.
-const ALL_WEIGHED: usize = 4096;
-const WEIGHED_SHARE: usize = 16;
+const EXACT_ENTRIES: usize = 4096;
+const SAMPLE_INTERVAL: usize = 16;
 
 impl SnapshotWriter {
     /// Creates a writer for a full snapshot in this version of the operator's format.
@@ -91,13 +91,13 @@ impl SnapshotWriter {
             common: Vec::new(),
             bins,
             keyed_bins: (u8::MAX, 0),
-            weighed: None,
+            measured: None,
             entries: SizeEstimate::default(),
             entry_bytes: 0,
             changes: None,
             since: None,
             peer: (0, 1),
-            is_to_be_complete: false,
+            must_be_complete: false,
             is_partial: false,
             is_for_replay: false,
         }
@@ -111,16 +111,16 @@ impl SnapshotWriter {
 
     /// Requires the snapshot to include all state that no earlier snapshot contains.
     pub fn complete(self) -> SnapshotWriter {
-        SnapshotWriter { is_to_be_complete: true, ..self }
+        SnapshotWriter { must_be_complete: true, ..self }
     }
 
     /// Returns whether [`SnapshotWriter::complete`] was requested.
-    pub fn is_to_be_complete(&self) -> bool {
-        self.is_to_be_complete
+    pub fn must_be_complete(&self) -> bool {
+        self.must_be_complete
     }
 
     /// Marks the snapshot as partial: it omits state that no snapshot contains yet, and that later ones will.
-    pub fn leave_out(&mut self) {
+    pub fn mark_partial(&mut self) {
         self.is_partial = true;
     }
 
@@ -136,9 +136,9 @@ impl SnapshotWriter {
     }
 
     /// Creates a writer that only measures the serialized size, without buffering anything.
-    pub fn weighing(version: u32) -> SnapshotWriter {
-        let weighed = Some(WeighedEntries::default());
-        SnapshotWriter { bins: vec![Vec::new()], weighed, ..SnapshotWriter::new(version) }
+    pub fn measuring(version: u32) -> SnapshotWriter {
+        let measured = Some(MeasuredEntries::default());
+        SnapshotWriter { bins: vec![Vec::new()], measured, ..SnapshotWriter::new(version) }
     }
 
     pub(crate) fn for_replay(version: u32) -> SnapshotWriter {
@@ -174,9 +174,9 @@ impl SnapshotWriter {
     }
 
     /// Writes a tombstone for an entry that an earlier snapshot may contain. Tombstones must precede all live entries.
-    pub fn gone(&mut self, id: EntryId) {
+    pub fn tombstone(&mut self, id: EntryId) {
         if self.changes.is_some() {
-            changes::write_gone(&mut self.bins[usize::from(bin(id.hash))], id);
+            changes::write_tombstone(&mut self.bins[usize::from(bin(id.hash))], id);
         }
     }
 
@@ -188,17 +188,17 @@ impl SnapshotWriter {
     /// Writes an entry for the key with this hash, or with hash 0 for unkeyed state. A keyed operator may use 0 only
     /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
-        let Some(weighed) = &mut self.weighed else {
+        let Some(measured) = &mut self.measured else {
             self.keyed_bins = (self.keyed_bins.0.min(bin(hash)), self.keyed_bins.1.max(bin(hash)));
             return bytes::write(&mut self.bins[usize::from(bin(hash))], entry);
         };
-        weighed.count += 1;
-        let stands_for = if weighed.count > ALL_WEIGHED { WEIGHED_SHARE } else { 1 };
-        if !weighed.count.is_multiple_of(stands_for) {
+        measured.count += 1;
+        let stands_for = if measured.count > EXACT_ENTRIES { SAMPLE_INTERVAL } else { 1 };
+        if !measured.count.is_multiple_of(stands_for) {
             return;
         }
         bytes::write(&mut self.bins[0], entry);
-        weighed.bytes += self.bins[0].len() * stands_for;
+        measured.bytes += self.bins[0].len() * stands_for;
         self.bins[0].clear();
     }
 
@@ -212,7 +212,7 @@ impl SnapshotWriter {
 
     /// Returns the estimated size of the full state.
     pub(crate) fn state_bytes(&self) -> u64 {
-        let others = self.written_bytes() - self.entry_bytes as u64 + self.weighed.unwrap_or_default().bytes as u64;
+        let others = self.written_bytes() - self.entry_bytes as u64 + self.measured.unwrap_or_default().bytes as u64;
         others + self.entries.bytes()
     }
 
@@ -229,22 +229,22 @@ pub struct SnapshotReader<'s> {
     peer: usize,
     peers: usize,
     /// Whether the bins hold incremental changes.
-    follows: bool,
+    is_incremental: bool,
 }
 
 impl<'s> SnapshotReader<'s> {
     /// Creates a reader for the share of `peer` among `peers`. An operator that runs on a single peer reads everything.
     pub fn new(state: &'s OperatorState, peer: usize, peers: usize) -> SnapshotReader<'s> {
-        SnapshotReader { state, peer, peers, follows: false }
+        SnapshotReader { state, peer, peers, is_incremental: false }
     }
 
     /// Creates a reader for incremental changes to the state of an operator that runs on a single peer.
     pub fn of_changes(changes: &'s StateChanges) -> SnapshotReader<'s> {
-        SnapshotReader { state: &changes.0, peer: 0, peers: 1, follows: true }
+        SnapshotReader { state: &changes.0, peer: 0, peers: 1, is_incremental: true }
     }
 
     /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
-    pub fn goes_on_since(&self) -> Option<u64> {
+    pub fn resume_point(&self) -> Option<u64> {
         self.state.since
     }
 
@@ -281,7 +281,7 @@ impl<'s> SnapshotReader<'s> {
 
     /// For an incremental snapshot, calls `forget` with every entry that was deleted or is about to be read again.
     pub fn replaced(&self, mut forget: impl FnMut(EntryId)) -> Result<(), SnapshotError> {
-        for mut rest in self.state.bins.values().filter(|_| self.follows).map(Vec::as_slice) {
+        for mut rest in self.state.bins.values().filter(|_| self.is_incremental).map(Vec::as_slice) {
             while !rest.is_empty() {
                 let (id, _, after) = changes::read(rest)?;
                 forget(id);
@@ -316,7 +316,7 @@ impl<'s> SnapshotReader<'s> {
             let is_own = peer(bin, self.peers) == self.peer;
             let mut rest = if is_read(is_own) { &bytes[..] } else { &[] };
             while !rest.is_empty() {
-                let (entry, after) = if self.follows {
+                let (entry, after) = if self.is_incremental {
                     let (_, entry, after) = changes::read(rest)?;
                     (entry.map(bytes::read).transpose()?.map(|(entry, _)| entry), after)
                 } else {
@@ -374,7 +374,7 @@ mod tests {
             }
             writer.state_bytes()
         };
-        assert_eq!(written(SnapshotWriter::weighing(1)), written(SnapshotWriter::new(1)));
+        assert_eq!(written(SnapshotWriter::measuring(1)), written(SnapshotWriter::new(1)));
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl SnapshotRequests {
     pub(crate) fn serve(&self, chunk: u64, node: NodeId, version: u32, mut write: impl FnMut(&mut SnapshotWriter)) {
         let requests = self.requests.lock().clone();
         for request in requests.iter().filter_map(Weak::upgrade).filter(|request| request.chunk == chunk) {
-            let mut weighed = SnapshotWriter::weighing(version);
+            let mut weighed = SnapshotWriter::measuring(version);
             write(&mut weighed);
             let bytes = weighed.state_bytes();
             if request.estimated_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= request.max_bytes {

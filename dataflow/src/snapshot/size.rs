@@ -8,7 +8,7 @@ pub struct EntrySample {
     /// Number of following entries in the sample. Entries after them are not extrapolated.
     pub entries: usize,
     /// Number of slots that were scanned to find them, including empty ones.
-    pub looked_at: usize,
+    pub scanned: usize,
     /// Total number of slots that the sample represents, including the scanned ones.
     pub all: usize,
 }
@@ -16,7 +16,7 @@ pub struct EntrySample {
 impl EntrySample {
     /// Describes the following `written` entries as a sample of `all` entries.
     pub fn of_all(written: usize, all: usize) -> EntrySample {
-        EntrySample { entries: usize::MAX, looked_at: written, all }
+        EntrySample { entries: usize::MAX, scanned: written, all }
     }
 }
 
@@ -52,7 +52,7 @@ impl SizeEstimate {
     /// Returns the estimated size of all entries, written or not. The largest entry of a sample is not extrapolated, so
     /// that a single large key cannot inflate the estimate and stop the pipeline.
     pub fn bytes(&self) -> u64 {
-        let EntrySample { looked_at, all, .. } = self.sample;
+        let EntrySample { scanned: looked_at, all, .. } = self.sample;
         let alone = if self.entries > 1 && all > looked_at { 1 } else { 0 };
         let like_others = self.sample_bytes - alone * self.largest;
         let places = looked_at.saturating_sub(alone).max(1);
@@ -69,7 +69,7 @@ mod tests {
     fn changed_entries_are_not_extrapolated() {
         let mut estimate = SizeEstimate::default();
         // Ten of a thousand slots are rewritten, and two of those are empty. A hundred other keys have changed.
-        estimate.begin(EntrySample { entries: 8, looked_at: 10, all: 1000 });
+        estimate.begin(EntrySample { entries: 8, scanned: 10, all: 1000 });
         for _ in 0..8 {
             estimate.add(50);
         }
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn largest_entry_is_not_extrapolated() {
         let mut estimate = SizeEstimate::default();
-        estimate.begin(EntrySample { entries: 256, looked_at: 256, all: 20_000 });
+        estimate.begin(EntrySample { entries: 256, scanned: 256, all: 20_000 });
         estimate.add(2_000_000);
         for _ in 0..255 {
             estimate.add(100);

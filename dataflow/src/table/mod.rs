@@ -194,7 +194,7 @@ impl TableRows {
             self.unread.remove(&chunk);
             self.backdating.remove(&chunk);
             let mut store = self.store.write();
-            self.undo_log.forget(chunk, |slot, row| {
+            self.undo_log.truncate(chunk, |slot, row| {
                 self.indexes.count(&store, &self.format, slot, row, -1);
                 release(&mut store, slot, row);
             });
@@ -241,7 +241,7 @@ impl Drop for TableRows {
     fn drop(&mut self) {
         if !store::close(&self.store) {
             let mut store = self.store.write();
-            self.undo_log.forget(u64::MAX, |slot, row| release(&mut store, slot, row));
+            self.undo_log.truncate(u64::MAX, |slot, row| release(&mut store, slot, row));
             for (slot, version) in self.versions.all().chain(self.staged.drain(..)) {
                 release(&mut store, slot, version.row);
             }

@@ -13,7 +13,7 @@ pub const PAGE: usize = 256;
 pub struct PagePool<T> {
     pages: HashSet<Arc<[T; PAGE]>, FixedState>,
     /// The pool size above which unused pages are removed.
-    room: usize,
+    sweep_threshold: usize,
 }
 
 /// A paged array. Unwritten elements have the default value.
@@ -57,9 +57,9 @@ impl<T: Copy + Default + Eq + Hash> Pages<T> {
                 None => _ = pool.pages.insert(page.clone()),
             }
         }
-        if pool.pages.len() > pool.room {
+        if pool.pages.len() > pool.sweep_threshold {
             pool.pages.retain(|page| Arc::strong_count(page) > 1);
-            pool.room = pool.pages.len() + pool.pages.len() / 4 + 16;
+            pool.sweep_threshold = pool.pages.len() + pool.pages.len() / 4 + 16;
         }
     }
 }

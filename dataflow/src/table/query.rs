@@ -114,7 +114,8 @@ impl TableRows {
             let names: Vec<&str> = parts.iter().map(|part| &*part.name).collect();
             return Err(format!("its key is ({}), and {} values were given for it", names.join(", "), key.len()));
         }
-        let wanted = parts.iter().zip(key).map(|(part, text)| meanings(part, text)).collect::<Result<Vec<_>, _>>()?;
+        let wanted =
+            parts.iter().zip(key).map(|(part, text)| key_candidates(part, text)).collect::<Result<Vec<_>, _>>()?;
         let store = self.store.read();
         let row =
             |slot: u32| Some((store.keys.get(slot).clone(), store.rows.get(self.versions.current(slot)?.row).clone()));
@@ -133,7 +134,7 @@ impl TableRows {
 
 /// Returns the possible values of a key part given as text. Without a declared type, `17` is both a string and a
 /// number.
-fn meanings(part: &TableField, text: &str) -> Result<Vec<Packed>, String> {
+fn key_candidates(part: &TableField, text: &str) -> Result<Vec<Packed>, String> {
     let is_json = part.ty != Type::Str && serde_json::from_str::<serde_json::Value>(text).is_ok();
     let values = std::iter::once(Value::Str(text.into())).chain(is_json.then(|| decode::read(text.trim())));
     let mut meant: Vec<Packed> =

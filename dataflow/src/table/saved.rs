@@ -51,11 +51,11 @@ impl TableRows {
     pub fn restore(&mut self, saved: SavedTable, from: &SnapshotReader<'_>) -> Result<(), SnapshotError> {
         self.horizon = saved.horizon;
         self.versions.expire(saved.expired);
-        from.replaced(|gone| {
+        from.replaced(|removed| {
             let mut store = self.store.write();
-            let time = |slot: u32| (gone.check ^ check_bytes(store.keys.get(slot))) as i64;
+            let time = |slot: u32| (removed.check ^ check_bytes(store.keys.get(slot))) as i64;
             let has_it = |slot| self.versions.at_or_before(slot, time(slot)).is_some_and(|of| of.time == time(slot));
-            let slot = store.keys.find_by(gone.hash, has_it);
+            let slot = store.keys.find_by(removed.hash, has_it);
             let old = self.versions.set(slot, Version { time: time(slot), row: NONE });
             self.indexes.count(&store, &self.format, slot, old, -1);
             release(&mut store, slot, old);
@@ -76,7 +76,7 @@ impl TableRows {
             release(&mut store, slot, old);
             Ok(())
         })?;
-        self.versions.go_on_since(from.goes_on_since().filter(|_| is_same));
+        self.versions.resume_from(from.resume_point().filter(|_| is_same));
         if Arc::strong_count(&self.store) > 1 {
             self.versions.share(&mut self.store.write());
         }

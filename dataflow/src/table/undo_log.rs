@@ -36,11 +36,11 @@ impl UndoLog {
     }
 
     /// Drops the entries up to and including `chunk`. Calls `on_drop` with the slot and row of each replaced version.
-    pub fn forget(&mut self, chunk: u64, mut gone: impl FnMut(u32, u32)) {
+    pub fn truncate(&mut self, chunk: u64, mut on_drop: impl FnMut(u32, u32)) {
         self.0.retain(|slot, undos| {
             let over = undos.partition_point(|undo| undo.stamp.0 <= chunk);
             for undo in undos.drain(..over) {
-                gone(*slot, undo.old.row);
+                on_drop(*slot, undo.old.row);
             }
             !undos.is_empty()
         });

@@ -204,7 +204,7 @@ impl Versions {
     }
 
     /// Records the removal of a version, for the next snapshot's tombstones.
-    pub fn note_gone(&mut self, id: impl FnOnce() -> EntryId) {
+    pub fn note_removed(&mut self, id: impl FnOnce() -> EntryId) {
         self.changed_newest.remove(id);
     }
 
@@ -227,8 +227,8 @@ impl Versions {
 
     /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
     /// rewrite everything.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.changed_newest.go_on_since(snapshot);
-        self.changed_past.go_on_since(snapshot);
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.changed_newest.resume_from(snapshot);
+        self.changed_past.resume_from(snapshot);
     }
 }

@@ -210,7 +210,7 @@ impl TableWriter<'_> {
         key: &[u8],
         time: i64,
         row: Option<&[u8]>,
-        gives_way: impl Fn(Version) -> bool,
+        is_replaceable: impl Fn(Version) -> bool,
     ) {
         let slot = self.store.keys.acquire(key);
         let newest = self.rows.versions.newest(slot);
@@ -229,19 +229,19 @@ impl TableWriter<'_> {
         let has_lookups = self.rows.has_lookups;
         let since = newest.filter(|_| is_view).map_or(time, |newest| newest.time.max(time));
         let waited = self.backlog.filter(|waited| waited.arrival == time);
-        let is_newest = newest.is_none_or(|newest| newest.time <= since || waited.is_some() || gives_way(newest));
+        let is_newest = newest.is_none_or(|newest| newest.time <= since || waited.is_some() || is_replaceable(newest));
         if !has_lookups && !is_newest {
             return self.store.keys.release(slot);
         }
-        let goes = |other: &Version| is_newest && other.time > since || !has_lookups && other.time < since;
-        while let Some(other) = self.rows.versions.newest(slot).filter(goes) {
+        let is_obsolete = |other: &Version| is_newest && other.time > since || !has_lookups && other.time < since;
+        while let Some(other) = self.rows.versions.newest(slot).filter(is_obsolete) {
             self.set(pos, slot, Version { row: NONE, ..other });
         }
         let row = row.map_or(DELETED, |row| self.store.rows.acquire(row));
         self.set(pos, slot, Version { time: since, row });
         // A row that is only repeated, as retained messages are, leaves the history alone.
-        let is_news = |newest: Version| newest.row != row || self.rows.table.ttl.is_some();
-        if let Some(waited) = waited.filter(|_| has_lookups && newest.is_none_or(is_news)) {
+        let is_change = |newest: Version| newest.row != row || self.rows.table.ttl.is_some();
+        if let Some(waited) = waited.filter(|_| has_lookups && newest.is_none_or(is_change)) {
             self.backdate(pos, slot, key, Version { time: since, row }, waited.valid_from);
         }
         let after = self.current(slot);
@@ -406,7 +406,7 @@ impl TableWriter<'_> {
         let old = Version { row: self.rows.versions.set(slot, version), ..version };
         self.rows.indexes.count(self.store, &self.rows.format, slot, version.row, 1);
         if version.row == NONE {
-            self.rows.versions.note_gone(|| saved::id(self.store.keys.get(slot), version.time));
+            self.rows.versions.note_removed(|| saved::id(self.store.keys.get(slot), version.time));
         }
         self.has_written = true;
         if self.logs_undos {

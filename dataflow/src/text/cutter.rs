@@ -46,7 +46,7 @@ pub struct TextCutter {
     /// The number of records per chunk, or `None` to cut by size.
     rows: Option<usize>,
     /// The maximum number of records per chunk.
-    most: usize,
+    max_records: usize,
     /// The buffered text, as UTF-8.
     text: Vec<u8>,
     /// The offset of `text` in the original.
@@ -72,7 +72,7 @@ impl TextCutter {
             decoder: TextDecoder::new(form.encoding),
             scanner: RecordScanner::of(&form.syntax),
             rows: rows.map(|rows| rows.max(1)),
-            most: usize::MAX,
+            max_records: usize::MAX,
             text: Vec::new(),
             offset,
             ends: Vec::new(),
@@ -86,7 +86,7 @@ impl TextCutter {
 
     /// Limits the number of records in subsequent chunks.
     pub fn limit(&mut self, records: usize) {
-        self.most = records.max(1);
+        self.max_records = records.max(1);
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
@@ -120,7 +120,7 @@ impl TextCutter {
     /// records are enough. `spare` may supply a buffer for reuse.
     pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Option<TextChunk> {
         while !self.is_full() && self.find_end() {}
-        let end = self.behind_records();
+        let end = self.records_end();
         let is_last = self.ended && end == self.text.len();
         if !is_last && !self.is_full() && (end == 0 || !quiet || self.rows.is_some()) {
             return None;
@@ -136,24 +136,24 @@ impl TextCutter {
         self.scanned -= end;
         self.plain_until = self.plain_until.saturating_sub(end);
         let ends = std::mem::take(&mut self.ends);
-        Some(TextChunk { text, ends, offset, behind: self.offset, encoding, syntax: self.syntax.clone() })
+        Some(TextChunk { text, ends, offset, end_offset: self.offset, encoding, syntax: self.syntax.clone() })
     }
 
-    fn behind_records(&self) -> usize {
+    fn records_end(&self) -> usize {
         self.ends.last().map_or(0, |end| *end as usize)
     }
 
     /// Returns whether a chunk is full. Misquoted rows stay in one chunk, so that resuming after it finds the same
     /// rows.
     fn is_full(&self) -> bool {
-        let end = self.behind_records();
+        let end = self.records_end();
         let is_enough = self.rows.map_or(end >= CHUNK_BYTES, |rows| self.ends.len() >= rows);
-        self.gap > 0 || (is_enough || self.ends.len() >= self.most) && end >= self.plain_until
+        self.gap > 0 || (is_enough || self.ends.len() >= self.max_records) && end >= self.plain_until
     }
 
     /// Scans for the end of the next record. Returns false if more bytes are needed.
     fn find_end(&mut self) -> bool {
-        let begin = self.behind_records();
+        let begin = self.records_end();
         let from = self.scanned;
         if begin == self.text.len() {
             return false;
@@ -177,13 +177,13 @@ impl TextCutter {
                 RowScan::Open => None,
             },
         };
-        let is_over = self.ended || matches!(self.scanner, RecordScanner::Json(_)) && self.has_no_value(begin);
+        let is_complete = self.ended || matches!(self.scanner, RecordScanner::Json(_)) && self.has_no_value(begin);
         match end {
-            Some(end) => self.take(end),
-            None if is_over => self.take(self.text.len()),
+            Some(end) => self.end_record(end),
+            None if is_complete => self.end_record(self.text.len()),
             None => self.wait(begin),
         }
-        end.is_some() || is_over
+        end.is_some() || is_complete
     }
 
     /// Returns whether the remaining text has only JSON separators.
@@ -193,7 +193,7 @@ impl TextCutter {
     }
 
     /// Ends the current record at `end`.
-    fn take(&mut self, mut end: usize) {
+    fn end_record(&mut self, mut end: usize) {
         if let Some(LongRecord { kept, dropped, .. }) = self.long.take() {
             self.gap = dropped + self.decoder.encoding().width(&self.text[kept..end]);
             self.text.drain(kept..end);
@@ -241,7 +241,7 @@ impl TextCutter {
 fn is_misquoted(syntax: &TextSyntax, row: &[u8]) -> bool {
     let TextSyntax::Csv(layout) = syntax else { return false };
     row.len() > MESSAGE_BYTES + LONGEST_CHARACTER
-        && row.split(|byte| *byte == b'\n').nth(1).is_some_and(|line| layout.is_filled_by(line))
+        && row.split(|byte| *byte == b'\n').nth(1).is_some_and(|line| layout.is_complete_row(line))
 }
 
 impl RecordScanner {

@@ -21,9 +21,9 @@ fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) 
             }
             continue;
         };
-        assert_eq!((chunk.offset, chunk.behind), (position, cutter.position()));
+        assert_eq!((chunk.offset, chunk.end_offset), (position, cutter.position()));
         let mut start = 0;
-        let mut places = chunk.places();
+        let mut places = chunk.offset_mapper();
         for end in &chunk.ends {
             let record = &chunk.text[start..*end as usize];
             let (from, behind) = match format {
@@ -32,7 +32,7 @@ fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) 
             };
             if from < behind {
                 let text = String::from_utf8_lossy(&record[from..behind]).into_owned();
-                records.push((places.place((start + from) as u64), text));
+                records.push((places.original_offset((start + from) as u64), text));
             }
             start = *end as usize;
         }
@@ -122,6 +122,6 @@ fn offsets_resolve_in_any_order() {
     cutter.push(&"aé€😀b".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());
     cutter.end();
     let chunk = cutter.cut(false, || None).expect("it has ended");
-    let mut places = chunk.places();
-    assert_eq!([0, 1, 3, 6, 10, 3, 11].map(|at| places.place(at)), [10, 12, 14, 16, 20, 14, 22]);
+    let mut places = chunk.offset_mapper();
+    assert_eq!([0, 1, 3, 6, 10, 3, 11].map(|at| places.original_offset(at)), [10, 12, 14, 16, 20, 14, 22]);
 }

@@ -80,12 +80,12 @@ impl TextEncoding {
 pub(super) struct TextDecoder {
     encoding: TextEncoding,
     /// The leading bytes of a character that continues in the next input.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
 }
 
 impl TextDecoder {
     pub fn new(encoding: TextEncoding) -> TextDecoder {
-        TextDecoder { encoding, begun: Vec::new() }
+        TextDecoder { encoding, partial: Vec::new() }
     }
 
     pub fn encoding(&self) -> TextEncoding {
@@ -93,34 +93,34 @@ impl TextDecoder {
     }
 
     /// Appends `input` as UTF-8. UTF-8 input is copied without validation. `is_last` marks the end of input.
-    pub fn push(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) {
-        if self.begun.is_empty() {
-            let used = self.read(piece, is_last, text);
-            self.begun.extend_from_slice(&piece[used..]);
+    pub fn push(&mut self, input: &[u8], is_last: bool, text: &mut Vec<u8>) {
+        if self.partial.is_empty() {
+            let used = self.read(input, is_last, text);
+            self.partial.extend_from_slice(&input[used..]);
             return;
         }
-        let mut joined = std::mem::take(&mut self.begun);
-        joined.extend_from_slice(piece);
+        let mut joined = std::mem::take(&mut self.partial);
+        joined.extend_from_slice(input);
         let used = self.read(&joined, is_last, text);
         joined.drain(..used);
-        self.begun = joined;
+        self.partial = joined;
     }
 
     /// Appends all complete characters, and returns the number of bytes consumed.
-    fn read(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) -> usize {
+    fn read(&mut self, input: &[u8], is_last: bool, text: &mut Vec<u8>) -> usize {
         match self.encoding {
-            TextEncoding::Utf8 => text.extend_from_slice(piece),
+            TextEncoding::Utf8 => text.extend_from_slice(input),
             TextEncoding::Windows1252 => {
-                for byte in piece {
+                for byte in input {
                     push_char(text, windows_1252(*byte));
                 }
             }
-            TextEncoding::Utf16Le => return utf16(piece, u16::from_le_bytes, is_last, text),
-            TextEncoding::Utf16Be => return utf16(piece, u16::from_be_bytes, is_last, text),
+            TextEncoding::Utf16Le => return utf16(input, u16::from_le_bytes, is_last, text),
+            TextEncoding::Utf16Be => return utf16(input, u16::from_be_bytes, is_last, text),
             TextEncoding::Ascii => {
-                let ascii = piece.iter().position(|byte| !byte.is_ascii()).unwrap_or(piece.len());
-                text.extend_from_slice(&piece[..ascii]);
-                let rest = &piece[ascii..];
+                let ascii = input.iter().position(|byte| !byte.is_ascii()).unwrap_or(input.len());
+                text.extend_from_slice(&input[..ascii]);
+                let rest = &input[ascii..];
                 match std::str::from_utf8(&rest[..rest.len().min(4)]) {
                     _ if rest.is_empty() => {}
                     // It may be the beginning of a character.
@@ -131,7 +131,7 @@ impl TextDecoder {
                 return if rest.is_empty() { ascii } else { ascii + self.read(rest, is_last, text) };
             }
         }
-        piece.len()
+        input.len()
     }
 }
 
@@ -147,15 +147,15 @@ fn push_char(text: &mut Vec<u8>, character: char) {
 }
 
 /// Transcodes complete UTF-16 characters. Unpaired surrogates become the replacement character.
-fn utf16(piece: &[u8], unit: fn([u8; 2]) -> u16, is_last: bool, text: &mut Vec<u8>) -> usize {
-    let (pairs, _) = piece.as_chunks::<2>();
-    let is_begun = |pair: &[u8; 2]| (0xd800..0xdc00).contains(&unit(*pair));
-    let held = usize::from(!is_last && pairs.last().is_some_and(is_begun));
+fn utf16(input: &[u8], unit: fn([u8; 2]) -> u16, is_last: bool, text: &mut Vec<u8>) -> usize {
+    let (pairs, _) = input.as_chunks::<2>();
+    let is_high_surrogate = |pair: &[u8; 2]| (0xd800..0xdc00).contains(&unit(*pair));
+    let held = usize::from(!is_last && pairs.last().is_some_and(is_high_surrogate));
     let units = pairs[..pairs.len() - held].iter().map(|pair| unit(*pair));
     for character in char::decode_utf16(units) {
         push_char(text, character.unwrap_or(char::REPLACEMENT_CHARACTER));
     }
-    if is_last { piece.len() } else { (pairs.len() - held) * 2 }
+    if is_last { input.len() } else { (pairs.len() - held) * 2 }
 }
 
 #[cfg(test)]
@@ -167,8 +167,8 @@ mod tests {
         let (encoding, mark) = TextEncoding::of(bytes);
         let mut decoder = TextDecoder::new(encoding);
         let mut text = Vec::new();
-        for piece in bytes[mark..].chunks(size) {
-            decoder.push(piece, false, &mut text);
+        for input in bytes[mark..].chunks(size) {
+            decoder.push(input, false, &mut text);
         }
         decoder.push(&[], true, &mut text);
         assert_eq!(decoder.encoding().width(&text), (bytes.len() - mark) as u64, "{size}");

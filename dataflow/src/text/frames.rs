@@ -65,7 +65,7 @@ impl FrameCutter {
         }
         let syntax = TextSyntax::Frames(self.codec.info.name.into());
         let chunk = TextChunk { ends, ..TextChunk::lines(syntax, self.bytes.drain(..end).collect(), self.offset) };
-        self.offset = chunk.behind;
+        self.offset = chunk.end_offset;
         Some(chunk)
     }
 }

@@ -67,7 +67,7 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
     let mut text = Vec::new();
     decoder.push(&head[mark..], is_whole, &mut text);
     let encoding = decoder.encoding();
-    let text = of_same_length(text);
+    let text = mask_invalid_utf8(text);
     let is_utf16 = matches!(encoding, TextEncoding::Utf16Le | TextEncoding::Utf16Be);
     // JSON must be Unicode. Other bytes are reported per record.
     let unicode = if is_utf16 { encoding } else { TextEncoding::Utf8 };
@@ -75,7 +75,7 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
         |syntax| FormGuess::Form { form: TextForm { encoding: unicode, syntax }, begin: mark as u64, taken: None };
     let is_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
     match format {
-        Some(TextFormat::Evt) if is_utf16 || has_old_line_breaks(&text) => form(TextSyntax::Evt),
+        Some(TextFormat::Evt) if is_utf16 || has_cr_line_breaks(&text) => form(TextSyntax::Evt),
         Some(TextFormat::Evt) => FormGuess::Lines { json: false },
         Some(TextFormat::Lines) if is_utf16 => form(TextSyntax::JsonLines),
         Some(TextFormat::Lines) => FormGuess::Lines { json: true },
@@ -96,7 +96,7 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
 }
 
 /// Replaces each invalid byte with `?`, which preserves offsets.
-fn of_same_length(text: Vec<u8>) -> String {
+fn mask_invalid_utf8(text: Vec<u8>) -> String {
     let wrong = |text: &[u8]| {
         text.utf8_chunks().map(|chunk| chunk.valid().to_owned() + &"?".repeat(chunk.invalid().len())).collect()
     };
@@ -104,7 +104,7 @@ fn of_same_length(text: Vec<u8>) -> String {
 }
 
 /// Returns whether lines end with a bare carriage return.
-fn has_old_line_breaks(text: &str) -> bool {
+fn has_cr_line_breaks(text: &str) -> bool {
     !text.contains('\n') && text.trim_end().contains('\r')
 }
 

@@ -17,11 +17,11 @@ use memchr::memchr2;
 pub(super) struct JsonScanner {
     /// Brackets that are open.
     depth: usize,
-    place: JsonPlace,
+    state: JsonScanState,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum JsonPlace {
+enum JsonScanState {
     /// Between values, or between the parts of one.
     #[default]
     Between,
@@ -39,31 +39,33 @@ impl JsonScanner {
     pub fn scan(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
-            match (self.place, byte) {
-                (JsonPlace::Text, _) => {
+            match (self.state, byte) {
+                (JsonScanState::Text, _) => {
                     at += memchr2(b'"', b'\\', &bytes[at..])?;
-                    self.place = if bytes[at] == b'"' { JsonPlace::Between } else { JsonPlace::Escape };
-                    if self.place == JsonPlace::Between && self.depth == 0 {
+                    self.state = if bytes[at] == b'"' { JsonScanState::Between } else { JsonScanState::Escape };
+                    if self.state == JsonScanState::Between && self.depth == 0 {
                         return Some(at + 1);
                     }
                 }
-                (JsonPlace::Escape, _) => self.place = JsonPlace::Text,
-                (JsonPlace::Bare, b'\n' | b'\r' | b',' | b'[' | b']' | b'{') => {
-                    self.place = JsonPlace::Between;
+                (JsonScanState::Escape, _) => self.state = JsonScanState::Text,
+                (JsonScanState::Bare, b'\n' | b'\r' | b',' | b'[' | b']' | b'{') => {
+                    self.state = JsonScanState::Between;
                     return Some(at);
                 }
-                (JsonPlace::Bare, _) => {}
-                (JsonPlace::Between, b'"') => self.place = JsonPlace::Text,
-                (JsonPlace::Between, b'{') => self.depth += 1,
-                (JsonPlace::Between, b'[') if self.depth > 0 => self.depth += 1,
-                (JsonPlace::Between, b'}' | b']') if self.depth > 0 => {
+                (JsonScanState::Bare, _) => {}
+                (JsonScanState::Between, b'"') => self.state = JsonScanState::Text,
+                (JsonScanState::Between, b'{') => self.depth += 1,
+                (JsonScanState::Between, b'[') if self.depth > 0 => self.depth += 1,
+                (JsonScanState::Between, b'}' | b']') if self.depth > 0 => {
                     self.depth -= 1;
                     if self.depth == 0 {
                         return Some(at + 1);
                     }
                 }
-                (JsonPlace::Between, byte) if self.depth == 0 && !is_separator(byte) => self.place = JsonPlace::Bare,
-                (JsonPlace::Between, _) => {}
+                (JsonScanState::Between, byte) if self.depth == 0 && !is_separator(byte) => {
+                    self.state = JsonScanState::Bare
+                }
+                (JsonScanState::Between, _) => {}
             }
             at += 1;
         }
@@ -116,13 +118,13 @@ mod tests {
         let mut start = 0;
         let mut at = 0;
         for piece in text.as_bytes().chunks(size) {
-            let behind = at + piece.len();
-            while let Some(length) = scanner.scan(&text.as_bytes()[at..behind]) {
+            let limit = at + piece.len();
+            while let Some(length) = scanner.scan(&text.as_bytes()[at..limit]) {
                 at += length;
                 values.push(start..at);
                 start = at;
             }
-            at = behind;
+            at = limit;
         }
         values.push(start..text.len());
         let shown = |span: std::ops::Range<usize>| {

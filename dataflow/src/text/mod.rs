@@ -75,22 +75,22 @@ pub struct TextChunk {
     /// Byte offset of the first record in the original.
     pub offset: u64,
     /// Byte offset after the last record in the original.
-    pub behind: u64,
+    pub end_offset: u64,
     /// The encoding of the original.
     pub encoding: TextEncoding,
     pub syntax: TextSyntax,
 }
 
 /// Maps offsets in a chunk to offsets in the original. Ascending queries scan each byte only once.
-pub struct PlaceFinder<'c> {
+pub struct OffsetMapper<'c> {
     chunk: &'c TextChunk,
     /// The last queried offset, and its offset in the original.
     known: (usize, u64),
 }
 
-impl PlaceFinder<'_> {
+impl OffsetMapper<'_> {
     /// Returns the offset in the original of the byte at `at`.
-    pub fn place(&mut self, at: u64) -> u64 {
+    pub fn original_offset(&mut self, at: u64) -> u64 {
         let text = &self.chunk.text;
         let encoding = self.chunk.encoding;
         let at = at as usize;
@@ -103,12 +103,12 @@ impl PlaceFinder<'_> {
 impl TextChunk {
     /// Creates a chunk of UTF-8 lines that start at `offset` in a file.
     pub fn lines(syntax: TextSyntax, text: Vec<u8>, offset: u64) -> TextChunk {
-        let behind = offset + text.len() as u64;
-        TextChunk { text, ends: Vec::new(), offset, behind, encoding: TextEncoding::Utf8, syntax }
+        let end_offset = offset + text.len() as u64;
+        TextChunk { text, ends: Vec::new(), offset, end_offset, encoding: TextEncoding::Utf8, syntax }
     }
 
     /// Returns a mapper to offsets in the original.
-    pub fn places(&self) -> PlaceFinder<'_> {
-        PlaceFinder { chunk: self, known: (0, self.offset) }
+    pub fn offset_mapper(&self) -> OffsetMapper<'_> {
+        OffsetMapper { chunk: self, known: (0, self.offset) }
     }
 }

@@ -146,8 +146,8 @@ fn legs() -> impl Strategy<Value = Vec<(usize, usize)>> {
 /// Compares lines exactly, except for the last digits of a standard deviation (`sd`), whose rounding depends on merge
 /// order.
 fn alike(a: &str, b: &str) -> bool {
-    let a = without_spread(a);
-    let b = without_spread(b);
+    let a = without_stddev(a);
+    let b = without_stddev(b);
     let is_near = match (a.1, b.1) {
         (Some(a), Some(b)) => (a - b).abs() <= 1e-12 * (1.0 + a.abs()),
         (a, b) => a == b,
@@ -156,7 +156,7 @@ fn alike(a: &str, b: &str) -> bool {
 }
 
 /// A line without the value of `sd`, and that value.
-fn without_spread(line: &str) -> (String, Option<f64>) {
+fn without_stddev(line: &str) -> (String, Option<f64>) {
     let Some((head, tail)) = line.split_once(r#""sd":"#) else { return (line.into(), None) };
     let end = tail.find([',', '}']).expect("a value ends");
     (format!("{head}{}", &tail[end..]), Some(tail[..end].parse().expect("it is a number")))
@@ -346,7 +346,7 @@ fn missing_state_changes_results() {
     let rest = Part { first: 6, ..Part::whole(&input, 5) };
     let lost = run(&plan, rest.clone(), 1);
     let kept = run(&plan, Part { states: first.snapshots[&5].clone(), ..rest }, 2);
-    let joined = |rest: &run::Ran| first.outputs.iter().chain(&rest.outputs).cloned().collect::<Vec<_>>();
+    let joined = |rest: &run::RunResult| first.outputs.iter().chain(&rest.outputs).cloned().collect::<Vec<_>>();
     assert_ne!(joined(&lost), whole.outputs);
     assert_eq!(joined(&kept), whole.outputs);
 }

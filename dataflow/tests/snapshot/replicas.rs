@@ -2,7 +2,7 @@
 //! state.
 
 use crate::snapshot::random::Lines;
-use crate::snapshot::run::{CLOCK, Part, Ran, run, stored};
+use crate::snapshot::run::{CLOCK, Part, RunResult, run, stored};
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
 use rarog_dataflow::snapshot::{OperatorStates, bin, hash_values, newest_states, peer};
 use rarog_lang::plan::Plan;
@@ -18,13 +18,13 @@ fn replica(line: &str, replicas: usize) -> usize {
 }
 
 /// Runs the records before `place` on `replicas` replicas, and the rest on one that restores their merged state.
-pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, place: usize) -> Ran {
-    let (before, behind) = input.split_at(place);
-    let mut all = Ran::default();
+pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, place: usize) -> RunResult {
+    let (before, after) = input.split_at(place);
+    let mut all = RunResult::default();
     let mut left: Vec<ReplicaStates> = Vec::new();
     let mut chunks = 0;
-    for of in 0..replicas {
-        let mut own: Lines = before.iter().filter(|line| replica(line, replicas) == of).cloned().collect();
+    for index in 0..replicas {
+        let mut own: Lines = before.iter().filter(|line| replica(line, replicas) == index).cloned().collect();
         let last = own.len().div_ceil(rows);
         // The end of the input would end event time, too.
         own.extend(std::iter::repeat_n(String::new(), 2 * rows));
@@ -37,16 +37,16 @@ pub fn joined(plan: &Arc<Plan>, input: &Lines, rows: usize, replicas: usize, pla
     }
     // Chunk numbers continue after those of all replicas, and the first chunk is empty.
     let mut rest: Lines = vec![String::new(); (chunks + 1) * rows];
-    rest.extend_from_slice(behind);
+    rest.extend_from_slice(after);
     let joined = join_watermarks(plan, CLOCK, left).expect("it is their program");
-    let ran = run(plan, Part { first: chunks, states: together(joined), ..Part::whole(&rest, rows) }, 1);
+    let ran = run(plan, Part { first: chunks, states: merge_states(joined), ..Part::whole(&rest, rows) }, 1);
     all.outputs.extend(ran.outputs);
     all.dead += ran.dead;
     all.outputs.sort();
     all
 }
 
-fn together(replicas: Vec<OperatorStates>) -> OperatorStates {
+fn merge_states(replicas: Vec<OperatorStates>) -> OperatorStates {
     let mut all: OperatorStates = BTreeMap::new();
     for (node, state) in replicas.into_iter().flatten() {
         match all.get_mut(&node) {

@@ -46,7 +46,7 @@ impl<'i> Part<'i> {
 
 /// The results of a run.
 #[derive(Default)]
-pub struct Ran {
+pub struct RunResult {
     /// Pairs of node and record, sorted by node.
     pub outputs: Vec<(u32, String)>,
     pub dead: u64,
@@ -56,12 +56,12 @@ pub struct Ran {
 
 pub const CLOCK: ClockMode = ClockMode { sources: 1, replay: true };
 
-struct Kept {
+struct CollectingHost {
     encoders: Vec<Option<Encoder>>,
-    ran: Mutex<Ran>,
+    ran: Mutex<RunResult>,
 }
 
-impl Host for Kept {
+impl Host for CollectingHost {
     fn completed(&self, completed: CompletedChunk) {
         let mut ran = self.ran.lock();
         for output in &completed.outputs {
@@ -98,7 +98,7 @@ pub fn plan(text: &str) -> Arc<Plan> {
 }
 
 /// Runs a part on `workers` workers, with a barrier after its last chunk.
-pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
+pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> RunResult {
     let decoder = Arc::new(Decoder::new(plan));
     let mut carry_chain = TimeCarryChain::default();
     let end = part.input.len().div_ceil(part.rows);
@@ -113,7 +113,7 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
     let encoder = |node: &rarog_lang::plan::Node| {
         matches!(node.op, Op::Emit).then(|| Encoder::new(&plan.layouts[node.layout as usize]))
     };
-    let kept = Arc::new(Kept { encoders: plan.nodes.iter().map(encoder).collect(), ran: Mutex::default() });
+    let kept = Arc::new(CollectingHost { encoders: plan.nodes.iter().map(encoder).collect(), ran: Mutex::default() });
     let job = PipelineJob {
         plan: plan.clone(),
         host: kept.clone(),
@@ -140,8 +140,8 @@ pub fn in_legs(
     rows: usize,
     legs: &[(usize, usize)],
     changes: Option<usize>,
-) -> Ran {
-    let mut whole = Ran::default();
+) -> RunResult {
+    let mut whole = RunResult::default();
     let end = input.len().div_ceil(rows);
     let mut part = Part { changes, ..Part::whole(input, rows) };
     for (leg, &(chunks, workers)) in legs.iter().chain([&(end + 1, 1)]).enumerate() {
@@ -149,7 +149,7 @@ pub fn in_legs(
             break;
         }
         part.last = (part.first + chunks - 1).min(end);
-        part.operators = (workers == 1).then(|| followed(plan, &whole.snapshots)).flatten();
+        part.operators = (workers == 1).then(|| standby_operators(plan, &whole.snapshots)).flatten();
         let ran = run(plan, part.clone(), workers);
         whole.outputs.extend(ran.outputs);
         whole.dead += ran.dead;
@@ -169,7 +169,7 @@ pub fn in_legs(
 }
 
 /// Restores operators from an earlier snapshot, then applies the later changes.
-fn followed(plan: &Arc<Plan>, snapshots: &BTreeMap<u64, OperatorStates>) -> Option<Arc<PreparedOperators>> {
+fn standby_operators(plan: &Arc<Plan>, snapshots: &BTreeMap<u64, OperatorStates>) -> Option<Arc<PreparedOperators>> {
     let known = *snapshots.keys().nth(snapshots.len() / 2)?;
     let until: BTreeMap<u64, OperatorStates> =
         snapshots.range(..=known).map(|(chunk, states)| (*chunk, states.clone())).collect();

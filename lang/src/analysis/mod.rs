@@ -71,8 +71,8 @@ impl Analysis {
     }
 }
 
-fn is_name_char(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || letter == '_'
+fn is_name_char(ch: char) -> bool {
+    ch.is_ascii_alphanumeric() || ch == '_'
 }
 
 fn is_name(text: &str) -> bool {
@@ -83,7 +83,7 @@ fn is_name(text: &str) -> bool {
 fn name_in_line(line: &str) -> Option<&str> {
     let (keyword, rest) = line.split_once(' ')?;
     let is_keyword = DECLARATIONS.contains(&keyword) || SOFT_DECLARATIONS.contains(&keyword);
-    rest.trim_start().split(|letter| !is_name_char(letter)).next().filter(|_| is_keyword)
+    rest.trim_start().split(|ch| !is_name_char(ch)).next().filter(|_| is_keyword)
 }
 
 fn declared_name(item: &Item) -> Option<&Ident> {

@@ -73,7 +73,7 @@ impl Analysis {
             let tokens =
                 lex(&source.text, &OriginMap::identity(file, source.text.len() as u32), &mut Vec::new()).tokens;
             for around in tokens.windows(3).filter(|around| around[1].kind == TokenKind::Word) {
-                if let Some(definition) = resolver.of_word(around) {
+                if let Some(definition) = resolver.resolve_word(around) {
                     add(around[1].span, vec![definition], None);
                 }
             }
@@ -107,15 +107,15 @@ impl Analysis {
         if let Some(Symbol { span, .. }) = symbols.iter().find(is_ambiguous) {
             return Err(RenameError::Ambiguous(self.sources[usize::from(span.file)].position(span.start).line));
         }
-        let places: Vec<Span> = symbols.iter().filter(|of| of.definitions == [*definition]).map(|of| of.span).collect();
-        self.check_rename(&places, name, options)?;
-        Ok(places)
+        let spans: Vec<Span> = symbols.iter().filter(|of| of.definitions == [*definition]).map(|of| of.span).collect();
+        self.check_rename(&spans, name, options)?;
+        Ok(spans)
     }
 
     /// Rechecks the renamed program: names in strings are not renamed, and the new name may be taken or shadow another.
-    fn check_rename(&self, places: &[Span], name: &str, options: &CompileOptions) -> Result<(), RenameError> {
+    fn check_rename(&self, spans: &[Span], name: &str, options: &CompileOptions) -> Result<(), RenameError> {
         let mut texts: Vec<String> = self.sources.iter().map(|source| source.text.clone()).collect();
-        for place in places.iter().rev() {
+        for place in spans.iter().rev() {
             texts[usize::from(place.file)].replace_range(place.start as usize..place.end as usize, name);
         }
         let read = |importing: &str, path: &str| {
@@ -155,7 +155,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Resolves a word that is not part of an expression, or is called.
-    fn of_word(&self, around: &[Token]) -> Option<Span> {
+    fn resolve_word(&self, around: &[Token]) -> Option<Span> {
         let [before, word, after] = around else { return None };
         let name = self.analysis.text(word.span);
         let keyword = self.analysis.text(before.span);
@@ -185,9 +185,9 @@ impl<'a> Resolver<'a> {
             NameMeaning::Object => found.extend(aliased(text).map(|(_, alias)| alias.span).or(self.top_level(text))),
             NameMeaning::Member(receiver) => {
                 let receiver = self.analysis.text(receiver).trim_start_matches("prev(");
-                let receiver = receiver.split(|letter| !super::is_name_char(letter)).next().unwrap_or_default();
+                let receiver = receiver.split(|ch| !super::is_name_char(ch)).next().unwrap_or_default();
                 let source = aliased(receiver).map_or(receiver, |(source, _)| source);
-                self.field_of(vec![source], text, &mut found);
+                self.collect_field_definitions(vec![source], text, &mut found);
             }
             NameMeaning::Field => match item.and_then(|item| defining_item(item, text, name.span.start)) {
                 Some(definition) => found.push(definition),
@@ -195,7 +195,7 @@ impl<'a> Resolver<'a> {
                     let in_step =
                         item.and_then(|item| step_at(item, name.span.start)).map(|source| vec![&*source.name]);
                     let all = || sources.iter().map(|(source, _)| &*source.name).collect();
-                    self.field_of(in_step.unwrap_or_else(all), text, &mut found);
+                    self.collect_field_definitions(in_step.unwrap_or_else(all), text, &mut found);
                 }
             },
         }
@@ -203,7 +203,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Adds the definitions of a field of these events and streams.
-    fn field_of<'n>(&self, mut sources: Vec<&'n str>, field: &str, found: &mut Vec<Span>)
+    fn collect_field_definitions<'n>(&self, mut sources: Vec<&'n str>, field: &str, found: &mut Vec<Span>)
     where
         'a: 'n,
     {
@@ -253,12 +253,12 @@ fn defining_operators(stream: &StreamDecl) -> impl DoubleEndedIterator<Item = (&
 
 /// Returns the declared field or the last item of this name that is visible at an offset.
 fn defining_item(item: &Item, field: &str, offset: u32) -> Option<Span> {
-    let is_it = |name: &&Ident| *name.name == *field;
+    let is_match = |name: &&Ident| *name.name == *field;
     let Item::Stream(stream) = item else {
-        return declared_fields(item).iter().map(|of| &of.name).find(is_it).map(|name| name.span);
+        return declared_fields(item).iter().map(|of| &of.name).find(is_match).map(|name| name.span);
     };
     let visible = defining_operators(stream).rev().filter(|(_, from)| *from <= offset);
-    visible.flat_map(|(args, _)| args).flat_map(|arg| &arg.name).find(is_it).map(|name| name.span)
+    visible.flat_map(|(args, _)| args).flat_map(|arg| &arg.name).find(is_match).map(|name| name.span)
 }
 
 /// Returns the names that a declaration introduces, other than locals.

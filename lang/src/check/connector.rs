@@ -38,7 +38,7 @@ pub struct ConnectorOverride {
 
 impl ConnectorOverride {
     /// Merges the override's parameters with the declared ones that it does not replace.
-    fn with(&self, declared: Vec<(Arc<str>, Value)>) -> Vec<(Arc<str>, Value)> {
+    fn merge_params(&self, declared: Vec<(Arc<str>, Value)>) -> Vec<(Arc<str>, Value)> {
         let own = self.connector.params.iter().map(|(name, _)| name);
         let replaced: Vec<&Arc<str>> = own.chain(&self.replaced).collect();
         let kept = declared.into_iter().filter(|(name, _)| !replaced.contains(&name));
@@ -64,19 +64,19 @@ pub fn registered<'t>(
         return Err(vec![format!("connector kind {kind} {state}; the kinds are {kinds}")]);
     };
     let mut read = Vec::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (param, text) in params {
         match registered_param(known, param, text) {
             Ok(value) => read.push((param.into(), value)),
-            Err(message) => wrong.push(message),
+            Err(message) => errors.push(message),
         }
     }
     let given = |name: &str| read.iter().any(|(param, _): &(Arc<str>, Value)| **param == *name);
-    wrong.extend(known.lacks(given).map(|(message, _)| message));
-    if wrong.is_empty() {
+    errors.extend(known.missing_parameter(given).map(|(message, _)| message));
+    if errors.is_empty() {
         Ok(plan::Connector { name: name.into(), kind: kind.into(), params: read })
     } else {
-        Err(wrong)
+        Err(errors)
     }
 }
 
@@ -86,25 +86,25 @@ fn registered_param(kind: &ConnectorKindInfo, name: &str, text: &str) -> Result<
         return Err(format!("{} has no parameter {name}; its parameters are {names}", kind.name));
     };
     // Omit the value from the message: any parameter may hold a secret.
-    parameter.takes.read(text).ok_or_else(|| format!("parameter {name} takes {}", parameter.takes.what().0))
+    parameter.takes.read(text).ok_or_else(|| format!("parameter {name} takes {}", parameter.takes.describe().0))
 }
 
 impl Expressions<'_> {
     /// Returns the connector's index in the plan, or reports E0204. A cluster connector is added to the plan on first
     /// use.
     pub fn connector(&mut self, name: &Ident) -> Option<u32> {
-        let place = self.connectors.iter().position(|connector| connector.name == name.name).or_else(|| {
-            let is_meant = |connector: &&plan::Connector| connector.name == name.name;
+        let index = self.connectors.iter().position(|connector| connector.name == name.name).or_else(|| {
+            let is_match = |connector: &&plan::Connector| connector.name == name.name;
             let known = self.known.overrides.iter().map(|known| &known.connector).chain(self.known.registered);
-            let known = known.into_iter().find(is_meant)?;
+            let known = known.into_iter().find(is_match)?;
             self.connectors.push(known.clone());
             Some(self.connectors.len() - 1)
         });
-        if place.is_none() {
+        if index.is_none() {
             let known = || {
                 self.connectors.iter().chain(self.known.registered).map(|connector| connector.name.clone()).collect()
             };
-            let near = self.did_you_mean(&name.name, known);
+            let suggestion = self.did_you_mean(&name.name, known);
             let problem = Diagnostic::new("E0204", name.span, format!("unknown connector {}", name.name));
             let declare = || {
                 format!(
@@ -112,9 +112,9 @@ impl Expressions<'_> {
                     name.name
                 )
             };
-            self.report(problem.help(near.unwrap_or_else(declare)));
+            self.report(problem.help(suggestion.unwrap_or_else(declare)));
         }
-        place.map(|place| u32::try_from(place).expect("a program has fewer than 2^32 connectors"))
+        index.map(|index| u32::try_from(index).expect("a program has fewer than 2^32 connectors"))
     }
 
     /// Returns whether the connector's kind has this parameter.
@@ -157,7 +157,7 @@ impl Expressions<'_> {
             {
                 return known.connector.clone();
             }
-            Some(known) => known.with(self.connector_params(declared, Some(known))),
+            Some(known) => known.merge_params(self.connector_params(declared, Some(known))),
             None => self.connector_params(declared, None),
         };
         plan::Connector { name: name.clone(), kind: kind.clone(), params }
@@ -183,7 +183,7 @@ impl Expressions<'_> {
             }
         }
         given.extend(by.iter().flat_map(|by| &by.connector.params).map(|(name, _)| name.clone()));
-        if let Some((message, example)) = known.and_then(|known| known.lacks(|name| given.contains(name))) {
+        if let Some((message, example)) = known.and_then(|known| known.missing_parameter(|name| given.contains(name))) {
             let problem = Diagnostic::new("E0211", connector.name.span, message);
             self.report(problem.help(format!("add `{example}: …`")));
         }
@@ -203,8 +203,8 @@ impl Expressions<'_> {
         let kinds = self.known.kinds;
         let names = || kinds.iter().map(|known| known.name);
         let all = || format!("the kinds are {}", names().collect::<Vec<_>>().join(", "));
-        let near = self.did_you_mean(&kind.name, || names().collect());
-        self.report(problem.help(near.unwrap_or_else(all)));
+        let suggestion = self.did_you_mean(&kind.name, || names().collect());
+        self.report(problem.help(suggestion.unwrap_or_else(all)));
     }
 
     fn connector_param(
@@ -232,9 +232,10 @@ impl Expressions<'_> {
             let message = format!("parameter {} is given twice", name.name);
             self.report(Diagnostic::new("E0217", name.span, message));
         }
-        let (what, help) = takes.what();
-        let value =
-            self.asked(&name.name, &arg.value, &what, help, |value| takes.accepts(value).then(|| value.clone()))?;
+        let (what, help) = takes.describe();
+        let value = self.expect_constant(&name.name, &arg.value, &what, help, |value| {
+            takes.accepts(value).then(|| value.clone())
+        })?;
         Some((name.name.clone(), value))
     }
 
@@ -243,8 +244,8 @@ impl Expressions<'_> {
         let names = || kind.parameters.iter().map(|known| known.name);
         let all = || format!("its parameters are {}", names().collect::<Vec<_>>().join(", "));
         let problem = Diagnostic::new("E0211", name.span, message);
-        let near = self.did_you_mean(&name.name, || names().collect());
-        self.report(problem.help(near.unwrap_or_else(all)));
+        let suggestion = self.did_you_mean(&name.name, || names().collect());
+        self.report(problem.help(suggestion.unwrap_or_else(all)));
     }
 
     /// Checks `context c(cores: e)`. It is only a hint, but an invalid expression is still an error.
@@ -253,7 +254,7 @@ impl Expressions<'_> {
             if let Some(cores) = &context.cores
                 && self.constant(cores) == Constant::Other
             {
-                self.misfit("cores", "a constant", "for example `2` or `[0, 1]`", cores.span);
+                self.report_invalid_argument("cores", "a constant", "for example `2` or `[0, 1]`", cores.span);
             }
         }
     }

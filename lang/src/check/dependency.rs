@@ -41,7 +41,7 @@ pub(super) struct Dependencies {
 }
 
 /// The maximum number of record fields read, summed over all functions. A callee's fields also count for its callers.
-const RECORD_FIELDS: usize = 100_000;
+const MAX_RECORD_FIELDS: usize = 100_000;
 
 impl Dependencies {
     /// `named` maps function and global names to nodes. `processing` lists the functions that `.process` calls.
@@ -73,8 +73,8 @@ impl Dependencies {
             used.sort_unstable();
             uses.push(used);
         }
-        let processing = reached(nodes, &uses, processing);
-        let mut fields_left = RECORD_FIELDS;
+        let processing = reachable(nodes, &uses, processing);
+        let mut fields_left = MAX_RECORD_FIELDS;
         for mut component in components(&uses) {
             component.sort_unstable();
             if component.iter().all(|id| processing.contains(id)) {
@@ -112,8 +112,8 @@ impl Dependencies {
             for field in std::mem::take(&mut unknown[*id]) {
                 add(field);
             }
-            let of_others = uses[*id].iter().filter_map(|used| self.record_fields.get(used));
-            for field in of_others.flat_map(|fields| fields.iter().cloned()) {
+            let callee_fields = uses[*id].iter().filter_map(|used| self.record_fields.get(used));
+            for field in callee_fields.flat_map(|fields| fields.iter().cloned()) {
                 add(field);
             }
         }
@@ -127,7 +127,7 @@ impl Dependencies {
 }
 
 /// Returns the functions reachable from `open`, including `open` itself.
-fn reached(
+fn reachable(
     nodes: &[DependencyNode],
     uses: &[Vec<DeclarationId>],
     mut open: Vec<DeclarationId>,
@@ -193,7 +193,7 @@ struct NameCollector<'w> {
     named: &'w HashMap<Arc<str>, DeclarationId>,
     locals: Vec<&'w Arc<str>>,
     /// The number of occurrences of each name in `locals`.
-    hidden: HashMap<&'w str, usize>,
+    shadowed: HashMap<&'w str, usize>,
     uses: HashSet<DeclarationId>,
     reassigned: Vec<&'w Arc<str>>,
     /// Unresolved names.
@@ -206,7 +206,7 @@ impl<'w> NameCollector<'w> {
         NameCollector {
             named,
             locals: Vec::new(),
-            hidden: HashMap::new(),
+            shadowed: HashMap::new(),
             uses: HashSet::new(),
             reassigned: Vec::new(),
             unknown: Vec::new(),
@@ -216,18 +216,18 @@ impl<'w> NameCollector<'w> {
 
     fn declare(&mut self, name: &'w Arc<str>) {
         self.locals.push(name);
-        *self.hidden.entry(name).or_default() += 1;
+        *self.shadowed.entry(name).or_default() += 1;
     }
 
     fn leave(&mut self, block: usize) {
         for name in self.locals.drain(block..) {
-            *self.hidden.entry(name).or_default() -= 1;
+            *self.shadowed.entry(name).or_default() -= 1;
         }
     }
 
     /// Records a use of `name`. Returns `false` if it is unresolved.
     fn name(&mut self, name: &str) -> bool {
-        if self.hidden.get(name).is_some_and(|times| *times > 0) {
+        if self.shadowed.get(name).is_some_and(|times| *times > 0) {
             return true;
         }
         let Some(id) = self.named.get(name) else { return false };

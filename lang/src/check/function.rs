@@ -15,7 +15,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// The maximum size of a global, counting elements and string bytes. Its value is inlined at every use.
-const GLOBAL_SIZE: usize = 1 << 20;
+const MAX_GLOBAL_SIZE: usize = 1 << 20;
 
 impl Expressions<'_> {
     /// Lowers every function and evaluates every global, in dependency order.
@@ -24,7 +24,7 @@ impl Expressions<'_> {
         self.functions = vec![plan::Function::default(); declared.lowered_functions()];
         for (id, node) in declared.nodes_in_order() {
             if declared.depends_on_itself(id) {
-                self.globals.insert(node.name().name.clone(), Global::Refused);
+                self.globals.insert(node.name().name.clone(), Global::Invalid);
             }
         }
         for (id, node) in declared.nodes_in_order() {
@@ -38,7 +38,7 @@ impl Expressions<'_> {
     fn lower_function(&mut self, id: DeclarationId, function: &ast::FnDecl) -> plan::Function {
         let FnType { params, ret } = FnType::clone(self.declared.signature(id));
         let result = (function.name.clone(), ret.clone());
-        let mut frame = Frame::of_function(result);
+        let mut frame = Frame::for_function(result);
         for ((name, ty), written) in params.iter().zip(&function.params) {
             let slot = frame.slot();
             let declared = ty.clone();
@@ -65,7 +65,7 @@ impl Expressions<'_> {
         }
         let params = params.into_iter().chain(fields).collect();
         let outer = std::mem::replace(&mut self.frame, frame);
-        self.report_twice(function.params.iter().map(|param| &param.name));
+        self.report_duplicate_params(function.params.iter().map(|param| &param.name));
         let body = self.statements(&function.body, true, &mut EmptyScope);
         let frame = std::mem::replace(&mut self.frame, outer);
         plan::Function { name: function.name.name.clone(), params, ret, slots: frame.slots(), body }
@@ -74,7 +74,7 @@ impl Expressions<'_> {
     fn lower_global(&mut self, id: DeclarationId, global: &ast::Let) {
         let name = &global.name.name;
         let lowered = if self.declared.depends_on_itself(id) {
-            Global::Refused
+            Global::Invalid
         } else if let ExprKind::Lambda(params, body) = &global.value.kind {
             let outer = std::mem::take(&mut self.frame);
             let lambda = self.lambda(params, body, &Type::Any, &mut EmptyScope);
@@ -99,12 +99,12 @@ impl Expressions<'_> {
     }
 
     fn evaluate_global(&mut self, id: DeclarationId, global: &ast::Let) -> Global {
-        let refusals = self.refusals();
+        let error_count = self.error_count();
         let typed = self.check(&global.value, &mut EmptyScope);
         let declared = global.ty.as_ref().map(|_| self.declared.signature(id).ret.clone());
         self.check_declared(&global.name, declared.as_ref(), &typed.ty);
-        if self.refusals() != refusals {
-            return Global::Refused;
+        if self.error_count() != error_count {
+            return Global::Invalid;
         }
         let ty = declared.clone().filter(|ty| *ty != Type::Any).unwrap_or(typed.ty);
         let Some(value) = self.evaluate(&conversion(typed.expr, declared)) else {
@@ -113,12 +113,12 @@ impl Expressions<'_> {
                 global.name.name
             );
             self.report(Diagnostic::new("E0109", global.name.span, message).help("compute it where it is used"));
-            return Global::Refused;
+            return Global::Invalid;
         };
-        if !is_within(&value, GLOBAL_SIZE) {
+        if !is_within(&value, MAX_GLOBAL_SIZE) {
             let message = format!("the value of {} is larger than 1 MiB", global.name.name);
             self.report(Diagnostic::new("E0109", global.name.span, message).help("compute it where it is used"));
-            return Global::Refused;
+            return Global::Invalid;
         }
         Global::Value(value, ty)
     }
@@ -211,12 +211,12 @@ impl Expressions<'_> {
             LetKind::Let if self.frame.emits && self.declared.is_reassigned(&binding.name.name) => {
                 Reassignment::Warned(binding.word)
             }
-            LetKind::Let | LetKind::Const => Reassignment::Refused,
+            LetKind::Let | LetKind::Const => Reassignment::Forbidden,
         };
         let ty = match &declared {
             Some(declared) if *declared != Type::Any => declared.clone(),
             // Later assignments may change the type of an unannotated variable.
-            _ if reassignment != Reassignment::Refused => Type::Any,
+            _ if reassignment != Reassignment::Forbidden => Type::Any,
             _ => value.ty.clone(),
         };
         let slot = self.frame.slot();
@@ -243,7 +243,7 @@ impl Expressions<'_> {
                 let problem = Diagnostic::new("W0104", word, format!("{} is reassigned below", name.name));
                 self.report(problem.help(format!("declare it with `var {}`", name.name)));
             }
-            Reassignment::Refused => {
+            Reassignment::Forbidden => {
                 let problem = Diagnostic::new("E0216", name.span, format!("{} is constant", name.name));
                 self.report(problem.help(format!("declare it with `var {}`", name.name)));
                 return None;
@@ -292,7 +292,7 @@ impl Expressions<'_> {
         let block = self.frame.enter();
         let slot = self.frame.slot();
         let declared = Type::Any;
-        let reassignment = Reassignment::Refused;
+        let reassignment = Reassignment::Forbidden;
         self.frame.declare(Local {
             name: name.name.clone(),
             span: name.span,

@@ -40,7 +40,7 @@ impl NameLog {
         let (kind, ty) = match found {
             Resolution::Value(value) => (kind, Some(value.ty.clone())),
             Resolution::Object(_) if kind == NameMeaning::Field => (NameMeaning::Object, None),
-            Resolution::Object(_) | Resolution::Refused | Resolution::Unknown => return,
+            Resolution::Object(_) | Resolution::Invalid | Resolution::Unknown => return,
         };
         self.uses.push(NameUse { span, kind, ty });
     }

@@ -7,7 +7,7 @@ use crate::span::Span;
 use std::collections::HashSet;
 
 /// The maximum number of diagnostics that get a spelling suggestion.
-const SUGGESTIONS: usize = 100;
+const MAX_SUGGESTIONS: usize = 100;
 
 /// Collects diagnostics. Duplicates with the same code and span are dropped, so an error in a `for` template is
 /// reported once.
@@ -38,7 +38,7 @@ impl Problems {
             names.expected.borrow_mut().extend(known().iter().map(|name| name.as_ref().to_owned()));
             return None;
         }
-        if self.list.len() >= SUGGESTIONS {
+        if self.list.len() >= MAX_SUGGESTIONS {
             return None;
         }
         did_you_mean(name, known().iter().map(AsRef::as_ref))
@@ -51,8 +51,8 @@ impl Problems {
     /// Returns the diagnostics in source order. E0900 (not supported by this build) is dropped if there are other
     /// errors.
     pub fn finish(mut self) -> Vec<Diagnostic> {
-        let otherwise_wrong = self.list.iter().any(|p| p.severity == Severity::Error && p.code != "E0900");
-        if otherwise_wrong {
+        let has_other_errors = self.list.iter().any(|p| p.severity == Severity::Error && p.code != "E0900");
+        if has_other_errors {
             self.list.retain(|problem| problem.code != "E0900");
         }
         self.list.sort_by_key(|problem| (problem.span, problem.code));

@@ -30,7 +30,7 @@ pub enum Resolution {
     Value(TypedExpr),
     Object(Object),
     /// The name is known but not allowed here. The scope has reported an error.
-    Refused,
+    Invalid,
     /// Not found in this scope.
     Unknown,
 }

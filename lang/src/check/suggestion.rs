@@ -4,12 +4,12 @@
 use crate::edit_distance::edit_distance;
 
 /// Longer names are not compared: they are unlikely to be typos, and edit distance takes quadratic time.
-const NAME_CHARS: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 /// The maximum number of known names compared with an unknown one.
-const COMPARED_NAMES: usize = 2000;
+const MAX_CANDIDATES: usize = 2000;
 
 /// Maps Flink, Esper, eKuiper and SQL names (lowercase, without underscores) to VPL names.
-const ELSEWHERE: &[(&str, &str)] = &[
+const FOREIGN_NAMES: &[(&str, &str)] = &[
     ("keyby", "partition_by"),
     ("groupby", "partition_by"),
     ("filter", "where"),
@@ -55,10 +55,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
 ];
 
 /// Returns the VPL equivalent of a name from another system, if it is in `known`.
-fn from_elsewhere<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    let plain: String =
-        name.chars().filter(|letter| *letter != '_').map(|letter| letter.to_ascii_lowercase()).collect();
-    let own = ELSEWHERE.iter().find(|(foreign, _)| *foreign == plain)?.1;
+fn translate_foreign<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    let plain: String = name.chars().filter(|ch| *ch != '_').map(|ch| ch.to_ascii_lowercase()).collect();
+    let own = FOREIGN_NAMES.iter().find(|(foreign, _)| *foreign == plain)?.1;
     known.iter().copied().find(|it| *it == own)
 }
 
@@ -66,20 +65,20 @@ fn from_elsewhere<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
 /// first.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wanted: Vec<char> = name.chars().collect();
-    if wanted.len() > NAME_CHARS {
+    if wanted.len() > MAX_NAME_CHARS {
         return None;
     }
     let limit = (wanted.len() / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
-    for candidate in known.into_iter().take(COMPARED_NAMES) {
-        let letters: Vec<char> = candidate.chars().take(NAME_CHARS + 1).collect();
-        if letters.len() > NAME_CHARS || letters.len().abs_diff(wanted.len()) > limit || candidate == name {
+    for candidate in known.into_iter().take(MAX_CANDIDATES) {
+        let chars: Vec<char> = candidate.chars().take(MAX_NAME_CHARS + 1).collect();
+        if chars.len() > MAX_NAME_CHARS || chars.len().abs_diff(wanted.len()) > limit || candidate == name {
             continue;
         }
-        let distance = edit_distance(&wanted, &letters);
+        let distance = edit_distance(&wanted, &chars);
         // Do not suggest one single-character name for another.
-        let shares_a_letter = distance < wanted.len().max(letters.len());
-        if distance <= limit && shares_a_letter && best.is_none_or(|(least, _)| distance < least) {
+        let shares_a_char = distance < wanted.len().max(chars.len());
+        if distance <= limit && shares_a_char && best.is_none_or(|(least, _)| distance < least) {
             best = Some((distance, candidate));
         }
     }
@@ -88,9 +87,9 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
 
 /// The `help:` line for an unknown name.
 pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let known: Vec<&str> = known.into_iter().take(COMPARED_NAMES).collect();
-    let meant = from_elsewhere(name, &known).or_else(|| nearest(name, known));
-    meant.map(|meant| format!("did you mean `{meant}`?"))
+    let known: Vec<&str> = known.into_iter().take(MAX_CANDIDATES).collect();
+    let suggestion = translate_foreign(name, &known).or_else(|| nearest(name, known));
+    suggestion.map(|suggestion| format!("did you mean `{suggestion}`?"))
 }
 
 /// The inverse of [`did_you_mean`].
@@ -105,7 +104,7 @@ mod tests {
     #[test]
     fn suggests_closest_name() {
         let known = ["value", "room", "temperature", "id"];
-        for (typed, meant) in [
+        for (typed, suggestion) in [
             ("valeu", Some("value")),
             ("rom", Some("room")),
             ("Room", Some("room")),
@@ -114,7 +113,7 @@ mod tests {
             ("x", None),
             ("humidity", None),
         ] {
-            assert_eq!(nearest(typed, known), meant, "{typed}");
+            assert_eq!(nearest(typed, known), suggestion, "{typed}");
         }
     }
 

@@ -41,9 +41,9 @@ pub(crate) fn load(text: &str, options: &CompileOptions) -> Loaded {
                     unread.push_back((found, text));
                     Some(number)
                 }
-                Err(why) => {
+                Err(reason) => {
                     let problem = Diagnostic::new("E0218", import.span, format!("cannot read {}", import.path));
-                    loaded.diagnostics.push(problem.help(why));
+                    loaded.diagnostics.push(problem.help(reason));
                     None
                 }
             });
@@ -62,8 +62,8 @@ fn inline_files(name: &str, program: &mut Program, options: &CompileOptions, dia
     let mut known: HashMap<_, Result<Arc<str>, String>> = HashMap::new();
     for (kind, path, span) in embedded::paths(program) {
         let read = || options.files.ok_or(unavailable)?(kind, name, path).map(Arc::from);
-        *path = known.entry((kind, path.clone())).or_insert_with(read).clone().unwrap_or_else(|why| {
-            diagnostics.push(Diagnostic::new("E0218", span, format!("cannot read {path}")).help(why));
+        *path = known.entry((kind, path.clone())).or_insert_with(read).clone().unwrap_or_else(|reason| {
+            diagnostics.push(Diagnostic::new("E0218", span, format!("cannot read {path}")).help(reason));
             "".into()
         });
     }

@@ -1,6 +1,6 @@
 //! Elements, slices, members and ranges (docs/language.md).
 
-use super::nesting::may_hold;
+use super::nesting::elements_fit;
 use super::order::{compare, compare_int_float};
 use crate::value::{Map, Value};
 use std::ops::RangeInclusive;
@@ -11,12 +11,12 @@ pub const RANGE_LEN: u64 = 100_000;
 
 /// An array, or null if it would be too large.
 pub fn array(items: Vec<Value>) -> Value {
-    if may_hold(items.iter()) { Value::Array(Arc::new(items)) } else { Value::Null }
+    if elements_fit(items.iter()) { Value::Array(Arc::new(items)) } else { Value::Null }
 }
 
 /// A map, or null if it would be too large.
 pub fn map(entries: Map) -> Value {
-    if may_hold(entries.values()) { Value::Map(Arc::new(entries)) } else { Value::Null }
+    if elements_fit(entries.values()) { Value::Map(Arc::new(entries)) } else { Value::Null }
 }
 
 /// Resolves an index into `len` elements. Negative indices count from the end.
@@ -125,7 +125,7 @@ pub fn range_contains(value: &Value, range: Option<RangeInclusive<i64>>) -> Valu
 /// Evaluates `set(c, index or key, x)`. Returns null if an array index is out of bounds. Updates `value` in place if it
 /// is not shared.
 pub fn set(value: Value, index: &Value, element: Value) -> Value {
-    if !may_hold([&element].into_iter()) {
+    if !elements_fit([&element].into_iter()) {
         return Value::Null;
     }
     match (value, index) {

@@ -29,9 +29,9 @@ pub fn convert(ty: &Type, value: Value) -> Option<Value> {
 }
 
 /// Like [`convert`], but lenient for input data: accepts numeric strings, and `"ON"`, `"false"` or 0 for a bool.
-pub fn convert_written(ty: &Type, value: Value) -> Option<Value> {
+pub fn convert_lenient(ty: &Type, value: Value) -> Option<Value> {
     match (ty, &value) {
-        (Type::Int | Type::Float, Value::Str(text)) => convert(ty, number_in(text.trim())?),
+        (Type::Int | Type::Float, Value::Str(text)) => convert(ty, parse_number(text.trim())?),
         (Type::Bool, Value::Str(text)) => {
             let is = |words: [&str; 4]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
             // Databases export booleans as `t` and `f`.
@@ -45,7 +45,7 @@ pub fn convert_written(ty: &Type, value: Value) -> Option<Value> {
     }
 }
 
-fn number_in(text: &str) -> Option<Value> {
+fn parse_number(text: &str) -> Option<Value> {
     let int = || text.parse().ok().map(Value::Int);
     if is_number(text) { int().or_else(|| text.parse().ok().map(finite)) } else { None }
 }
@@ -66,7 +66,7 @@ pub fn integral(float: f64) -> Option<i64> {
 }
 
 fn convert_array(element: &Type, mut items: Arc<Vec<Value>>) -> Option<Value> {
-    if !items.iter().all(|item| is_of(element, item)) {
+    if !items.iter().all(|item| has_type(element, item)) {
         for item in Arc::make_mut(&mut items) {
             *item = convert(element, std::mem::take(item))?;
         }
@@ -75,7 +75,7 @@ fn convert_array(element: &Type, mut items: Arc<Vec<Value>>) -> Option<Value> {
 }
 
 fn convert_map<'t>(mut map: Arc<Map>, ty: impl Fn(&str) -> Option<&'t Type>) -> Option<Value> {
-    if !map.iter().all(|(key, value)| ty(key).is_none_or(|ty| is_of(ty, value))) {
+    if !map.iter().all(|(key, value)| ty(key).is_none_or(|ty| has_type(ty, value))) {
         for (key, value) in Arc::make_mut(&mut map) {
             if let Some(ty) = ty(key) {
                 *value = convert(ty, std::mem::take(value))?;
@@ -86,7 +86,7 @@ fn convert_map<'t>(mut map: Arc<Map>, ty: impl Fn(&str) -> Option<&'t Type>) -> 
 }
 
 /// Returns whether conversion is a no-op, so that a shared collection need not be copied. Only scalars are inspected.
-fn is_of(ty: &Type, value: &Value) -> bool {
+fn has_type(ty: &Type, value: &Value) -> bool {
     matches!(
         (ty, value),
         (Type::Any, _)
@@ -173,7 +173,7 @@ mod tests {
             (Type::Float, Int(2), Some(Float(2.0))),
             (Type::Float, Null, Some(Null)),
         ] {
-            assert_eq!(convert_written(&ty, value.clone()), expected, "{ty:?} {value:?}");
+            assert_eq!(convert_lenient(&ty, value.clone()), expected, "{ty:?} {value:?}");
         }
     }
 

@@ -7,13 +7,13 @@ use std::cell::Cell;
 
 thread_local! {
     /// The number of values that this thread has visited.
-    static LOOKED_AT: Cell<u64> = const { Cell::new(0) };
+    static VISITED: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Records visited values.
 #[inline]
 pub fn count(values: usize) {
-    LOOKED_AT.set(LOOKED_AT.get().wrapping_add(values as u64));
+    VISITED.set(VISITED.get().wrapping_add(values as u64));
 }
 
 /// Measures the number of values that an evaluation visits.
@@ -24,13 +24,13 @@ pub struct EffortMeter {
 impl EffortMeter {
     /// Starts measuring from the current count.
     pub fn new() -> EffortMeter {
-        EffortMeter { seen: LOOKED_AT.get() }
+        EffortMeter { seen: VISITED.get() }
     }
 
     /// Returns the number of values visited since the last call.
     #[inline]
     pub fn spent(&mut self) -> usize {
-        let now = LOOKED_AT.get();
+        let now = VISITED.get();
         now.wrapping_sub(std::mem::replace(&mut self.seen, now)) as usize
     }
 }

@@ -56,13 +56,13 @@ fn values() -> impl Strategy<Value = Value> {
 }
 
 /// Returns an equal value with a different number representation and map entry order.
-fn respelled(value: &Value) -> Value {
+fn equivalent(value: &Value) -> Value {
     match value {
         Value::Int(int) if (*int as f64) as i128 == i128::from(*int) => Value::Float(*int as f64),
         Value::Float(float) if float.trunc() == *float && float.abs() < 1e15 => Value::Int(*float as i64),
-        Value::Array(items) => Value::Array(Arc::new(items.iter().map(respelled).collect())),
+        Value::Array(items) => Value::Array(Arc::new(items.iter().map(equivalent).collect())),
         Value::Map(map) => {
-            Value::Map(Arc::new(map.iter().rev().map(|(key, value)| (key.clone(), respelled(value))).collect()))
+            Value::Map(Arc::new(map.iter().rev().map(|(key, value)| (key.clone(), equivalent(value))).collect()))
         }
         other => other.clone(),
     }
@@ -117,7 +117,7 @@ proptest! {
 
     #[test]
     fn equal_keys_have_equal_hashes(a in values(), b in values()) {
-        let same = respelled(&a);
+        let same = equivalent(&a);
         prop_assert!(same_key(&a, &same), "{:?} {:?}", a, same);
         prop_assert_eq!(hash(&a), hash(&same));
         if same_key(&a, &b) {
@@ -129,8 +129,8 @@ proptest! {
 
     #[test]
     fn ints_and_floats_compare_exactly(int in ints(), float in floats()) {
-        let beside = int as f64;
-        for float in [float, beside, beside.next_up(), beside.next_down()] {
+        let rounded = int as f64;
+        for float in [float, rounded, rounded.next_up(), rounded.next_down()] {
             prop_assert_eq!(compare_int_float(int, float), exact_order(int, float), "{} {:e}", int, float);
         }
     }

@@ -14,18 +14,18 @@ const ITEM_BYTES: usize = 16;
 pub const TEXT_BYTES: usize = 256 << 20;
 
 /// Returns whether a collection of these elements is within the limits.
-pub fn may_hold<'v>(mut elements: impl Iterator<Item = &'v Value>) -> bool {
+pub fn elements_fit<'v>(mut elements: impl Iterator<Item = &'v Value>) -> bool {
     let mut left = VALUE_ITEMS;
-    let may = elements.all(|element| take(element, VALUE_DEPTH - 1, &mut left));
+    let fits = elements.all(|element| take(element, VALUE_DEPTH - 1, &mut left));
     count(VALUE_ITEMS - left);
-    may
+    fits
 }
 
 /// Returns whether a value is within the limits. One that was built incrementally may not be.
 pub fn is_bounded(value: &Value) -> bool {
     match value {
-        Value::Array(items) => may_hold(items.iter()),
-        Value::Map(map) => may_hold(map.values()),
+        Value::Array(items) => elements_fit(items.iter()),
+        Value::Map(map) => elements_fit(map.values()),
         _ => true,
     }
 }
@@ -64,15 +64,15 @@ mod tests {
     #[test]
     fn bounded_accepts_maximum_depth() {
         let deepest = wrapped(Value::Null, VALUE_DEPTH, 1);
-        assert!(matches!(&deepest, Value::Array(items) if may_hold(items.iter())));
+        assert!(matches!(&deepest, Value::Array(items) if elements_fit(items.iter())));
         assert_eq!(bounded(deepest.clone()), deepest);
         assert_eq!(bounded(wrapped(Value::Null, VALUE_DEPTH + 1, 1)), Value::Null);
     }
 
     #[test]
     fn depth_and_size_are_limited() {
-        assert!(may_hold([wrapped(Value::Null, VALUE_DEPTH - 1, 1)].iter()));
-        assert!(!may_hold([wrapped(Value::Null, VALUE_DEPTH, 1)].iter()));
+        assert!(elements_fit([wrapped(Value::Null, VALUE_DEPTH - 1, 1)].iter()));
+        assert!(!elements_fit([wrapped(Value::Null, VALUE_DEPTH, 1)].iter()));
         let value = wrapped(Value::Null, 10, 2);
         assert!(take(&value, VALUE_DEPTH, &mut 2047));
         assert!(!take(&value, VALUE_DEPTH, &mut 2046));

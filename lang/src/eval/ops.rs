@@ -90,12 +90,12 @@ fn bits(op: BinOp, a: &Value, b: &Value) -> Value {
 
 fn arithmetic(op: BinOp, a: &Value, b: &Value) -> Value {
     match (a, b) {
-        (Value::Int(a), Value::Int(b)) => of_ints(op, *a, *b),
-        (Value::Int(a), Value::Float(b)) => of_floats(op, *a as f64, *b),
-        (Value::Float(a), Value::Int(b)) => of_floats(op, *a, *b as f64),
-        (Value::Float(a), Value::Float(b)) => of_floats(op, *a, *b),
+        (Value::Int(a), Value::Int(b)) => int_arithmetic(op, *a, *b),
+        (Value::Int(a), Value::Float(b)) => float_arithmetic(op, *a as f64, *b),
+        (Value::Float(a), Value::Int(b)) => float_arithmetic(op, *a, *b as f64),
+        (Value::Float(a), Value::Float(b)) => float_arithmetic(op, *a, *b),
         (Value::Str(a), Value::Str(b)) if op == BinOp::Add => joined(a, b),
-        _ => of_times(op, a, b),
+        _ => time_arithmetic(op, a, b),
     }
 }
 
@@ -103,7 +103,7 @@ fn joined(a: &str, b: &str) -> Value {
     if a.len().saturating_add(b.len()) > TEXT_BYTES { Value::Null } else { Value::Str([a, b].concat().into()) }
 }
 
-fn of_ints(op: BinOp, a: i64, b: i64) -> Value {
+fn int_arithmetic(op: BinOp, a: i64, b: i64) -> Value {
     int(match op {
         BinOp::Add => a.checked_add(b),
         BinOp::Sub => a.checked_sub(b),
@@ -126,7 +126,7 @@ fn power(base: i64, exponent: i64) -> Option<i64> {
     }
 }
 
-fn of_floats(op: BinOp, a: f64, b: f64) -> Value {
+fn float_arithmetic(op: BinOp, a: f64, b: f64) -> Value {
     finite(match op {
         BinOp::Add => a + b,
         BinOp::Sub => a - b,
@@ -137,7 +137,7 @@ fn of_floats(op: BinOp, a: f64, b: f64) -> Value {
     })
 }
 
-fn of_times(op: BinOp, a: &Value, b: &Value) -> Value {
+fn time_arithmetic(op: BinOp, a: &Value, b: &Value) -> Value {
     let time = |ns: Option<i64>| ns.map_or(Value::Null, Value::Time);
     let duration = |ns: Option<i64>| ns.map_or(Value::Null, Value::Duration);
     match (op, a, b) {

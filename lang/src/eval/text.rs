@@ -67,7 +67,7 @@ pub fn write_int(out: &mut impl TextSink, int: i64) {
 }
 
 /// Writes an optional sign and a number, zero-padded to `min_digits`.
-fn write_digits(out: &mut impl TextSink, negative: bool, mut number: u64, least: usize) {
+fn write_digits(out: &mut impl TextSink, negative: bool, mut number: u64, min_digits: usize) {
     let mut digits = [b'0'; 21];
     let mut at = digits.len();
     while number >= 10 {
@@ -80,7 +80,7 @@ fn write_digits(out: &mut impl TextSink, negative: bool, mut number: u64, least:
         at -= 1;
         digits[at] += number as u8;
     }
-    at = at.min(digits.len() - least);
+    at = at.min(digits.len() - min_digits);
     if negative {
         at -= 1;
         digits[at] = b'-';
@@ -106,14 +106,14 @@ const PLACES: [(f64, usize); 6] = [(1e1, 1), (1e2, 2), (1e3, 3), (1e4, 4), (1e5,
 /// Fast path for decimals with at most 15 digits, up to six of them fractional. Such decimals map to distinct floats,
 /// so the first one that round-trips is the shortest.
 fn write_decimal(out: &mut impl TextSink, float: f64) -> bool {
-    const BEYOND: f64 = 1e15;
+    const LIMIT: f64 = 1e15;
     let size = float.abs();
-    if !(1e-3..BEYOND).contains(&size) {
+    if !(1e-3..LIMIT).contains(&size) {
         return false;
     }
     for (power, places) in PLACES {
         let scaled = (size * power).round();
-        if scaled >= BEYOND {
+        if scaled >= LIMIT {
             return false;
         }
         if scaled / power == size {

@@ -16,7 +16,7 @@ pub struct Header {
     pub variable: String,
     /// The variable's first value.
     pub first: i64,
-    pub turns: u64,
+    pub iterations: u64,
 }
 
 impl Expander<'_> {
@@ -64,11 +64,11 @@ impl HeaderReader<'_> {
         let word = self.tokens[0].span;
         self.at = 1;
         let name = self.take(TokenKind::Word, "a name")?;
-        if is_reserved(self.written(name)) {
+        if is_reserved(self.token_text(name)) {
             self.at -= 1;
             return self.fail("a name");
         }
-        if self.written(self.tokens[self.at]) != "in" {
+        if self.token_text(self.tokens[self.at]) != "in" {
             return self.fail("`in`");
         }
         self.at += 1;
@@ -83,9 +83,9 @@ impl HeaderReader<'_> {
         if self.tokens[self.at].kind != TokenKind::End {
             return self.fail("the end of the line");
         }
-        let turns = i128::from(last) - i128::from(first) + i128::from(inclusive);
-        let variable = self.written(name).to_string();
-        Some(Header { word, variable, first, turns: u64::try_from(turns).unwrap_or(0) })
+        let iterations = i128::from(last) - i128::from(first) + i128::from(inclusive);
+        let variable = self.token_text(name).to_string();
+        Some(Header { word, variable, first, iterations: u64::try_from(iterations).unwrap_or(0) })
     }
 
     /// `5`, `-5`, `N`, `-N`
@@ -93,7 +93,7 @@ impl HeaderReader<'_> {
         let negative = self.tokens[self.at].kind == TokenKind::Minus;
         self.at += usize::from(negative);
         let token = self.tokens[self.at];
-        let written = self.written(token);
+        let written = self.token_text(token);
         let value = match token.kind {
             TokenKind::Int => number::int(written).ok().map(i128::from),
             TokenKind::Word => self.consts.get(written).map(|value| i128::from(*value)),
@@ -105,7 +105,7 @@ impl HeaderReader<'_> {
         Some(signed)
     }
 
-    fn written(&self, token: Token) -> &str {
+    fn token_text(&self, token: Token) -> &str {
         &self.text[token.start as usize..token.end as usize]
     }
 

@@ -8,7 +8,7 @@ pub enum LineKind {
     /// Empty, or only comments.
     Blank,
     /// Starts inside a block comment.
-    Inside,
+    InComment,
     /// Contains code.
     Code,
 }
@@ -38,7 +38,7 @@ pub fn split(text: &str, from: usize) -> Vec<TextLine> {
         let began_inside = in_comment;
         let has_code = scan(line, &mut in_comment);
         let content = match (began_inside, has_code) {
-            (true, _) => LineKind::Inside,
+            (true, _) => LineKind::InComment,
             (false, true) => LineKind::Code,
             (false, false) => LineKind::Blank,
         };
@@ -97,7 +97,7 @@ mod tests {
     fn classifies_comments_and_strings() {
         let text = "a /* b\n c */ d\n  # e\n'/*' f\n\"\\\"/*\"\n\n// /*\nz";
         let contents: Vec<_> = split(text, 0).iter().map(|line| line.content).collect();
-        use LineKind::{Blank, Code, Inside};
-        assert_eq!(contents, [Code, Inside, Blank, Code, Code, Blank, Blank, Code]);
+        use LineKind::{Blank, Code, InComment};
+        assert_eq!(contents, [Code, InComment, Blank, Code, Code, Blank, Blank, Code]);
     }
 }

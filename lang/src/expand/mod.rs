@@ -4,7 +4,7 @@
 //! text ─► lines ─► template (a tree of headers and bodies) ─► expanded text and its origin
 //! ```
 //! Bodies are dedented by the indentation of their first line, so that their declarations start in column 0. Work and
-//! output are bounded by [`FOR_TURNS`] and [`EXPANDED_BYTES`].
+//! output are bounded by [`FOR_ITERATIONS`] and [`EXPANDED_BYTES`].
 
 mod constant;
 mod header;
@@ -16,7 +16,7 @@ pub use origin::{Cursor, OriginMap};
 pub(crate) use template::{DECLARATIONS, SOFT_DECLARATIONS};
 
 use crate::diagnostic::Diagnostic;
-use crate::limits::{EXPANDED_BYTES, FOR_TURNS};
+use crate::limits::{EXPANDED_BYTES, FOR_ITERATIONS};
 use crate::span::Span;
 use lines::{LineKind, TextLine};
 use std::borrow::Cow;
@@ -84,13 +84,13 @@ struct Expander<'a> {
     variables: Variables,
     /// The integer `const`s declared so far.
     consts: HashMap<String, i64>,
-    turns: u64,
+    iterations: u64,
     /// The header bytes parsed so far. They count toward the output limit, which bounds the work of empty loops.
     charged: usize,
     /// Whether [`EXPANDED_BYTES`] was exceeded.
     full: bool,
-    /// Whether [`FOR_TURNS`] was exceeded.
-    turned_out: bool,
+    /// Whether [`FOR_ITERATIONS`] was exceeded.
+    iteration_limit_hit: bool,
     /// Whether to expand each template once and keep its header.
     once: bool,
     /// The source byte ranges of the bodies that were expanded once.
@@ -108,10 +108,10 @@ impl<'a> Expander<'a> {
             origin: OriginMap::new(file, text.len() as u32),
             variables: Vec::new(),
             consts: HashMap::new(),
-            turns: 0,
+            iterations: 0,
             charged: 0,
             full: false,
-            turned_out: false,
+            iteration_limit_hit: false,
             once: false,
             bodies: Vec::new(),
         }
@@ -137,24 +137,24 @@ impl<'a> Expander<'a> {
         let line = self.lines[template.header];
         self.charged += line.end - line.start;
         let Some(header) = self.header(template.header) else { return };
-        if let Some(place) = template.missing_body {
-            let missing = Diagnostic::new("E0107", place, "expected an indented block");
+        if let Some(span) = template.missing_body {
+            let missing = Diagnostic::new("E0107", span, "expected an indented block");
             self.diagnostics.push(missing.help("indent the lines that the for repeats"));
             return;
         }
         if self.once {
             return self.single(template, header);
         }
-        if self.turns + header.turns > FOR_TURNS {
-            return self.report_turns(header.word);
+        if self.iterations + header.iterations > FOR_ITERATIONS {
+            return self.report_iteration_limit(header.word);
         }
-        self.turns += header.turns;
+        self.iterations += header.iterations;
         let base = &self.text[template.base.clone()];
-        for turn in 0..header.turns {
+        for iteration in 0..header.iterations {
             if self.full || self.is_full(header.word) {
                 return;
             }
-            let value = header.first.saturating_add_unsigned(turn);
+            let value = header.first.saturating_add_unsigned(iteration);
             self.variables.push((header.variable.clone(), value.to_string()));
             self.nodes(&template.body, base);
             self.variables.pop();
@@ -173,9 +173,9 @@ impl<'a> Expander<'a> {
         self.variables.pop();
     }
 
-    fn report_turns(&mut self, word: Span) {
-        if !std::mem::replace(&mut self.turned_out, true) {
-            let message = format!("for expands to more than {FOR_TURNS} iterations");
+    fn report_iteration_limit(&mut self, word: Span) {
+        if !std::mem::replace(&mut self.iteration_limit_hit, true) {
+            let message = format!("for expands to more than {FOR_ITERATIONS} iterations");
             let help =
                 "the limit covers all for loops of a program; an inner loop counts once per iteration of the outer one";
             self.diagnostics.push(Diagnostic::new("E0112", word, message).help(help));
@@ -197,7 +197,7 @@ impl<'a> Expander<'a> {
         let line = self.lines[at];
         let whole = &self.text[line.start..line.end];
         let stripped = match line.content {
-            LineKind::Inside => 0,
+            LineKind::InComment => 0,
             _ => whole.bytes().zip(base.bytes()).take_while(|(a, b)| a == b).count(),
         };
         if line.content == LineKind::Code && line.indent == base.len() && whole[line.indent..].starts_with("const") {

@@ -28,13 +28,13 @@ pub struct OriginMap {
     program_len: u32,
     /// The expanded text's length in bytes.
     expanded_len: u32,
-    pieces: Vec<OriginSegment>,
+    segments: Vec<OriginSegment>,
 }
 
 impl OriginMap {
     /// Creates an empty map.
     pub(super) fn new(file: u16, program_len: u32) -> OriginMap {
-        OriginMap { file, program_len, expanded_len: 0, pieces: Vec::new() }
+        OriginMap { file, program_len, expanded_len: 0, segments: Vec::new() }
     }
 
     /// Creates the map for unexpanded text.
@@ -46,18 +46,18 @@ impl OriginMap {
 
     /// Records that `length` bytes were copied from offset `start` of the program.
     pub(super) fn push_literal(&mut self, start: u32, length: u32) {
-        let continues = self.pieces.last().is_some_and(|piece| {
-            piece.placeholder_end.is_none() && piece.start + (self.expanded_len - piece.at) == start
+        let continues = self.segments.last().is_some_and(|segment| {
+            segment.placeholder_end.is_none() && segment.start + (self.expanded_len - segment.at) == start
         });
         if !continues && length > 0 {
-            self.pieces.push(OriginSegment { at: self.expanded_len, start, placeholder_end: None });
+            self.segments.push(OriginSegment { at: self.expanded_len, start, placeholder_end: None });
         }
         self.expanded_len += length;
     }
 
     /// Records that `length` bytes replaced `start..end` of the program.
     pub(super) fn push_value(&mut self, start: u32, end: u32, length: u32) {
-        self.pieces.push(OriginSegment { at: self.expanded_len, start, placeholder_end: Some(end) });
+        self.segments.push(OriginSegment { at: self.expanded_len, start, placeholder_end: Some(end) });
         self.expanded_len += length;
     }
 
@@ -82,7 +82,7 @@ impl Cursor<'_> {
         if start as u32 >= self.origin.expanded_len {
             return Span { file, start: self.origin.program_len, end: self.origin.program_len };
         }
-        let first = self.piece(start as u32);
+        let first = self.segment(start as u32);
         let from = match first.placeholder_end {
             Some(_) => first.start,
             None => first.start + (start as u32 - first.at),
@@ -90,20 +90,20 @@ impl Cursor<'_> {
         if end <= start {
             return Span { file, start: from, end: from };
         }
-        let last = self.piece(end as u32 - 1);
+        let last = self.segment(end as u32 - 1);
         let to = last.placeholder_end.unwrap_or(last.start + (end as u32 - last.at));
         // A comment can span two iterations of a template, so its end can map to before its start.
         Span { file, start: from, end: to.max(from) }
     }
 
-    fn piece(&mut self, at: u32) -> OriginSegment {
-        let pieces = &self.origin.pieces;
-        if pieces[self.last].at > at {
-            self.last = pieces.partition_point(|piece| piece.at <= at).saturating_sub(1);
+    fn segment(&mut self, at: u32) -> OriginSegment {
+        let segments = &self.origin.segments;
+        if segments[self.last].at > at {
+            self.last = segments.partition_point(|segment| segment.at <= at).saturating_sub(1);
         }
-        while pieces.get(self.last + 1).is_some_and(|next| next.at <= at) {
+        while segments.get(self.last + 1).is_some_and(|next| next.at <= at) {
             self.last += 1;
         }
-        pieces[self.last]
+        segments[self.last]
     }
 }

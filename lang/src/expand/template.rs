@@ -83,13 +83,13 @@ impl<'a> TemplateReader<'a> {
         *at += 1;
         let next = self.lines[*at..].iter().find(|line| line.content == LineKind::Code).copied();
         let Some(first) = next.filter(|next| next.indent > line.indent) else {
-            let place = next.map_or(self.end(), |next| self.first_token(next));
-            return Some(Template { header, base: 0..0, body: Vec::new(), last: header, missing_body: Some(place) });
+            let span = next.map_or(self.end(), |next| self.first_token(next));
+            return Some(Template { header, base: 0..0, body: Vec::new(), last: header, missing_body: Some(span) });
         };
         if depth == NESTING_LEVELS {
-            let place = self.first_token(line);
+            let span = self.first_token(line);
             let message = format!("nested deeper than {NESTING_LEVELS}");
-            self.report("E0108", place, &message, "nest fewer for loops");
+            self.report("E0108", span, &message, "nest fewer for loops");
             while self.lines.get(*at).is_some_and(|next| next.content != LineKind::Code || next.indent > line.indent) {
                 *at += 1;
             }
@@ -98,10 +98,10 @@ impl<'a> TemplateReader<'a> {
         let base = first.start..first.start + first.indent;
         let outer = &self.text[line.start..line.start + line.indent];
         if !self.text[base.clone()].starts_with(outer) {
-            let place = self.first_token(first);
+            let span = self.first_token(first);
             self.report(
                 "E0107",
-                place,
+                span,
                 "inconsistent indentation",
                 "begin the line with the same spaces and tabs as the for",
             );
@@ -114,8 +114,8 @@ impl<'a> TemplateReader<'a> {
     fn check_indent(&mut self, line: TextLine, base: &Range<usize>) {
         let indent = &self.text[line.start..line.start + line.indent];
         if !indent.starts_with(&self.text[base.clone()]) && DECLARATIONS.contains(&self.first_word(line)) {
-            let place = self.first_token(line);
-            self.report("E0107", place, "inconsistent indentation", "indent all lines of the for alike");
+            let span = self.first_token(line);
+            self.report("E0107", span, "inconsistent indentation", "indent all lines of the for alike");
         }
     }
 

@@ -11,36 +11,36 @@
 //! ```
 
 use super::INDENT_COLUMNS;
-use super::pieces::{Piece, PieceKind};
-use super::spacing::blanks;
+use super::lexemes::{Lexeme, LexemeKind};
+use super::spacing::spaces_between;
 use crate::lexer::TokenKind;
 use crate::parser::notes::Begins;
 use std::ops::Range;
 
 /// Renders the lexemes, keeping the source's line breaks and adding those in `breaks`.
-pub(super) fn lay_out(pieces: &[Piece], breaks: &[bool], templates: &[Range<usize>], tokens: usize) -> String {
+pub(super) fn lay_out(lexemes: &[Lexeme], breaks: &[bool], templates: &[Range<usize>], tokens: usize) -> String {
     let mut layout = Formatter {
-        pieces,
+        lexemes,
         templates,
         out: String::new(),
         line_indent: 0,
         indents: vec![0; tokens],
         columns: vec![0; tokens],
         contexts: vec![BracketContext { content: 0, closing: 0, base: Some(0) }],
-        next_token: next_tokens(pieces),
+        next_token: next_tokens(lexemes),
         next_template: 0,
         open_templates: Vec::new(),
         declaration_depth: 0,
     };
-    for (at, piece) in pieces.iter().enumerate() {
+    for (at, lexeme) in lexemes.iter().enumerate() {
         if at == 0 {
             layout.indent_line(at);
-        } else if breaks[at] || piece.begins_line(&pieces[at - 1]) {
+        } else if breaks[at] || lexeme.begins_line(&lexemes[at - 1]) {
             layout.break_line(at);
         } else {
-            layout.pad(blanks(&pieces[at - 1], piece));
+            layout.pad(spaces_between(&lexemes[at - 1], lexeme));
         }
-        layout.write(piece);
+        layout.write(lexeme);
     }
     if !layout.out.is_empty() {
         layout.out.push('\n');
@@ -59,7 +59,7 @@ struct BracketContext {
 }
 
 struct Formatter<'a> {
-    pieces: &'a [Piece<'a>],
+    lexemes: &'a [Lexeme<'a>],
     templates: &'a [Range<usize>],
     out: String,
     /// Indentation of the current line.
@@ -82,35 +82,35 @@ struct Formatter<'a> {
 
 impl Formatter<'_> {
     fn break_line(&mut self, at: usize) {
-        let piece = &self.pieces[at];
+        let lexeme = &self.lexemes[at];
         self.out.push('\n');
-        if piece.breaks > 1 {
+        if lexeme.breaks > 1 {
             self.out.push('\n');
         }
         self.indent_line(at);
     }
 
     fn indent_line(&mut self, at: usize) {
-        let piece = &self.pieces[at];
-        self.line_indent = if piece.is_token() { self.indent(piece) } else { self.comment_indent(at) };
+        let lexeme = &self.lexemes[at];
+        self.line_indent = if lexeme.is_token() { self.indent(lexeme) } else { self.comment_indent(at) };
         self.pad(self.line_indent);
     }
 
     /// Indents a comment like the following code or, if it was indented further than that, like the preceding code.
     fn comment_indent(&mut self, at: usize) -> usize {
-        let (column, next) = match self.next_token[at].map(|next| &self.pieces[next]) {
+        let (column, next) = match self.next_token[at].map(|next| &self.lexemes[next]) {
             Some(next) => (next.column, self.indent(next)),
             None => (0, 0),
         };
         let before = self.contexts.last().map_or(0, |context| context.base.unwrap_or(context.content));
-        if column >= self.pieces[at].column { next } else { next.max(before) }
+        if column >= self.lexemes[at].column { next } else { next.max(before) }
     }
 
     /// The indentation of a line that begins with this token.
-    fn indent(&mut self, piece: &Piece) -> usize {
-        let depth = self.template_depth(piece.start);
+    fn indent(&mut self, lexeme: &Lexeme) -> usize {
+        let depth = self.template_depth(lexeme.start);
         let context = self.contexts.last().expect("the outermost context stays");
-        match piece.begins {
+        match lexeme.begins {
             Begins::Declaration => depth * INDENT_COLUMNS,
             // This line continues the last iteration of a template that has ended. Indenting it would move it into the
             // template.
@@ -119,10 +119,10 @@ impl Formatter<'_> {
             Begins::Arm { header } => self.indents[header],
             Begins::Statement => context.content,
             Begins::Skipped { header, first } => {
-                let deeper = piece.column.saturating_sub(self.columns[first]);
+                let deeper = lexeme.column.saturating_sub(self.columns[first]);
                 self.indents[header] + INDENT_COLUMNS + deeper
             }
-            _ if is_closing(piece) => context.closing,
+            _ if is_closing(lexeme) => context.closing,
             _ => context.base.map_or(context.content, |base| base + INDENT_COLUMNS),
         }
     }
@@ -137,25 +137,25 @@ impl Formatter<'_> {
         self.open_templates.len()
     }
 
-    fn pad(&mut self, blanks: usize) {
-        self.out.extend(std::iter::repeat_n(' ', blanks));
+    fn pad(&mut self, spaces: usize) {
+        self.out.extend(std::iter::repeat_n(' ', spaces));
     }
 
-    fn write(&mut self, piece: &Piece) {
-        match piece.form {
-            PieceKind::BlockComment => {
-                self.out.extend(piece.text.split_inclusive('\n').map(|line| line.replace("\r\n", "\n")))
+    fn write(&mut self, lexeme: &Lexeme) {
+        match lexeme.form {
+            LexemeKind::BlockComment => {
+                self.out.extend(lexeme.text.split_inclusive('\n').map(|line| line.replace("\r\n", "\n")))
             }
-            _ => self.out.push_str(piece.text),
+            _ => self.out.push_str(lexeme.text),
         }
-        let PieceKind::Token(kind) = piece.form else { return };
-        self.indents[piece.token] = self.line_indent;
-        self.columns[piece.token] = piece.column;
-        if piece.begins == Begins::Declaration {
-            self.declaration_depth = self.template_depth(piece.start);
+        let LexemeKind::Token(kind) = lexeme.form else { return };
+        self.indents[lexeme.token] = self.line_indent;
+        self.columns[lexeme.token] = lexeme.column;
+        if lexeme.begins == Begins::Declaration {
+            self.declaration_depth = self.template_depth(lexeme.start);
         }
         if matches!(
-            piece.begins,
+            lexeme.begins,
             Begins::Declaration | Begins::Item { .. } | Begins::Arm { .. } | Begins::Statement | Begins::Skipped { .. }
         ) && let Some(context) = self.contexts.last_mut()
         {
@@ -174,16 +174,16 @@ impl Formatter<'_> {
     }
 }
 
-fn next_tokens(pieces: &[Piece]) -> Vec<Option<usize>> {
-    let mut next = vec![None; pieces.len()];
+fn next_tokens(lexemes: &[Lexeme]) -> Vec<Option<usize>> {
+    let mut next = vec![None; lexemes.len()];
     let mut last = None;
-    for (at, piece) in pieces.iter().enumerate().rev() {
-        last = if piece.is_token() { Some(at) } else { last };
+    for (at, lexeme) in lexemes.iter().enumerate().rev() {
+        last = if lexeme.is_token() { Some(at) } else { last };
         next[at] = last;
     }
     next
 }
 
-fn is_closing(piece: &Piece) -> bool {
-    matches!(piece.form, PieceKind::Token(TokenKind::CloseParen | TokenKind::CloseBracket | TokenKind::CloseBrace))
+fn is_closing(lexeme: &Lexeme) -> bool {
+    matches!(lexeme.form, LexemeKind::Token(TokenKind::CloseParen | TokenKind::CloseBracket | TokenKind::CloseBrace))
 }

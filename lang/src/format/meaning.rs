@@ -12,7 +12,7 @@ pub(super) fn fingerprint(program: &Program) -> u64 {
 }
 
 /// The start of a span in `Debug` output.
-const PLACE: &[u8] = b"Span {";
+const SPAN_PREFIX: &[u8] = b"Span {";
 
 /// A writer that hashes its input, skipping `Span { … }`.
 struct SpanFilter {
@@ -24,13 +24,13 @@ struct SpanFilter {
 impl Write for SpanFilter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for byte in text.bytes() {
-            if self.state == PLACE.len() {
+            if self.state == SPAN_PREFIX.len() {
                 self.state = if byte == b'}' { 0 } else { self.state };
-            } else if byte == PLACE[self.state] {
+            } else if byte == SPAN_PREFIX[self.state] {
                 self.state += 1;
             } else {
-                self.hasher.write(&PLACE[..self.state]);
-                self.state = usize::from(byte == PLACE[0]);
+                self.hasher.write(&SPAN_PREFIX[..self.state]);
+                self.state = usize::from(byte == SPAN_PREFIX[0]);
                 if self.state == 0 {
                     self.hasher.write_u8(byte);
                 }

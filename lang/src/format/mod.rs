@@ -9,8 +9,8 @@
 
 mod chains;
 mod layout;
+mod lexemes;
 mod meaning;
-mod pieces;
 mod spacing;
 
 use crate::diagnostic::{Diagnostic, Severity};
@@ -38,9 +38,9 @@ pub fn format(text: &str) -> Result<String, Vec<Diagnostic>> {
         return Err(diagnostics);
     }
     let Some(annotated) = annotate(text) else { return Ok(text.into()) };
-    let pieces = pieces::split(text, &annotated);
-    let breaks = chains::breaks(&pieces);
-    let formatted = layout::lay_out(&pieces, &breaks, &annotated.templates, annotated.tokens.len());
+    let lexemes = lexemes::split(text, &annotated);
+    let breaks = chains::breaks(&lexemes);
+    let formatted = layout::lay_out(&lexemes, &breaks, &annotated.templates, annotated.tokens.len());
     let (again, problems) = parse(&formatted, 0);
     // A formatter bug must never change the meaning of a program.
     let same = problems.is_empty() && meaning::fingerprint(&again) == meaning::fingerprint(&program);

@@ -22,9 +22,9 @@ impl Drawing {
             let lines: Vec<String> = lines.iter().map(|line| quoted(line)).collect();
             _ = writeln!(text, "  n{id} [label=\"{}\"];", lines.join("\\n"));
         }
-        for (from, to, note) in &self.arrows {
-            let note = if note.is_empty() { String::new() } else { format!(" [label=\"{}\"]", quoted(note)) };
-            _ = writeln!(text, "  n{from} -> n{to}{note};");
+        for (from, to, label) in &self.arrows {
+            let label = if label.is_empty() { String::new() } else { format!(" [label=\"{}\"]", quoted(label)) };
+            _ = writeln!(text, "  n{from} -> n{to}{label};");
         }
         text + "}\n"
     }
@@ -33,17 +33,17 @@ impl Drawing {
     pub fn mermaid(&self) -> String {
         let quoted = |text: &str| {
             let codes = [('#', "#35;"), ('&', "#amp;"), ('"', "#quot;"), ('<', "#lt;"), ('>', "#gt;"), ('`', "#96;")];
-            let code = |letter: char| codes.iter().find(|(of, _)| *of == letter).map(|(_, code)| *code);
-            text.chars().map(|letter| code(letter).map_or_else(|| letter.to_string(), String::from)).collect::<String>()
+            let code = |ch: char| codes.iter().find(|(of, _)| *of == ch).map(|(_, code)| *code);
+            text.chars().map(|ch| code(ch).map_or_else(|| ch.to_string(), String::from)).collect::<String>()
         };
         let mut text = String::from("flowchart LR\n");
         for (id, lines) in self.boxes.iter().enumerate() {
             let lines: Vec<String> = lines.iter().map(|line| quoted(line)).collect();
             _ = writeln!(text, "  n{id}[\"{}\"]", lines.join("<br>"));
         }
-        for (from, to, note) in &self.arrows {
-            let note = if note.is_empty() { String::new() } else { format!("|\"{}\"|", quoted(note)) };
-            _ = writeln!(text, "  n{from} -->{note} n{to}");
+        for (from, to, label) in &self.arrows {
+            let label = if label.is_empty() { String::new() } else { format!("|\"{}\"|", quoted(label)) };
+            _ = writeln!(text, "  n{from} -->{label} n{to}");
         }
         text
     }

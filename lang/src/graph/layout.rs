@@ -3,7 +3,7 @@
 /// Margin around the diagram, and padding between a box and its text.
 pub const EDGE: f64 = 10.0;
 /// The gap between boxes in a column.
-const APART: f64 = 16.0;
+const BOX_GAP: f64 = 16.0;
 
 /// The bounds of a box.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,37 +25,36 @@ impl Rectangle {
 /// Lays out boxes of these widths and heights from left to right, leaving `room` for arrows between columns.
 pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
     let columns = columns(sizes.len(), arrows);
-    let mut places = vec![Rectangle::default(); sizes.len()];
+    let mut bounds = vec![Rectangle::default(); sizes.len()];
     let mut left = EDGE;
     for column in 0..=columns.iter().copied().max().unwrap_or(0) {
         let here = (0..sizes.len()).filter(|index| columns[*index] == column);
-        let mut wishes: Vec<(f64, usize)> =
-            here.map(|index| (height_of_inputs(&places, arrows, index), index)).collect();
-        wishes.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
+        let mut targets: Vec<(f64, usize)> = here.map(|index| (input_center(&bounds, arrows, index), index)).collect();
+        targets.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
         let mut top = EDGE;
         let mut widest = 0.0_f64;
-        for (middle, index) in wishes {
+        for (middle, index) in targets {
             let (width, height) = sizes[index];
             let y = top.max(middle - height / 2.0);
-            places[index] = Rectangle { x: left, y, width, height };
-            (top, widest) = (y + height + APART, widest.max(width));
+            bounds[index] = Rectangle { x: left, y, width, height };
+            (top, widest) = (y + height + BOX_GAP, widest.max(width));
         }
         left += widest + room;
     }
-    places
+    bounds
 }
 
 /// Like [`rightwards`], but from top to bottom.
 pub fn downwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
-    let turned: Vec<(f64, f64)> = sizes.iter().map(|(width, height)| (*height, *width)).collect();
+    let transposed: Vec<(f64, f64)> = sizes.iter().map(|(width, height)| (*height, *width)).collect();
     let back = |Rectangle { x, y, width, height }| Rectangle { x: y, y: x, width: height, height: width };
-    rightwards(&turned, arrows, room).into_iter().map(back).collect()
+    rightwards(&transposed, arrows, room).into_iter().map(back).collect()
 }
 
 /// Returns the mean vertical center of a box's inputs.
-fn height_of_inputs(places: &[Rectangle], arrows: &[(usize, usize)], index: usize) -> f64 {
+fn input_center(bounds: &[Rectangle], arrows: &[(usize, usize)], index: usize) -> f64 {
     let inputs = arrows.iter().filter(|(_, to)| *to == index);
-    let middles: Vec<f64> = inputs.map(|(from, _)| places[*from].middle()).collect();
+    let middles: Vec<f64> = inputs.map(|(from, _)| bounds[*from].middle()).collect();
     middles.iter().sum::<f64>() / middles.len().max(1) as f64
 }
 
@@ -80,19 +79,19 @@ fn columns(count: usize, arrows: &[(usize, usize)]) -> Vec<usize> {
 }
 
 /// Wraps text to `width` characters, at word boundaries where possible.
-pub fn folded(text: &str, width: usize) -> Vec<String> {
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
-        let letters: Vec<char> = word.chars().collect();
-        for (part, piece) in letters.chunks(width - 2).enumerate() {
-            let piece: String = piece.iter().collect();
+        let chars: Vec<char> = word.chars().collect();
+        for (part, chunk) in chars.chunks(width - 2).enumerate() {
+            let chunk: String = chunk.iter().collect();
             let last = lines.last_mut().expect("there is always a line");
-            let is_full = last.chars().count() + 1 + piece.chars().count() > width;
+            let is_full = last.chars().count() + 1 + chunk.chars().count() > width;
             if part == 0 && (last.is_empty() || !is_full) {
                 *last += if last.is_empty() { "" } else { " " };
-                *last += &piece;
+                *last += &chunk;
             } else {
-                lines.push(format!("  {piece}"));
+                lines.push(format!("  {chunk}"));
             }
         }
     }

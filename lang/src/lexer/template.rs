@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// A part of a template.
 #[derive(Debug, PartialEq, Eq)]
-pub enum TemplatePiece {
+pub enum TemplateSegment {
     /// Literal text, with escapes and doubled braces resolved.
     Text(String),
     /// The byte range of an expression, without its braces.
@@ -31,13 +31,13 @@ pub fn starts(text: &str) -> bool {
 }
 
 /// Splits the template at the start of `text`, and returns its length.
-pub fn scan(text: &str) -> Result<(Vec<TemplatePiece>, usize), TemplateError> {
+pub fn scan(text: &str) -> Result<(Vec<TemplateSegment>, usize), TemplateError> {
     scan_nested(text, 0)
 }
 
-fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplatePiece>, usize), TemplateError> {
+fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplateSegment>, usize), TemplateError> {
     let quote = char::from(text.as_bytes()[1]);
-    let mut pieces = Vec::new();
+    let mut segments = Vec::new();
     let mut literal = String::new();
     let mut at = 2;
     loop {
@@ -62,14 +62,14 @@ fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplatePiece>, usize), Te
                 if rest[1..=length].trim().is_empty() {
                     return error("E0113", "there is no expression in these braces", BRACES);
                 }
-                pieces.extend((!literal.is_empty()).then(|| TemplatePiece::Text(std::mem::take(&mut literal))));
-                pieces.push(TemplatePiece::Expr(at + 1..at + 1 + length));
+                segments.extend((!literal.is_empty()).then(|| TemplateSegment::Text(std::mem::take(&mut literal))));
+                segments.push(TemplateSegment::Expr(at + 1..at + 1 + length));
                 at += length + 2;
                 continue;
             }
             Some(char) if char == quote => {
-                pieces.extend((!literal.is_empty()).then_some(TemplatePiece::Text(literal)));
-                return Ok((pieces, at + 1));
+                segments.extend((!literal.is_empty()).then_some(TemplateSegment::Text(literal)));
+                return Ok((segments, at + 1));
             }
             Some(char) => (char, char.len_utf8()),
         };
@@ -107,22 +107,22 @@ fn expression_length(text: &str, depth: u32) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn pieces(text: &str) -> Vec<String> {
-        let (pieces, length) = scan(text).expect("it is a template");
+    fn segments(text: &str) -> Vec<String> {
+        let (segments, length) = scan(text).expect("it is a template");
         assert_eq!(length, text.len());
-        let shown = |piece| match piece {
-            TemplatePiece::Text(text) => text,
-            TemplatePiece::Expr(range) => format!("<{}>", &text[range]),
+        let shown = |segment| match segment {
+            TemplateSegment::Text(text) => text,
+            TemplateSegment::Expr(range) => format!("<{}>", &text[range]),
         };
-        pieces.into_iter().map(shown).collect()
+        segments.into_iter().map(shown).collect()
     }
 
     #[test]
     fn templates_split_into_text_and_expressions() {
-        assert_eq!(pieces(r#"f"{room} is {round(t, 1)} °C""#), ["<room>", " is ", "<round(t, 1)>", " °C"]);
-        assert_eq!(pieces(r#"f'{{"v":{v}}}\u{e9}\n'"#), [r#"{"v":"#, "<v>", "}é\n"]);
-        assert_eq!(pieces(r#"f"{a ?? "}"}{ {k: f"{b}"}.k }""#), [r#"<a ?? "}">"#, r#"< {k: f"{b}"}.k >"#]);
-        assert!(pieces(r#"f"""#).is_empty());
+        assert_eq!(segments(r#"f"{room} is {round(t, 1)} °C""#), ["<room>", " is ", "<round(t, 1)>", " °C"]);
+        assert_eq!(segments(r#"f'{{"v":{v}}}\u{e9}\n'"#), [r#"{"v":"#, "<v>", "}é\n"]);
+        assert_eq!(segments(r#"f"{a ?? "}"}{ {k: f"{b}"}.k }""#), [r#"<a ?? "}">"#, r#"< {k: f"{b}"}.k >"#]);
+        assert!(segments(r#"f"""#).is_empty());
     }
 
     #[test]

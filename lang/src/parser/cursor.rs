@@ -62,7 +62,7 @@ impl<'a> Parser<'a> {
     /// Peeks at the word `ahead` positions away. Returns an empty string for other tokens.
     pub fn word_at(&self, ahead: usize) -> &'a str {
         match self.tokens.get(self.at + ahead) {
-            Some(token) if token.kind == TokenKind::Word => self.written(token),
+            Some(token) if token.kind == TokenKind::Word => self.token_text(token),
             _ => "",
         }
     }
@@ -72,7 +72,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The text of a token.
-    pub fn written(&self, token: &Token) -> &'a str {
+    pub fn token_text(&self, token: &Token) -> &'a str {
         &self.text[token.start as usize..token.end as usize]
     }
 
@@ -92,20 +92,20 @@ impl<'a> Parser<'a> {
 
     /// Consumes the current token if it has this kind.
     pub fn eat(&mut self, kind: TokenKind) -> bool {
-        let there = self.kind() == kind;
-        if there {
+        let found = self.kind() == kind;
+        if found {
             self.bump();
         }
-        there
+        found
     }
 
     /// Consumes the current token if it is this word.
     pub fn eat_word(&mut self, word: &str) -> bool {
-        let there = self.word() == word;
-        if there {
+        let found = self.word() == word;
+        if found {
             self.bump();
         }
-        there
+        found
     }
 
     /// Splits a two-character symbol: consumes its first character and leaves a `second` token.
@@ -146,7 +146,7 @@ impl<'a> Parser<'a> {
         begins
             && next.is_some_and(|next| match next.kind {
                 TokenKind::Str => self.word() == "import",
-                TokenKind::Word => !is_reserved(self.written(next)),
+                TokenKind::Word => !is_reserved(self.token_text(next)),
                 _ => false,
             })
     }
@@ -161,7 +161,7 @@ impl<'a> Parser<'a> {
     }
 
     pub fn ident(&self, token: &Token) -> Ident {
-        Ident { name: self.written(token).into(), span: token.span }
+        Ident { name: self.token_text(token).into(), span: token.span }
     }
 
     /// Reports E0110 at the current token, unless the lexer has already reported it as invalid.
@@ -188,11 +188,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Increases the nesting depth, and reports E0108 at `span` if it exceeds the limit.
-    pub fn enter(&mut self, place: Span) -> ParseResult<()> {
+    pub fn enter(&mut self, span: Span) -> ParseResult<()> {
         if self.depth == NESTING_LEVELS {
             let message = format!("nested deeper than {NESTING_LEVELS}");
-            return Err(self
-                .report(Diagnostic::new("E0108", place, message).help("split it: give parts a name with let or fn")));
+            return Err(
+                self.report(Diagnostic::new("E0108", span, message).help("split it: give parts a name with let or fn"))
+            );
         }
         self.depth += 1;
         Ok(())
@@ -213,26 +214,26 @@ impl<'a> Parser<'a> {
         let token = self.expect(open, what)?;
         self.enter(token.span)?;
         let mode = std::mem::take(&mut self.mode);
-        let value = inner(self).inspect_err(|Abort| self.blame_open(at))?;
+        let value = inner(self).inspect_err(|Abort| self.hint_unclosed_bracket(at))?;
         self.mode = mode;
         self.leave();
         Ok(value)
     }
 
     /// If parsing ran into the next declaration or the end of the file, names the unclosed bracket in the error's help.
-    fn blame_open(&mut self, open: usize) {
+    fn hint_unclosed_bracket(&mut self, open: usize) {
         if self.kind() != TokenKind::End && !self.begins_declaration() {
             return;
         }
-        let bracket = self.written(&self.tokens[open]);
+        let bracket = self.token_text(&self.tokens[open]);
         let before = self.tokens[..open].last();
-        let owner = before.filter(|before| before.kind == TokenKind::Word).map(|before| self.written(before));
+        let owner = before.filter(|before| before.kind == TokenKind::Word).map(|before| self.token_text(before));
         let help = match owner {
             Some(owner) => format!("the {bracket} after {owner} is not closed"),
             None => format!("a {bracket} is not closed"),
         };
-        let place = self.token().span;
-        let missing = self.diagnostics.last_mut().filter(|last| last.code == "E0110" && last.span == place);
+        let span = self.token().span;
+        let missing = self.diagnostics.last_mut().filter(|last| last.code == "E0110" && last.span == span);
         if let Some(missing) = missing.filter(|missing| missing.help.is_none()) {
             missing.help = Some(help);
         }

@@ -1,7 +1,7 @@
 //! Declarations other than streams and patterns.
 
 use super::cursor::{Abort, Mode, ParseResult, Parser};
-use super::message::{expected, meant_declaration};
+use super::message::{expected, suggest_declaration};
 use super::notes::{Begins, Glue};
 use crate::ast::{
     ChainKind, ConnectorDecl, ContextDecl, EventDecl, FieldDecl, FnDecl, Ident, Import, Item, Param, TypeBody, TypeDecl,
@@ -56,14 +56,14 @@ impl Parser<'_> {
             return self.report(Diagnostic::new("E0111", token.span, message).help(help));
         }
         let follows = self.kind_at(1);
-        let meant = meant_declaration(self.word());
+        let suggestion = suggest_declaration(self.word());
         if let (
-            Some(meant),
+            Some(suggestion),
             TokenKind::Word | TokenKind::Str | TokenKind::OpenBrace | TokenKind::Colon | TokenKind::Star,
-        ) = (meant, follows)
+        ) = (suggestion, follows)
         {
             let diagnostic = expected("a declaration", &token, self.text);
-            return self.report(diagnostic.help(format!("did you mean {meant}?")));
+            return self.report(diagnostic.help(format!("did you mean {suggestion}?")));
         }
         if token.kind == TokenKind::Word
             && matches!(follows, TokenKind::OpenParen | TokenKind::OpenBracket | TokenKind::Dot)
@@ -71,7 +71,7 @@ impl Parser<'_> {
             let diagnostic = Diagnostic::new("E0111", token.span, "an expression is not allowed at top level");
             return self.report(diagnostic.help("statements belong in a fn; a stream's operators begin with ."));
         }
-        if self.goes_on_with_condition() {
+        if self.continues_condition() {
             let help = "a condition without brackets ends before the next `.name(`: write where (name.len() > 1)";
             return self.fail_with("a declaration", help);
         }
@@ -94,7 +94,7 @@ impl Parser<'_> {
 
     /// Returns whether a binary operator follows the `)` of a call that was parsed as a stream operator, as in
     /// `where name.len() > 1`.
-    fn goes_on_with_condition(&self) -> bool {
+    fn continues_condition(&self) -> bool {
         use TokenKind::{EqEq, Ge, Gt, Le, Lt, Minus, NotEq, Percent, Plus, QuestionQuestion, Slash, Star};
         let operator = matches!(
             self.kind(),
@@ -128,13 +128,13 @@ impl Parser<'_> {
     fn fields(&mut self, header: usize, what: &str) -> ParseResult<Vec<FieldDecl>> {
         let mut fields = Vec::new();
         if self.kind() == TokenKind::OpenBrace {
-            self.glue(Glue::Roomy);
+            self.glue(Glue::Padded);
             self.bracketed(TokenKind::OpenBrace, what, |p| {
                 while !p.eat(TokenKind::CloseBrace) {
                     fields.push(p.field("a field or `}`")?);
                     p.eat(TokenKind::Comma);
                 }
-                p.glue_at(p.at - 1, Glue::Roomy);
+                p.glue_at(p.at - 1, Glue::Padded);
                 Ok(())
             })?;
             return Ok(fields);
@@ -163,7 +163,7 @@ impl Parser<'_> {
     fn field(&mut self, what: &str) -> ParseResult<FieldDecl> {
         let token = self.token();
         let name = if token.kind == TokenKind::Str {
-            let name: Arc<str> = quoted::value(self.written(&token)).into();
+            let name: Arc<str> = quoted::value(self.token_text(&token)).into();
             if name.is_empty() || name.ends_with(' ') {
                 return Err(self.fail_with(what, "a field name cannot be empty or end with a space"));
             }
@@ -233,7 +233,7 @@ impl Parser<'_> {
         if self.word() == "as" {
             return Err(self.unsupported_import("import … as", "imported names are used without a prefix"));
         }
-        Ok(Import { path: quoted::value(self.written(&token)).into(), span: token.span })
+        Ok(Import { path: quoted::value(self.token_text(&token)).into(), span: token.span })
     }
 
     fn unsupported_import(&mut self, what: &str, help: &str) -> Abort {
@@ -276,9 +276,9 @@ impl Parser<'_> {
             match (close, open.last()) {
                 (Some(close), _) => {
                     if self.depth as usize + open.len() == NESTING_LEVELS as usize {
-                        let place = self.token().span;
+                        let span = self.token().span;
                         self.depth = NESTING_LEVELS;
-                        self.enter(place)?;
+                        self.enter(span)?;
                     }
                     open.push(close);
                 }

@@ -53,7 +53,7 @@ impl Parser<'_> {
     /// Parses an optional `.. b` or `..= b`. Both bounds have precedence `min` or higher.
     fn range_after(&mut self, left: Tree, min: u8) -> ParseResult<Tree> {
         let inclusive = self.kind() == TokenKind::DotDotEq;
-        if self.is_cut() || !(inclusive || self.kind() == TokenKind::DotDot) {
+        if self.ends_at_line_break() || !(inclusive || self.kind() == TokenKind::DotDot) {
             return Ok(left);
         }
         self.glue(Glue::Tight);
@@ -65,32 +65,32 @@ impl Parser<'_> {
     /// Builds a binary node.
     fn join(
         &mut self,
-        place: Span,
+        op_span: Span,
         left: Tree,
         right: Tree,
         kind: impl FnOnce(Box<AstExpr>, Box<AstExpr>) -> ExprKind,
     ) -> ParseResult<Tree> {
         let height = left.height.max(right.height);
         let span = left.expr.span.to(right.expr.span);
-        self.raise(place, height, AstExpr { kind: kind(left.expr.into(), right.expr.into()), span })
+        self.raise(op_span, height, AstExpr { kind: kind(left.expr.into(), right.expr.into()), span })
     }
 
     /// Wraps a node whose children have this height, and enforces the height limit.
-    pub(super) fn raise(&mut self, place: Span, height: u32, expr: AstExpr) -> ParseResult<Tree> {
+    pub(super) fn raise(&mut self, op_span: Span, height: u32, expr: AstExpr) -> ParseResult<Tree> {
         if height >= TREE_LEVELS {
-            return Err(self.too_long(place));
+            return Err(self.too_long(op_span));
         }
         Ok(Tree { expr, height: height + 1 })
     }
 
-    fn too_long(&mut self, place: Span) -> super::cursor::Abort {
+    fn too_long(&mut self, op_span: Span) -> super::cursor::Abort {
         let message = format!("more than {CHAIN_LINKS} operators in a row");
-        self.report(Diagnostic::new("E0108", place, message).help("split it: give parts a name with let"))
+        self.report(Diagnostic::new("E0108", op_span, message).help("split it: give parts a name with let"))
     }
 
-    pub(super) fn link(&mut self, chain: &mut ChainLength, place: Span) -> ParseResult<()> {
+    pub(super) fn link(&mut self, chain: &mut ChainLength, op_span: Span) -> ParseResult<()> {
         chain.links += 1;
-        if chain.links > CHAIN_LINKS { Err(self.too_long(place)) } else { Ok(()) }
+        if chain.links > CHAIN_LINKS { Err(self.too_long(op_span)) } else { Ok(()) }
     }
 
     /// Parses operators of precedence `min` or higher.
@@ -118,12 +118,12 @@ impl Parser<'_> {
 
     /// The current token as a binary operator, if it is one here.
     fn operator(&self) -> Option<BinaryOperator> {
-        if self.is_cut() {
+        if self.ends_at_line_break() {
             return None;
         }
         match self.kind() {
-            TokenKind::Word => BinaryOperator::of_words(self.word(), self.word_at(1)),
-            kind => BinaryOperator::of_symbol(kind),
+            TokenKind::Word => BinaryOperator::from_words(self.word(), self.word_at(1)),
+            kind => BinaryOperator::from_symbol(kind),
         }
     }
 
@@ -155,10 +155,10 @@ impl Parser<'_> {
                 self.join(symbol, left, right, |a, b| ExprKind::Or(symbol, a, b))
             }
             OperatorForm::In { negated } => {
-                let place = if negated { symbol.to(self.bump().span) } else { symbol };
+                let op_span = if negated { symbol.to(self.bump().span) } else { symbol };
                 let right = self.binary(level + 1)?;
                 let right = self.range_after(right, level + 1)?;
-                self.join(place, left, right, |a, b| ExprKind::In(negated, place, a, b))
+                self.join(op_span, left, right, |a, b| ExprKind::In(negated, op_span, a, b))
             }
             OperatorForm::Is => self.is_test(left, symbol),
         }
@@ -167,14 +167,14 @@ impl Parser<'_> {
     /// Parses the rest of `is [not] null`, after `is`.
     fn is_test(&mut self, left: Tree, symbol: Span) -> ParseResult<Tree> {
         let negated = self.eat_word("not");
-        let place = symbol.to(self.last_span());
+        let op_span = symbol.to(self.last_span());
         let operand = left.expr.span;
         if self.eat_word("null") {
             let span = operand.to(self.last_span());
             return self.raise(
-                place,
+                op_span,
                 left.height,
-                AstExpr { kind: ExprKind::IsNull(negated, place, left.expr.into()), span },
+                AstExpr { kind: ExprKind::IsNull(negated, op_span, left.expr.into()), span },
             );
         }
         let is_test = matches!(
@@ -191,7 +191,7 @@ impl Parser<'_> {
         }
         let other = self.bump().span;
         self.raise(
-            place,
+            op_span,
             left.height,
             AstExpr { kind: ExprKind::IsOther(other, left.expr.into()), span: operand.to(other) },
         )
@@ -234,11 +234,11 @@ impl Parser<'_> {
     fn is_smallest_int(&self) -> bool {
         let token = self.token();
         let tighter = matches!(self.kind_at(1), TokenKind::Dot | TokenKind::QuestionDot | TokenKind::OpenBracket);
-        token.kind == TokenKind::Int && !tighter && number::int(self.written(&token)) == Ok(1 << 63)
+        token.kind == TokenKind::Int && !tighter && number::int(self.token_text(&token)) == Ok(1 << 63)
     }
 
     /// Returns whether a line break ends the expression before the current token.
-    pub(super) fn is_cut(&self) -> bool {
+    pub(super) fn ends_at_line_break(&self) -> bool {
         if !self.mode.lines || !self.is_first_of_line() {
             return false;
         }
@@ -246,7 +246,7 @@ impl Parser<'_> {
             TokenKind::Word => !matches!(self.word(), "and" | "or" | "in" | "is" | "then" | "else" | "not"),
             TokenKind::Dot | TokenKind::QuestionDot | TokenKind::DotDot | TokenKind::DotDotEq => false,
             TokenKind::Minus => true,
-            kind => BinaryOperator::of_symbol(kind).is_none(),
+            kind => BinaryOperator::from_symbol(kind).is_none(),
         }
     }
 }

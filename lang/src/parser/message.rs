@@ -17,7 +17,7 @@ pub(crate) fn expected(what: &str, token: &Token, text: &str) -> Diagnostic {
     let written = &text[token.start as usize..token.end as usize];
     let diagnostic =
         Diagnostic::new("E0110", token.span, format!("expected {what}, found {}", found(token.kind, written)));
-    match meant(token.kind, written) {
+    match foreign_syntax_hint(token.kind, written) {
         Some(help) => diagnostic.help(help),
         None => diagnostic,
     }
@@ -34,7 +34,7 @@ fn found(kind: TokenKind, written: &str) -> String {
 }
 
 /// Returns a hint for syntax borrowed from another language.
-fn meant(kind: TokenKind, written: &str) -> Option<&'static str> {
+fn foreign_syntax_hint(kind: TokenKind, written: &str) -> Option<&'static str> {
     match kind {
         TokenKind::Eq => Some("== compares; bind a name with let, or an item with a colon"),
         TokenKind::Assign => Some("initialize a new name with =, and reassign a var with :="),
@@ -82,7 +82,7 @@ const FOREIGN: &[(&str, &str)] = &[
 ];
 
 /// Suggests a declaration keyword for a foreign or misspelled word.
-pub(crate) fn meant_declaration(word: &str) -> Option<&'static str> {
+pub(crate) fn suggest_declaration(word: &str) -> Option<&'static str> {
     let foreign = FOREIGN.iter().find(|(foreign, _)| foreign.eq_ignore_ascii_case(word)).map(|(_, own)| *own);
     foreign.or_else(|| nearest(word, DECLARATIONS)).or_else(|| nearest(word, SOFT_DECLARATIONS))
 }

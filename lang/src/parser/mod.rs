@@ -47,7 +47,7 @@ pub fn parse(text: &str, file: u16) -> (Program, Vec<Diagnostic>) {
     let mut parser = Parser::new(&expanded.text, lexed);
     let program = parser.program();
     syntax.append(&mut parser.diagnostics);
-    (program, arrange(text, lexical, syntax))
+    (program, merge_diagnostics(text, lexical, syntax))
 }
 
 /// The `let`, `var` or `const` at the beginning of a text, if it has no error.
@@ -157,10 +157,10 @@ impl<'a> Parser<'a> {
 }
 
 /// Sorts and deduplicates the diagnostics, and drops syntax errors on lines with a lexical error.
-fn arrange(text: &str, mut lexical: Vec<Diagnostic>, mut syntax: Vec<Diagnostic>) -> Vec<Diagnostic> {
-    let place = |diagnostic: &Diagnostic| (diagnostic.span.start, diagnostic.span.end, diagnostic.code);
-    lexical.sort_by_key(place);
-    syntax.sort_by_key(place);
+fn merge_diagnostics(text: &str, mut lexical: Vec<Diagnostic>, mut syntax: Vec<Diagnostic>) -> Vec<Diagnostic> {
+    let sort_key = |diagnostic: &Diagnostic| (diagnostic.span.start, diagnostic.span.end, diagnostic.code);
+    lexical.sort_by_key(sort_key);
+    syntax.sort_by_key(sort_key);
     if !lexical.is_empty() && !syntax.is_empty() {
         let starts: Vec<usize> =
             text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at + 1).collect();
@@ -170,7 +170,7 @@ fn arrange(text: &str, mut lexical: Vec<Diagnostic>, mut syntax: Vec<Diagnostic>
     }
     let mut all = lexical;
     all.append(&mut syntax);
-    all.sort_by_key(place);
+    all.sort_by_key(sort_key);
     all.dedup_by_key(|diagnostic| (diagnostic.code, diagnostic.span));
     all
 }

@@ -21,7 +21,7 @@ pub(crate) enum Glue {
     /// No space on either side: `..`, the `:` of a slice, the `<` of a type.
     Tight,
     /// A brace with a space on the inside.
-    Roomy,
+    Padded,
     /// A `.` with a space before it.
     Apart,
     /// Keeps the original spacing, because the text is not parsed.

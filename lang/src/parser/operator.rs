@@ -38,7 +38,7 @@ pub(super) struct BinaryOperator {
 
 impl BinaryOperator {
     /// Returns the operator for a symbol token.
-    pub fn of_symbol(kind: TokenKind) -> Option<BinaryOperator> {
+    pub fn from_symbol(kind: TokenKind) -> Option<BinaryOperator> {
         let (op, level) = match kind {
             TokenKind::QuestionQuestion => {
                 return Some(BinaryOperator { form: OperatorForm::Coalesce, level: level::COALESCE });
@@ -66,7 +66,7 @@ impl BinaryOperator {
     }
 
     /// Returns the operator for one or two keywords.
-    pub fn of_words(word: &str, next: &str) -> Option<BinaryOperator> {
+    pub fn from_words(word: &str, next: &str) -> Option<BinaryOperator> {
         let (form, level) = match (word, next) {
             ("and", _) => (OperatorForm::And, level::AND),
             ("or", _) => (OperatorForm::Or, level::OR),

@@ -27,12 +27,12 @@ impl Parser<'_> {
                 }
                 "partition" => {
                     let word = self.bump().span;
-                    let place = word.to(self.expect_word("by")?.span);
+                    let keyword_span = word.to(self.expect_word("by")?.span);
                     let mut fields = vec![self.pattern_key()?];
                     while self.eat(TokenKind::Comma) {
                         fields.push(self.pattern_key()?);
                     }
-                    pattern.partition.push((place, fields));
+                    pattern.partition.push((keyword_span, fields));
                 }
                 _ => return Ok(pattern),
             }

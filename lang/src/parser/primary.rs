@@ -15,21 +15,21 @@ impl Parser<'_> {
         let mut tree = self.primary()?;
         let mut chain = ChainLength::new();
         loop {
-            if self.is_cut() {
+            if self.ends_at_line_break() {
                 return Ok(tree);
             }
-            let place = self.token().span;
+            let op_span = self.token().span;
             tree = match self.kind() {
                 TokenKind::Dot | TokenKind::QuestionDot if !self.is_operator() => {
-                    self.link(&mut chain, place)?;
+                    self.link(&mut chain, op_span)?;
                     self.member(tree)?
                 }
                 TokenKind::OpenBracket => {
-                    self.link(&mut chain, place)?;
+                    self.link(&mut chain, op_span)?;
                     self.index(tree)?
                 }
-                TokenKind::OpenParen if self.is_behind_name(&tree) => {
-                    self.link(&mut chain, place)?;
+                TokenKind::OpenParen if self.follows_name(&tree) => {
+                    self.link(&mut chain, op_span)?;
                     self.call(tree)?
                 }
                 _ => return Ok(tree),
@@ -52,14 +52,14 @@ impl Parser<'_> {
     }
 
     /// Only a bare name can be called, not one in brackets.
-    fn is_behind_name(&self, tree: &Tree) -> bool {
+    fn follows_name(&self, tree: &Tree) -> bool {
         matches!(tree.expr.kind, ExprKind::Name(_)) && self.tokens[self.at - 1].kind == TokenKind::Word
     }
 
     fn member(&mut self, tree: Tree) -> ParseResult<Tree> {
         let dot = self.bump().span;
         let name = self.any_name("a name")?;
-        if self.kind() != TokenKind::OpenParen || self.is_cut() {
+        if self.kind() != TokenKind::OpenParen || self.ends_at_line_break() {
             let span = tree.expr.span.to(name.span);
             return self.raise(dot, tree.height, AstExpr { kind: ExprKind::Member(tree.expr.into(), name), span });
         }
@@ -92,17 +92,17 @@ impl Parser<'_> {
             p.expect(TokenKind::CloseBracket, if to.is_some() { "`]`" } else { "`]` or `:`" })?;
             Ok((from, to))
         })?;
-        let place = start.to(self.last_span());
-        let span = tree.expr.span.to(place);
+        let op_span = start.to(self.last_span());
+        let span = tree.expr.span.to(op_span);
         let height = |part: &Option<Tree>| part.as_ref().map_or(0, |part| part.height);
         let highest = tree.height.max(height(&from)).max(to.as_ref().map_or(0, height));
         let boxed = |part: Option<Tree>| part.map(|part| Box::new(part.expr));
         let object = Box::new(tree.expr);
         let kind = match (from, to) {
-            (Some(at), None) => ExprKind::Index(object, place, at.expr.into()),
-            (from, to) => ExprKind::Slice(object, place, boxed(from), boxed(to.flatten())),
+            (Some(at), None) => ExprKind::Index(object, op_span, at.expr.into()),
+            (from, to) => ExprKind::Slice(object, op_span, boxed(from), boxed(to.flatten())),
         };
-        self.raise(place, highest, AstExpr { kind, span })
+        self.raise(op_span, highest, AstExpr { kind, span })
     }
 
     /// `( [arg {, arg} [,]] )`
@@ -153,7 +153,7 @@ impl Parser<'_> {
 
     fn primary(&mut self) -> ParseResult<Tree> {
         let token = self.token();
-        let written = self.written(&token);
+        let written = self.token_text(&token);
         let kind = match token.kind {
             TokenKind::Int => match number::int(written).ok().and_then(|value| i64::try_from(value).ok()) {
                 Some(value) => ExprKind::Int(value),
@@ -176,7 +176,7 @@ impl Parser<'_> {
 
     fn int_out_of_range(&mut self) -> super::cursor::Abort {
         let token = self.token();
-        let fault = number::int_out_of_range(self.written(&token));
+        let fault = number::int_out_of_range(self.token_text(&token));
         self.report(crate::diagnostic::Diagnostic::new(fault.code, token.span, fault.message).help(fault.help))
     }
 
@@ -241,7 +241,7 @@ impl Parser<'_> {
             return self.any_name("a key");
         }
         self.bump();
-        Ok(Ident { name: quoted::value(self.written(&token)).into(), span: token.span })
+        Ok(Ident { name: quoted::value(self.token_text(&token)).into(), span: token.span })
     }
 
     /// `if c then a else b`
@@ -315,8 +315,8 @@ impl Parser<'_> {
 
     /// Parses `{ stmt; stmt }`. Line breaks are significant, as in any block.
     fn lambda_block(&mut self) -> ParseResult<(LambdaBody, u32)> {
-        let around = std::mem::take(&mut self.tallest);
-        self.glue(Glue::Roomy);
+        let outer = std::mem::take(&mut self.tallest);
+        self.glue(Glue::Padded);
         let statements = self.bracketed(TokenKind::OpenBrace, "`{`", |p| {
             p.mode = Mode { lines: true, operators: false };
             let mut statements = Vec::new();
@@ -325,10 +325,10 @@ impl Parser<'_> {
                 statements.push(p.statement()?);
                 p.eat(TokenKind::Semicolon);
             }
-            p.glue_at(p.at - 1, Glue::Roomy);
+            p.glue_at(p.at - 1, Glue::Padded);
             Ok(statements)
         })?;
-        let height = std::mem::replace(&mut self.tallest, around);
+        let height = std::mem::replace(&mut self.tallest, outer);
         Ok((LambdaBody::Block(statements), height))
     }
 }

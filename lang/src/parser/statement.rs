@@ -111,12 +111,12 @@ impl Parser<'_> {
             }
             "return" if !self.is_operand() => {
                 self.bump();
-                let value = if self.is_statement_over() { None } else { Some(self.whole_expr()?) };
+                let value = if self.at_statement_end() { None } else { Some(self.whole_expr()?) };
                 Ok(StmtKind::Return(value))
             }
             "break" | "continue" if self.is_alone() => {
                 let word = self.bump();
-                Ok(if self.written(&word) == "break" { StmtKind::Break } else { StmtKind::Continue })
+                Ok(if self.token_text(&word) == "break" { StmtKind::Break } else { StmtKind::Continue })
             }
             "emit" if self.kind_at(1) == TokenKind::Word && self.kind_at(2) == TokenKind::OpenParen => {
                 self.bump();
@@ -145,8 +145,8 @@ impl Parser<'_> {
         next.is_some_and(|next| match next.kind {
             TokenKind::Minus => false,
             TokenKind::Dot | TokenKind::QuestionDot | TokenKind::DotDot | TokenKind::DotDotEq => true,
-            TokenKind::Word => BinaryOperator::of_words(self.written(next), self.word_at(2)).is_some(),
-            kind => BinaryOperator::of_symbol(kind).is_some(),
+            TokenKind::Word => BinaryOperator::from_words(self.token_text(next), self.word_at(2)).is_some(),
+            kind => BinaryOperator::from_symbol(kind).is_some(),
         })
     }
 
@@ -158,7 +158,7 @@ impl Parser<'_> {
             || matches!(self.word_at(1), "elif" | "else")
     }
 
-    fn is_statement_over(&self) -> bool {
+    fn at_statement_end(&self) -> bool {
         self.is_first_of_line()
             || matches!(self.kind(), TokenKind::End | TokenKind::CloseBrace | TokenKind::Semicolon)
             || matches!(self.word(), "elif" | "else")
@@ -167,7 +167,7 @@ impl Parser<'_> {
     /// `let ID [: T] = expr`
     pub(super) fn binding(&mut self) -> ParseResult<Let> {
         let word = self.bump();
-        let kind = match self.written(&word) {
+        let kind = match self.token_text(&word) {
             "let" => LetKind::Let,
             "var" => LetKind::Var,
             _ => LetKind::Const,

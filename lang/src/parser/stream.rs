@@ -41,23 +41,23 @@ impl Parser<'_> {
     }
 
     fn source(&mut self) -> ParseResult<StreamSource> {
-        let place = self.token().span;
+        let span = self.token().span;
         if self.kind() == TokenKind::OpenParen {
             return Ok(StreamSource::Pattern(self.pexpr()?));
         }
         if self.kind_at(1) != TokenKind::OpenParen {
             return Ok(StreamSource::Step(self.step(StepContext::Chain)?));
         }
-        let join = |kind| move |inputs| StreamSource::Join(kind, place, inputs);
+        let join = |kind| move |inputs| StreamSource::Join(kind, span, inputs);
         match self.word() {
-            "merge" => self.inputs(|inputs| StreamSource::Merge(place, inputs)),
+            "merge" => self.inputs(|inputs| StreamSource::Merge(span, inputs)),
             "join" | "inner_join" => self.inputs(join(JoinKind::Inner)),
             "left_join" => self.inputs(join(JoinKind::Left)),
             "right_join" => self.inputs(join(JoinKind::Right)),
             "full_join" => self.inputs(join(JoinKind::Full)),
             "timer" => {
                 self.bump();
-                Ok(StreamSource::Timer(place, self.args()?))
+                Ok(StreamSource::Timer(span, self.args()?))
             }
             "late" => {
                 self.bump();
@@ -67,9 +67,9 @@ impl Parser<'_> {
                     p.expect(TokenKind::CloseParen, "`)`")?;
                     Ok(stream)
                 })?;
-                Ok(StreamSource::Late(place, stream))
+                Ok(StreamSource::Late(span, stream))
             }
-            "sequence" => self.sequence(place),
+            "sequence" => self.sequence(span),
             "fork" => {
                 let word = self.bump();
                 self.skip_balanced()?;
@@ -80,7 +80,7 @@ impl Parser<'_> {
         }
     }
 
-    fn sequence(&mut self, place: Span) -> ParseResult<StreamSource> {
+    fn sequence(&mut self, span: Span) -> ParseResult<StreamSource> {
         self.bump();
         self.glue(Glue::Call);
         let steps = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
@@ -93,7 +93,7 @@ impl Parser<'_> {
                 Ok((name, *p.step(StepContext::Sequence)?))
             })
         })?;
-        Ok(StreamSource::Sequence(place, steps))
+        Ok(StreamSource::Sequence(span, steps))
     }
 
     fn inputs(&mut self, make: impl FnOnce(Vec<InputClause>) -> StreamSource) -> ParseResult<StreamSource> {
@@ -244,18 +244,18 @@ impl Parser<'_> {
     }
 
     /// `step`
-    pub(super) fn step(&mut self, place: StepContext) -> ParseResult<Box<SequenceStep>> {
+    pub(super) fn step(&mut self, context: StepContext) -> ParseResult<Box<SequenceStep>> {
         let start = self.token().span;
         if self.kind() == TokenKind::OpenParen {
             let group = self.group()?;
-            return self.group_step(start, group, place);
+            return self.group_step(start, group, context);
         }
         let negated =
             matches!(self.word(), "not" | "NOT") && matches!(self.kind_at(1), TokenKind::Word | TokenKind::OpenParen);
         if negated {
             self.bump();
             if self.kind() == TokenKind::OpenParen {
-                return self.negated_brackets(start, place);
+                return self.negated_brackets(start, context);
             }
         }
         let all = !negated && self.word() == "all" && self.is_prefix();
@@ -268,14 +268,14 @@ impl Parser<'_> {
             );
         }
         let target = StepTarget::Name(self.name("an event or stream")?);
-        self.behind_target(SequenceStep { negated, all, ..bare(target, start) }, place)
+        self.finish_step(SequenceStep { negated, all, ..bare(target, start) }, context)
     }
 
     /// Parses a step's quantifier and suffixes.
-    fn behind_target(&mut self, step: SequenceStep, place: StepContext) -> ParseResult<Box<SequenceStep>> {
+    fn finish_step(&mut self, step: SequenceStep, context: StepContext) -> ParseResult<Box<SequenceStep>> {
         let mut step = Box::new(step);
         self.quantifier(&mut step)?;
-        self.suffixes(&mut step, place)?;
+        self.suffixes(&mut step, context)?;
         step.span = step.span.to(self.last_span());
         Ok(step)
     }
@@ -285,15 +285,15 @@ impl Parser<'_> {
         &mut self,
         start: Span,
         group: Box<PatternExpr>,
-        place: StepContext,
+        context: StepContext,
     ) -> ParseResult<Box<SequenceStep>> {
-        self.behind_target(bare(StepTarget::Group(group), start), place)
+        self.finish_step(bare(StepTarget::Group(group), start), context)
     }
 
     /// Parses `not (step)` and negates the step. An already negated step is first wrapped in a group.
-    fn negated_brackets(&mut self, start: Span, place: StepContext) -> ParseResult<Box<SequenceStep>> {
+    fn negated_brackets(&mut self, start: Span, context: StepContext) -> ParseResult<Box<SequenceStep>> {
         let mut step = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
-            let inner = p.step(place)?;
+            let inner = p.step(context)?;
             p.expect(TokenKind::CloseParen, "`)`")?;
             Ok(inner)
         })?;
@@ -302,7 +302,7 @@ impl Parser<'_> {
         }
         step.negated = true;
         step.span = start;
-        self.suffixes(&mut step, place)?;
+        self.suffixes(&mut step, context)?;
         step.span = start.to(self.last_span());
         Ok(step)
     }
@@ -329,12 +329,12 @@ impl Parser<'_> {
         }
         self.glue(Glue::Postfix);
         let half = self.eat_half(TokenKind::QuestionDot, TokenKind::Dot);
-        let place = half.unwrap_or_else(|| self.bump().span);
-        step.quantifier = Some((quantifier, place));
+        let span = half.unwrap_or_else(|| self.bump().span);
+        step.quantifier = Some((quantifier, span));
         Ok(())
     }
 
-    fn suffixes(&mut self, step: &mut SequenceStep, place: StepContext) -> ParseResult<()> {
+    fn suffixes(&mut self, step: &mut SequenceStep, context: StepContext) -> ParseResult<()> {
         let is_group = matches!(step.target, StepTarget::Group(_));
         loop {
             match self.kind() {
@@ -343,7 +343,7 @@ impl Parser<'_> {
                     self.bump();
                     step.conditions.push(self.operator_expr()?);
                 }
-                TokenKind::Word if self.is_step_limit(place) && !is_group => {
+                TokenKind::Word if self.is_step_limit(context) && !is_group => {
                     let word = self.bump().span;
                     let limit = self.expr()?;
                     self.limit(step, word, limit);
@@ -362,7 +362,7 @@ impl Parser<'_> {
                     self.monotone(step)?
                 }
                 TokenKind::Dot if StepClause::WORDS.contains(&self.word_at(1)) => self.clause(step)?,
-                TokenKind::Dot if place == StepContext::Sequence => self.sequence_limit(step)?,
+                TokenKind::Dot if context == StepContext::Sequence => self.sequence_limit(step)?,
                 _ => return Ok(()),
             }
         }
@@ -390,8 +390,8 @@ impl Parser<'_> {
 
     /// Returns whether `within DUR` limits a pattern's step, because `->` or another suffix follows. Otherwise it
     /// limits the whole pattern.
-    fn is_step_limit(&self, place: StepContext) -> bool {
-        place == StepContext::Pattern
+    fn is_step_limit(&self, context: StepContext) -> bool {
+        context == StepContext::Pattern
             && matches!(self.word(), "within" | "WITHIN")
             && self.kind_at(1) == TokenKind::Duration
             && (self.kind_at(2) == TokenKind::Arrow || matches!(self.word_at(2), "as" | "where"))
@@ -401,7 +401,7 @@ impl Parser<'_> {
         self.glue(Glue::Apart);
         self.bump();
         let word = self.bump();
-        let increasing = self.written(&word) == "increasing";
+        let increasing = self.token_text(&word) == "increasing";
         self.glue(Glue::Call);
         let field = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
             let field = p.any_name("a field")?;

@@ -3,7 +3,7 @@
 use super::cursor::{Abort, ParseResult, Parser};
 use super::expr::{ChainLength, Tree};
 use crate::ast::{AstExpr, ExprKind};
-use crate::lexer::template::{self, TemplatePiece};
+use crate::lexer::template::{self, TemplateSegment};
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
 use crate::span::Span;
 use std::ops::Range;
@@ -11,16 +11,16 @@ use std::ops::Range;
 impl Parser<'_> {
     pub(super) fn template(&mut self) -> ParseResult<Tree> {
         let token = self.bump();
-        let (pieces, _) = template::scan(self.written(&token)).expect("the lexer has accepted it");
+        let (segments, _) = template::scan(self.token_text(&token)).expect("the lexer has accepted it");
         self.enter(token.span)?;
         let mut parts = Vec::new();
         let mut highest = 0;
         let mut chain = ChainLength::new();
-        for piece in pieces {
+        for segment in segments {
             self.link(&mut chain, token.span)?;
-            let tree = match piece {
-                TemplatePiece::Text(text) => Tree::leaf(ExprKind::Str(text.into()), token.span),
-                TemplatePiece::Expr(range) => self.embedded(&token, range)?,
+            let tree = match segment {
+                TemplateSegment::Text(text) => Tree::leaf(ExprKind::Str(text.into()), token.span),
+                TemplateSegment::Expr(range) => self.embedded(&token, range)?,
             };
             highest = highest.max(tree.height);
             parts.push(tree.expr);
@@ -33,20 +33,20 @@ impl Parser<'_> {
 
     /// Parses the expression in `range` of a template, and its closing brace.
     fn embedded(&mut self, token: &Token, range: Range<usize>) -> ParseResult<Tree> {
-        let text = &self.written(token)[range.start..=range.end];
+        let text = &self.token_text(token)[range.start..=range.end];
         // After a `for` has replaced a placeholder, offsets in the token differ from those in the program.
         let is_verbatim = token.span.end - token.span.start == token.end - token.start;
         let start = token.span.start + range.start as u32;
-        let placed = |span: Span| {
+        let map_span = |span: Span| {
             if is_verbatim { Span { start: start + span.start, end: start + span.end, ..span } } else { token.span }
         };
         let mut lexical = Vec::new();
         let mut lexed = lex(text, &OriginMap::identity(token.span.file, text.len() as u32), &mut lexical);
         for token in &mut lexed.tokens {
-            token.span = placed(token.span);
+            token.span = map_span(token.span);
         }
         for diagnostic in &mut lexical {
-            diagnostic.span = placed(diagnostic.span);
+            diagnostic.span = map_span(diagnostic.span);
         }
         let mut parser = Parser { depth: self.depth, diagnostics: lexical, ..Parser::new(text, lexed) };
         let tree = parser.tree().and_then(|tree| match parser.kind() {

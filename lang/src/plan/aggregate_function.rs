@@ -100,7 +100,7 @@ pub enum ParameterKind {
     /// A positive integer.
     Count(fn(u64) -> AggregateFn),
     /// A fraction from 0 to 1.
-    Share(fn(f64) -> AggregateFn),
+    Fraction(fn(f64) -> AggregateFn),
 }
 
 /// The state that an aggregate function keeps per group.
@@ -168,7 +168,7 @@ const SHORTHANDS: [(&str, AggregateFn); 4] = [
 impl AggregateFn {
     pub fn properties(&self) -> AggregateProperties<'_> {
         use AggregateMemory::{Constant, DistinctValues, Values};
-        use ParameterKind::{Count, Share};
+        use ParameterKind::{Count, Fraction};
         use ResultType::{Argument, Arguments, Float, Int, Sum};
         let parameter = |name, kind, optional, value| Some(AggregateParameter { name, kind, optional, value });
         let (names, parameter, memory, needs_window, result): (&[&str], _, _, _, _) = match self {
@@ -191,7 +191,7 @@ impl AggregateFn {
                 (&["top_k"], parameter("k", Count(AggregateFn::TopK), false, k), Values, true, Arguments)
             }
             AggregateFn::Percentile(q) => {
-                (&["percentile"], parameter("q", Share(AggregateFn::Percentile), false, q), Values, true, Float)
+                (&["percentile"], parameter("q", Fraction(AggregateFn::Percentile), false, q), Values, true, Float)
             }
             AggregateFn::MaxBy => (&["max_by"], None, Constant, false, Argument),
             AggregateFn::MinBy => (&["min_by"], None, Constant, false, Argument),

@@ -84,7 +84,8 @@ impl Plan {
             Op::Distinct { by, .. } if by.is_empty() => {
                 let input = of.inputs[0];
                 let mut columns = (0..).zip(&self.layouts[self.nodes[input as usize].layout as usize].columns);
-                columns.any(|(column, def)| !def.hidden && self.are_field(vec![(input, Expr::Column(column))], field))
+                columns
+                    .any(|(column, def)| !def.hidden && self.all_copy_field(vec![(input, Expr::Column(column))], field))
             }
             _ => {
                 let keys = self.keys_by_input(node);
@@ -112,23 +113,23 @@ impl Plan {
 
     fn is_key_part(&self, keys: &[(NodeId, Vec<Expr>)], part: usize, field: &str) -> bool {
         let values: Option<Vec<_>> = keys.iter().map(|(input, key)| Some((*input, key.get(part)?.clone()))).collect();
-        values.is_some_and(|values| !values.is_empty() && self.are_field(values, field))
+        values.is_some_and(|values| !values.is_empty() && self.all_copy_field(values, field))
     }
 
     /// Returns the type of a field across all input event types that have it, or `None` if they disagree.
     pub fn type_of_field(&self, field: &str) -> Option<Type> {
-        let of_input = |input: &Input| {
+        let field_type = |input: &Input| {
             let declared = input.declared.iter().flatten().find(|(name, _)| **name == *field).map(|(_, ty)| ty.clone());
             let is_read = self.layouts[input.layout as usize].columns.iter().any(|column| *column.name == *field);
             declared.or(is_read.then_some(Type::Any))
         };
-        let mut types = self.inputs.iter().filter(|input| !input.tables_only).filter_map(of_input);
+        let mut types = self.inputs.iter().filter(|input| !input.tables_only).filter_map(field_type);
         let first = types.next().unwrap_or(Type::Any);
         types.all(|ty| ty == first).then_some(first)
     }
 
     /// Returns whether every expression, evaluated at its node, is an unchanged copy of the input field.
-    fn are_field(&self, mut values: Vec<(NodeId, Expr)>, field: &str) -> bool {
+    fn all_copy_field(&self, mut values: Vec<(NodeId, Expr)>, field: &str) -> bool {
         let mut known = HashSet::new();
         while let Some((id, value)) = values.pop() {
             let Expr::Column(column) = value else { return false };
@@ -157,10 +158,10 @@ impl Plan {
                 Op::Window { aggregate: Some(aggregate), key, .. }
                 | Op::AggregateReleased { key, aggregate }
                 | Op::AggregateRunning { key, aggregate } => {
-                    values.extend(key_of(&aggregate.items, &|place| vec![(node.inputs[0], key[place].value.clone())]));
+                    values.extend(key_of(&aggregate.items, &|index| vec![(node.inputs[0], key[index].value.clone())]));
                 }
-                Op::Sequence(sequence) => values.extend(key_of(&sequence.items, &|place| {
-                    node.inputs.iter().copied().zip(sequence.key[place].values.iter().cloned()).collect()
+                Op::Sequence(sequence) => values.extend(key_of(&sequence.items, &|index| {
+                    node.inputs.iter().copied().zip(sequence.key[index].values.iter().cloned()).collect()
                 })),
                 Op::Join(join) => match item(&join.items) {
                     Expr::Of(input, column) => values.push((node.inputs[input as usize], Expr::Column(column))),
@@ -179,8 +180,8 @@ impl Plan {
                 | Op::Send { .. }
                 | Op::Emit => {
                     let before = &self.layouts[self.nodes[node.inputs[0] as usize].layout as usize];
-                    let Some(place) = before.columns.iter().position(|other| other.name == *name) else { return false };
-                    values.push((node.inputs[0], Expr::Column(place as u32)));
+                    let Some(index) = before.columns.iter().position(|other| other.name == *name) else { return false };
+                    values.push((node.inputs[0], Expr::Column(index as u32)));
                 }
             }
         }

@@ -11,12 +11,12 @@ const ROUNDS: usize = 4;
 impl Plan {
     /// Returns the maximum number of records that one call of each function can emit, or `None` if loops or callees
     /// make it unbounded.
-    pub fn most_emitted(&self) -> Vec<Option<u64>> {
+    pub fn max_emitted(&self) -> Vec<Option<u64>> {
         let mut known = EmissionBounds(vec![None; self.functions.len()]);
         for _ in 0..ROUNDS {
             let before = known.0.clone();
             for (index, function) in self.functions.iter().enumerate() {
-                known.0[index] = known.of_block(&function.body);
+                known.0[index] = known.block_bound(&function.body);
             }
             if known.0 == before {
                 break;
@@ -30,34 +30,38 @@ impl Plan {
 struct EmissionBounds(Vec<Option<u64>>);
 
 impl EmissionBounds {
-    fn of_block(&self, stmts: &[Stmt]) -> Option<u64> {
-        stmts.iter().try_fold(0_u64, |sum, stmt| sum.checked_add(self.of_stmt(stmt)?))
+    fn block_bound(&self, stmts: &[Stmt]) -> Option<u64> {
+        stmts.iter().try_fold(0_u64, |sum, stmt| sum.checked_add(self.stmt_bound(stmt)?))
     }
 
-    fn of_stmt(&self, stmt: &Stmt) -> Option<u64> {
+    fn stmt_bound(&self, stmt: &Stmt) -> Option<u64> {
         match stmt {
             Stmt::For(_, over, body) => {
-                let own = self.of_expr(over)?;
-                let each = self.of_block(body)?;
+                let own = self.expr_bound(over)?;
+                let each = self.block_bound(body)?;
                 // The iteration count does not matter if the body emits nothing.
-                let all = if each == 0 { 0 } else { each.checked_mul(most_turns(over)?)? };
+                let all = if each == 0 { 0 } else { each.checked_mul(max_iterations(over)?)? };
                 own.checked_add(all)
             }
             Stmt::While(condition, body) => {
-                let each = self.of_expr(condition)?.checked_add(self.of_block(body)?)?;
+                let each = self.expr_bound(condition)?.checked_add(self.block_bound(body)?)?;
                 (each == 0).then_some(0)
             }
-            Stmt::If(arms, otherwise) => arms.iter().try_fold(self.of_block(otherwise)?, |sum, (condition, body)| {
-                sum.checked_add(self.of_expr(condition)?)?.checked_add(self.of_block(body)?)
-            }),
-            Stmt::Set(_, _, value) | Stmt::Expr(value) | Stmt::Return(Some(value)) => self.of_expr(value),
-            Stmt::Emit(_, items) => items.iter().try_fold(1_u64, |sum, (_, item)| sum.checked_add(self.of_expr(item)?)),
+            Stmt::If(arms, otherwise) => {
+                arms.iter().try_fold(self.block_bound(otherwise)?, |sum, (condition, body)| {
+                    sum.checked_add(self.expr_bound(condition)?)?.checked_add(self.block_bound(body)?)
+                })
+            }
+            Stmt::Set(_, _, value) | Stmt::Expr(value) | Stmt::Return(Some(value)) => self.expr_bound(value),
+            Stmt::Emit(_, items) => {
+                items.iter().try_fold(1_u64, |sum, (_, item)| sum.checked_add(self.expr_bound(item)?))
+            }
             Stmt::Return(None) | Stmt::Break | Stmt::Continue => Some(0),
         }
     }
 
     /// Sums the bounds of the functions that an expression calls. A lambda with a block body makes it unbounded.
-    fn of_expr(&self, expr: &Expr) -> Option<u64> {
+    fn expr_bound(&self, expr: &Expr) -> Option<u64> {
         let called = Cell::new(Vec::new());
         let has_block = Cell::new(false);
         // The copy that `map` makes is not needed; this runs once per program.
@@ -93,12 +97,12 @@ fn has_lambda(expr: &Expr) -> bool {
 }
 
 /// Returns a static upper bound on the iterations of a loop over `over`.
-fn most_turns(over: &Expr) -> Option<u64> {
+fn max_iterations(over: &Expr) -> Option<u64> {
     let int = |value: i64| Expr::Const(Value::Int(value));
     let between = |from: &Expr, to: &Expr, included: bool| {
-        let (Expr::Const(from), Some(to)) = (from, most(to)) else { return None };
-        let turns = range(from, &Value::Int(to), included)?;
-        Some(if turns.is_empty() { 0 } else { turns.end().abs_diff(*turns.start()).saturating_add(1) })
+        let (Expr::Const(from), Some(to)) = (from, upper_bound(to)) else { return None };
+        let iterations = range(from, &Value::Int(to), included)?;
+        Some(if iterations.is_empty() { 0 } else { iterations.end().abs_diff(*iterations.start()).saturating_add(1) })
     };
     match over {
         Expr::Const(Value::Array(items)) => Some(items.len() as u64),
@@ -115,10 +119,10 @@ fn most_turns(over: &Expr) -> Option<u64> {
 }
 
 /// Returns a static upper bound on an int expression.
-fn most(expr: &Expr) -> Option<i64> {
+fn upper_bound(expr: &Expr) -> Option<i64> {
     match expr {
         Expr::Const(Value::Int(int)) => Some(*int),
-        Expr::Call(Builtin::Min, args) => args.iter().filter_map(most).min(),
+        Expr::Call(Builtin::Min, args) => args.iter().filter_map(upper_bound).min(),
         _ => None,
     }
 }
@@ -127,8 +131,8 @@ fn most(expr: &Expr) -> Option<i64> {
 mod tests {
     use crate::compile::{CompileOptions, compile};
 
-    fn most_emitted(text: &str) -> Vec<Option<u64>> {
-        compile(text, &CompileOptions::default()).plan.expect("it is a program").most_emitted()
+    fn max_emitted(text: &str) -> Vec<Option<u64>> {
+        compile(text, &CompileOptions::default()).plan.expect("it is a program").max_emitted()
     }
 
     #[test]
@@ -138,7 +142,7 @@ mod tests {
                 "event A: n: int, xs: [int]\nfn one(n: int):\n    emit P(n: n)\nfn none(n: int) -> int: n + 1\n\
                  fn f(n: int, xs: [int]):\n    {body}\nstream S = A .process(f(n, xs))\n"
             );
-            *most_emitted(&text).last().expect("there are functions")
+            *max_emitted(&text).last().expect("there are functions")
         };
         let many = [
             ("emit P(n: none(n))", Some(1)),
@@ -164,7 +168,7 @@ mod tests {
             text += &format!("fn f{number}(n: int):\n    f{before}(n)\n    f{before}(n)\n");
         }
         text += "fn g(n: int):\n    if n > 0: g(n - 1)\n    emit P(n: n)\nstream S = A .process(f69(n))\n";
-        let found = most_emitted(&text);
+        let found = max_emitted(&text);
         assert_eq!(found[59], Some(1 << 59));
         assert_eq!((found[69], found[70]), (None, None), "overflow and recursion are unbounded");
     }

@@ -21,13 +21,13 @@ pub fn equivalence_classes(join: &Join) -> (Vec<EquivalenceClass>, Vec<(u32, Exp
                 _ => class[*input as usize] = Some(value.clone()),
             }
         }
-        unite(&mut classes, class);
+        merge_class(&mut classes, class);
     }
     (classes, within)
 }
 
 /// Adds a class, merging it with every compatible class that shares an expression with it.
-fn unite(classes: &mut Vec<EquivalenceClass>, mut class: EquivalenceClass) {
+fn merge_class(classes: &mut Vec<EquivalenceClass>, mut class: EquivalenceClass) {
     let pairs = |a: &EquivalenceClass, b: &EquivalenceClass| -> Vec<(Option<Expr>, Option<Expr>)> {
         a.iter().cloned().zip(b.iter().cloned()).collect()
     };

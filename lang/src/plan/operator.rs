@@ -268,7 +268,7 @@ pub enum TimeDependence {
     /// Not at all: its results depend only on the records and their order.
     Timeless,
     /// It expires state as its stream's watermark advances. Records are never late.
-    Forgets,
+    Expires,
     /// It emits results when its stream's watermark passes them. Records that arrive afterwards are late.
     Fires,
     /// It retains row versions or waiting records according to its stream's watermark, never a per-key clock. Records
@@ -309,7 +309,7 @@ impl Op {
         use OperatorKind as Kind;
         use ResultOrder::{Direct, Fired, Numbered};
         use StateKind::{Position, Records, Stateless};
-        use TimeDependence::{Fires, Forgets, Ticks, Timeless, Versions};
+        use TimeDependence::{Expires, Fires, Ticks, Timeless, Versions};
         let (kind, state, distribution, time, order, event) = match self {
             Op::Input(input) => (Kind::Source, Stateless, Anywhere, Timeless, Direct, OfSource(*input)),
             Op::Timer { .. } => (Kind::Timer, Position, Single, Ticks, Direct, OfRecord),
@@ -335,7 +335,7 @@ impl Op {
                 (Kind::Aggregate, Records, PartitionKey::Fields(key).distribution(), Timeless, Direct, OfRecord)
             }
             Op::Distinct { within, per_window, corrected, .. } => {
-                let time = if within.or(*corrected).is_some() { Forgets } else { Timeless };
+                let time = if within.or(*corrected).is_some() { Expires } else { Timeless };
                 // Per-window deduplication only compares records that are released together, so it needs no state.
                 let (state, distribution) = if *per_window { (Stateless, Anywhere) } else { (Records, Single) };
                 (Kind::Distinct, state, distribution, time, Direct, OfInput)
@@ -371,7 +371,7 @@ impl Op {
             Op::Score(_) => (Kind::Score, Stateless, Anywhere, Timeless, Direct, OfInput),
             Op::Enrich(_) => (Kind::Enrich, Stateless, Single, Timeless, Direct, OfInput),
             Op::Remember(Remember { key, ttl, .. }) => {
-                let time = if ttl.is_some() { Forgets } else { Timeless };
+                let time = if ttl.is_some() { Expires } else { Timeless };
                 (Kind::Remember, Records, PartitionKey::Fields(key).distribution(), time, Direct, OfInput)
             }
             Op::Reorder { key } => {
@@ -407,8 +407,8 @@ impl Op {
     }
 
     /// Returns whether the operator's state depends on its stream's watermark.
-    pub fn goes_by_watermark(&self) -> bool {
-        matches!(self.properties().time, TimeDependence::Fires | TimeDependence::Forgets | TimeDependence::Versions)
+    pub fn uses_watermark(&self) -> bool {
+        matches!(self.properties().time, TimeDependence::Fires | TimeDependence::Expires | TimeDependence::Versions)
     }
 
     /// Returns whether the operator sends records out of the pipeline.
@@ -417,7 +417,7 @@ impl Op {
     }
 
     /// Returns whether the operator's records are results of the run, which `rarog run` prints.
-    pub fn gives_results(&self) -> bool {
+    pub fn emits_results(&self) -> bool {
         matches!(self, Op::Emit | Op::Send { output: true, .. })
     }
 }

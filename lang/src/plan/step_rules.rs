@@ -57,8 +57,8 @@ impl Sequence {
 
     /// Returns whether the sequence or any of its steps has this strategy.
     pub fn uses(&self, strategy: SelectionStrategy) -> bool {
-        let of_steps = self.alternatives.iter().flatten().flat_map(Element::events).map(|event| &event.rules);
-        let mut rules = of_steps.chain(self.groups.iter().map(|group| &group.rules));
+        let step_rules = self.alternatives.iter().flatten().flat_map(Element::events).map(|event| &event.rules);
+        let mut rules = step_rules.chain(self.groups.iter().map(|group| &group.rules));
         self.mode == strategy || rules.any(|rules| [rules.follows, rules.repeats].contains(&Some(strategy)))
     }
 
@@ -93,12 +93,15 @@ impl Sequence {
         };
         let elements = &self.alternatives[alternative];
         let mut groups = self.groups_of(alternative).filter(|(_, group)| group.elements.end == elements.len());
-        let of_step = || match elements.last()? {
+        let step_ending = || match elements.last()? {
             Element::Event(event) => of(event.min, event.many, &event.rules),
             Element::Absence(event) if event.rules.follows != Some(SelectionStrategy::Strict) => Some(Ending::Absence),
             Element::Absence(_) | Element::And(_) | Element::Or(_) => None,
         };
-        groups.find_map(|(_, group)| of(group.min, group.many, &group.rules)).or_else(of_step).unwrap_or(Ending::Event)
+        groups
+            .find_map(|(_, group)| of(group.min, group.many, &group.rules))
+            .or_else(step_ending)
+            .unwrap_or(Ending::Event)
     }
 }
 

@@ -180,15 +180,17 @@ impl Plan {
     /// Returns the subscriptions whose messages `node` passes, if it is the filter after a `.from`.
     pub fn kept_subscriptions(&self, node: &Node) -> Option<Vec<&Subscription>> {
         match &node.op {
-            Op::Filter(condition) => self.asked_for(*node.inputs.first()?, condition),
+            Op::Filter(condition) => self.tested_subscriptions(*node.inputs.first()?, condition),
             _ => None,
         }
     }
 
     /// Returns the subscriptions that a condition tests for, or `None` if it tests anything else.
-    fn asked_for(&self, input: NodeId, condition: &Expr) -> Option<Vec<&Subscription>> {
+    fn tested_subscriptions(&self, input: NodeId, condition: &Expr) -> Option<Vec<&Subscription>> {
         match condition {
-            Expr::Or(a, b) => Some([self.asked_for(input, a)?, self.asked_for(input, b)?].concat()),
+            Expr::Or(a, b) => {
+                Some([self.tested_subscriptions(input, a)?, self.tested_subscriptions(input, b)?].concat())
+            }
             Expr::Coalesce(column, _) => {
                 let Expr::Column(column) = &**column else { return None };
                 Some(vec![self.subscription_of(input, *column)?])
@@ -200,9 +202,9 @@ impl Plan {
     /// Returns the subscription that a column of a node's records refers to, if any.
     pub fn subscription_of(&self, node: NodeId, column: u32) -> Option<&Subscription> {
         let layout = self.nodes[node as usize].layout;
-        let of_layout = self.inputs.iter().filter(|input| input.layout == layout);
-        of_layout.flat_map(|input| &input.properties).find_map(|(place, property)| match property {
-            MessageProperty::Subscribed(number) if *place == column => self.subscriptions.get(*number as usize),
+        let inputs = self.inputs.iter().filter(|input| input.layout == layout);
+        inputs.flat_map(|input| &input.properties).find_map(|(index, property)| match property {
+            MessageProperty::Subscribed(number) if *index == column => self.subscriptions.get(*number as usize),
             _ => None,
         })
     }

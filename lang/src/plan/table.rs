@@ -303,7 +303,7 @@ impl Plan {
     /// Returns whether tables are the only operators that use the event time of `input`. That time may then be a
     /// business date in the future.
     pub fn is_time_only_a_version(&self, input: InputId) -> bool {
-        let mut timed = self.ops_up_to_tables(input).filter(|op| op.goes_by_watermark());
+        let mut timed = self.ops_up_to_tables(input).filter(|op| op.uses_watermark());
         self.feeds_table(input) && timed.all(|op| matches!(op, Op::Table(_)))
     }
 
@@ -331,7 +331,7 @@ impl Plan {
     }
 
     /// Returns whether `node` is the filter that hides table-only events from streams.
-    pub fn leaves_out_table_records(&self, node: &Node) -> bool {
+    pub fn filters_table_records(&self, node: &Node) -> bool {
         let Op::Filter(Expr::IsNull(value)) = &node.op else { return false };
         let Expr::Column(column) = **value else { return false };
         let column = &self.layouts[node.layout as usize].columns[column as usize];
@@ -340,7 +340,7 @@ impl Plan {
 
     /// Returns why the plan's tables prevent it from running with several replicas, and how to fix that. Every replica
     /// needs all rows.
-    pub fn why_tables_need_one_replica(&self) -> Option<String> {
+    pub fn single_replica_reason(&self) -> Option<String> {
         if let Some(node) = self.nodes.iter().find(|node| matches!(node.op, Op::Changes(_))) {
             let stream = &self.streams[node.stream as usize].name;
             return Some(format!("each replica would emit all changes of stream {stream}; use one replica"));

@@ -3,7 +3,7 @@
 //!
 //! Invariant: if two lineage ids are equal, the operators have the same state format apart from their accumulators.
 
-use super::{IdTable, IdText, StableId, of_text, stable_ids};
+use super::{IdTable, IdText, StableId, hash_text, stable_ids};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{Aggregate, Expr, Node, NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
@@ -34,10 +34,10 @@ pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
         let condition = known.condition(node);
         let mut passed: Vec<StableId> = node.inputs.iter().map(|input| conditions[*input as usize]).collect();
         passed.extend(condition);
-        conditions.push(if let [only] = passed[..] { only } else { of_text(&format!("{passed:?}")) });
+        conditions.push(if let [only] = passed[..] { only } else { hash_text(&format!("{passed:?}")) });
         let only_observes = node.op.is_sink() || matches!(node.op, Op::Print(_) | Op::Log { .. });
         let same =
-            if condition.is_some() || only_observes { Some(node.inputs[0]) } else { known.takes_all_subscribed(id) };
+            if condition.is_some() || only_observes { Some(node.inputs[0]) } else { known.redundant_filter_input(id) };
         known.nodes.push(same.map_or_else(|| known.content(id), |input| known.nodes[input as usize]));
         known.columns.push(known.columns_of(id));
         lineages.push(known.lineage(id, conditions[id as usize]));
@@ -49,7 +49,7 @@ impl IdTable<'_> {
     /// Returns a hash of the condition if the node is a user-written filter.
     fn condition(&self, node: &Node) -> Option<StableId> {
         let Op::Filter(condition) = &node.op else { return None };
-        if self.plan.leaves_out_table_records(node) || self.plan.kept_subscriptions(node).is_some() {
+        if self.plan.filters_table_records(node) || self.plan.kept_subscriptions(node).is_some() {
             return None;
         }
         let mut text = self.begin(&node.inputs);
@@ -65,11 +65,11 @@ impl IdTable<'_> {
             Op::Remember(_) | Op::Reorder { .. } => None,
             _ => return None,
         };
-        let id = of_text(&format!("{} {}", self.plan.streams[node.stream as usize].name, self.nodes[id as usize]));
+        let id = hash_text(&format!("{} {}", self.plan.streams[node.stream as usize].name, self.nodes[id as usize]));
         let mut lineage = Lineage { id, conditions, accumulators: Vec::new(), combined: Vec::new() };
         let Some(aggregate) = aggregate else { return Some(lineage) };
         let names = ExprNames { plan: self.plan, layout: input_layout(self.plan, node), aggregate: None, parts: None };
-        let (calls, of_calls) = aggregate.accumulators();
+        let (calls, call_accumulators) = aggregate.accumulators();
         for call in calls {
             let mut text = self.begin(&node.inputs);
             text.add(&call.function.accumulator());
@@ -77,7 +77,7 @@ impl IdTable<'_> {
             lineage.accumulators.push((text.finish(), names.aggregate_call(call)));
         }
         for (column, item) in self.plan.layouts[node.layout as usize].columns.iter().zip(&aggregate.items) {
-            let read: BTreeSet<usize> = calls_of(item).into_iter().map(|call| of_calls[call]).collect();
+            let read: BTreeSet<usize> = calls_of(item).into_iter().map(|call| call_accumulators[call]).collect();
             lineage.combined.extend((read.len() > 1).then(|| (column.name.to_string(), read)));
         }
         Some(lineage)
@@ -145,25 +145,26 @@ pub fn inherit(old: &[OperatorIdentity], new: &[OperatorIdentity]) -> Vec<Option
 impl Lineage {
     /// Returns `None` if none of the accumulators is kept.
     fn inherit(&self, from: usize, old: &Lineage) -> Option<Inheritance> {
-        let place = |of: &Lineage, id: &StableId| of.accumulators.iter().position(|(other, _)| other == id);
-        let places: Vec<Option<u32>> = self.accumulators.iter().map(|(id, _)| Some(place(old, id)? as u32)).collect();
-        if !old.accumulators.is_empty() && places.iter().all(Option::is_none) {
+        let position = |of: &Lineage, id: &StableId| of.accumulators.iter().position(|(other, _)| other == id);
+        let positions: Vec<Option<u32>> =
+            self.accumulators.iter().map(|(id, _)| Some(position(old, id)? as u32)).collect();
+        if !old.accumulators.is_empty() && positions.iter().all(Option::is_none) {
             return None;
         }
         let mut notes = Vec::new();
         if self.conditions != old.conditions {
             notes.push("the kept values were collected under the old condition".to_string());
         }
-        let added = self.accumulators.iter().zip(&places).filter(|(_, place)| place.is_none());
+        let added = self.accumulators.iter().zip(&positions).filter(|(_, position)| position.is_none());
         notes.extend(added.map(|((_, call), _)| format!("{call} is new and covers only later records")));
         for (item, read) in &self.combined {
-            if read.iter().any(|of| places[*of].is_some()) && read.iter().any(|of| places[*of].is_none()) {
+            if read.iter().any(|of| positions[*of].is_some()) && read.iter().any(|of| positions[*of].is_none()) {
                 notes.push(format!("{item} mixes kept and new values"));
             }
         }
-        let dropped = old.accumulators.iter().filter(|(id, _)| place(self, id).is_none());
+        let dropped = old.accumulators.iter().filter(|(id, _)| position(self, id).is_none());
         let dropped: Vec<String> = dropped.map(|(_, call)| call.clone()).collect();
-        let is_same = dropped.is_empty() && places.iter().zip(0..).all(|(place, index)| *place == Some(index));
-        Some(Inheritance { from, accumulators: (!is_same).then_some(places), notes, dropped })
+        let is_same = dropped.is_empty() && positions.iter().zip(0..).all(|(position, index)| *position == Some(index));
+        Some(Inheritance { from, accumulators: (!is_same).then_some(positions), notes, dropped })
     }
 }

@@ -41,7 +41,7 @@ pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
     let mut known = IdTable { plan, is_loose: false, nodes: Vec::new(), columns: Vec::new() };
     let mut seen: HashMap<StableId, u32> = HashMap::new();
     for node in 0..plan.nodes.len() as NodeId {
-        if let Some(input) = known.takes_all_subscribed(node) {
+        if let Some(input) = known.redundant_filter_input(node) {
             let id = known.nodes[input as usize];
             let columns = known.columns[input as usize].clone();
             known.nodes.push(id);
@@ -51,7 +51,7 @@ pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
         let content = known.content(node);
         let count = seen.entry(content).or_insert(0);
         *count += 1;
-        let id = if *count == 1 { content } else { of_text(&format!("{content} again {count}")) };
+        let id = if *count == 1 { content } else { hash_text(&format!("{content} again {count}")) };
         known.nodes.push(id);
         let columns = known.columns_of(node);
         known.columns.push(columns);
@@ -59,7 +59,7 @@ pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
     known.nodes
 }
 
-fn of_text(text: &str) -> StableId {
+fn hash_text(text: &str) -> StableId {
     let (high, low) = hash128(text.as_bytes());
     StableId(high, low)
 }
@@ -86,9 +86,9 @@ struct IdText<'k> {
 impl IdTable<'_> {
     /// If `node` is a redundant subscription filter, because all subscriptions to its event type are the same, returns
     /// its input. Older plans lack such filters, so they must not affect ids.
-    fn takes_all_subscribed(&self, node: NodeId) -> Option<NodeId> {
+    fn redundant_filter_input(&self, node: NodeId) -> Option<NodeId> {
         let of = &self.plan.nodes[node as usize];
-        if self.plan.leaves_out_table_records(of) {
+        if self.plan.filters_table_records(of) {
             return of.inputs.first().copied();
         }
         let subscriptions = self.plan.kept_subscriptions(of)?;
@@ -104,7 +104,10 @@ impl IdTable<'_> {
         if let Op::Table(table) = &of.op {
             // As in a database, a table keeps its rows as long as its name and key are unchanged.
             let key: Vec<_> = table.key.iter().map(|part| (&part.name, &part.ty)).collect();
-            return of_text(&format!("table {} {key:?} {}", self.plan.streams[of.stream as usize].name, table.is_view));
+            return hash_text(&format!(
+                "table {} {key:?} {}",
+                self.plan.streams[of.stream as usize].name, table.is_view
+            ));
         }
         let mut content = self.begin(&of.inputs);
         content.op(&of.op);
@@ -122,7 +125,7 @@ impl IdTable<'_> {
                 let column = &self.plan.layouts[input.layout as usize].columns[*column as usize];
                 content.add(&(&input.event, &column.name));
             }
-        } else if of.op.goes_by_watermark() {
+        } else if of.op.uses_watermark() {
             for term in &self.plan.streams[of.stream as usize].clock {
                 let event = term.input.map(|input| &self.plan.inputs[input as usize].event);
                 content.add(&("clock", event, term.delay));
@@ -148,7 +151,7 @@ impl IdTable<'_> {
                 }
                 None => format!("{:?}", column.name),
             };
-            of_text(&format!("{} {name} {:?}", self.nodes[node as usize], column.ty))
+            hash_text(&format!("{} {name} {:?}", self.nodes[node as usize], column.ty))
         };
         let by_item = |items: &[Expr], keys: Option<(&[Key], &Aggregate)>| -> Vec<StableId> {
             let item = |index: usize| {
@@ -270,7 +273,7 @@ impl IdText<'_> {
                 self.add(&named);
             }
         }
-        of_text(&self.text)
+        hash_text(&self.text)
     }
 
     fn key(&mut self, key: &[Key]) {

@@ -138,7 +138,7 @@ stream Last = merge(Found, Rows)
 fn ids_are_stable_across_versions() {
     assert_eq!(id(SUMS, "S Window").to_string(), "d87607e1fb000476b4ae26d1061385e4");
     let all: Vec<String> = ids(ALL_STATES).iter().map(|(name, id)| format!("{name} {id}")).collect();
-    assert_eq!(of_text(&all.join("\n")).to_string(), "d8bab74bae4fe5c17dffcf0f39c8003e", "{all:#?}");
+    assert_eq!(hash_text(&all.join("\n")).to_string(), "d8bab74bae4fe5c17dffcf0f39c8003e", "{all:#?}");
 }
 
 #[test]

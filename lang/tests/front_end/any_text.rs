@@ -159,8 +159,8 @@ fn maximum_size_inputs() {
             let start = Instant::now();
             let (program, diagnostics) = parse(&text, 0);
             drop(program);
-            let took = start.elapsed();
-            assert!(took < Duration::from_secs(60), "{head}{unit}{unit}… took {took:?}");
+            let elapsed = start.elapsed();
+            assert!(elapsed < Duration::from_secs(60), "{head}{unit}{unit}… took {elapsed:?}");
             assert!(diagnostics.iter().all(|diagnostic| diagnostic.span.end as usize <= text.len()), "{head}{unit}");
         }
     };

@@ -28,14 +28,14 @@ fn errors(program: &Path, text: &str) -> Vec<(String, usize)> {
 
 /// The value of a key in a flat JSON object.
 fn field(line: &str, key: &str) -> String {
-    let behind = line.split_once(&format!("\"{key}\":")).expect("the key is there").1;
-    behind.split([',', '}']).next().unwrap_or_default().trim().trim_matches('"').to_string()
+    let rest = line.split_once(&format!("\"{key}\":")).expect("the key is there").1;
+    rest.split([',', '}']).next().unwrap_or_default().trim().trim_matches('"').to_string()
 }
 
 #[test]
 fn golden_cases_report_expected_errors() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cases");
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut count = 0;
     for case in std::fs::read_dir(cases).expect("the cases are there").flatten() {
         let Ok(program) = std::fs::read_to_string(case.path().join("program.vpl")) else { continue };
@@ -50,9 +50,9 @@ fn golden_cases_report_expected_errors() {
         }
         count += 1;
         if found != expected {
-            wrong.push(format!("{}: expected {expected:?}, found {found:?}", case.file_name().display()));
+            failures.push(format!("{}: expected {expected:?}, found {found:?}", case.file_name().display()));
         }
     }
     assert!(count > 100, "only {count} cases were found");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

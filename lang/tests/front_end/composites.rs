@@ -28,93 +28,93 @@ struct Readable {
     keys: usize,
 }
 
-fn misread(expr: &Expr, readable: &Readable) -> Option<String> {
-    let of = |place: u32, column: u32| readable.of.get(place as usize).is_some_and(|width| (column as usize) < *width);
+fn invalid_read(expr: &Expr, readable: &Readable) -> Option<String> {
+    let of = |slot: u32, column: u32| readable.of.get(slot as usize).is_some_and(|width| (column as usize) < *width);
     parts(expr).into_iter().find_map(|part| {
-        let right = match &part {
+        let is_valid = match &part {
             Expr::Column(column) => readable.record.is_some_and(|width| (*column as usize) < width),
             Expr::Record => readable.record.is_some(),
-            Expr::Of(place, column) => of(*place, *column),
-            Expr::Captured(place, capture) => match capture {
+            Expr::Of(slot, column) => of(*slot, *column),
+            Expr::Captured(slot, capture) => match capture {
                 Capture::First(column) | Capture::Last(column) | Capture::Previous(column) | Capture::At(column, _) => {
-                    of(*place, *column)
+                    of(*slot, *column)
                 }
-                _ => (*place as usize) < readable.of.len(),
+                _ => (*slot as usize) < readable.of.len(),
             },
             Expr::Key(key) => (*key as usize) < readable.keys,
             Expr::WindowStart | Expr::WindowEnd | Expr::Aggregate(_) | Expr::EventType => false,
             _ => true,
         };
-        (!right).then(|| format!("{expr:?} reads {part:?}"))
+        (!is_valid).then(|| format!("{expr:?} reads {part:?}"))
     })
 }
 
 /// Validates a join. `inputs` holds the column count of each input, and `own` that of the output.
-pub fn flaws_of_join(join: &Join, inputs: &[usize], own: usize) -> Vec<String> {
-    let mut flaws = Vec::new();
+pub fn join_errors(join: &Join, inputs: &[usize], own: usize) -> Vec<String> {
+    let mut errors = Vec::new();
     if join.names.len() != inputs.len() || join.conditions.len() != inputs.len() || join.items.len() != own {
-        flaws.push("join arity mismatch".to_string());
+        errors.push("join arity mismatch".to_string());
     }
     if join.window <= 0 {
-        flaws.push("a join without a window".to_string());
+        errors.push("a join without a window".to_string());
     }
-    let of_input = |input: usize| Readable { record: inputs.get(input).copied(), of: Vec::new(), keys: 0 };
+    let input_scope = |input: usize| Readable { record: inputs.get(input).copied(), of: Vec::new(), keys: 0 };
     for (input, condition) in join.conditions.iter().enumerate() {
-        flaws.extend(condition.iter().filter_map(|condition| misread(condition, &of_input(input))));
+        errors.extend(condition.iter().filter_map(|condition| invalid_read(condition, &input_scope(input))));
     }
     for equality in &join.equalities {
         let mut between: Vec<u32> = equality.iter().map(|(input, _)| *input).collect();
         between.dedup();
         if between.len() < 2 || between.len() != equality.len() {
-            flaws.push(format!("an equality of {between:?}"));
+            errors.push(format!("an equality of {between:?}"));
         }
-        flaws.extend(equality.iter().filter_map(|(input, value)| misread(value, &of_input(*input as usize))));
+        errors.extend(equality.iter().filter_map(|(input, value)| invalid_read(value, &input_scope(*input as usize))));
     }
     let rows = Readable { record: None, of: inputs.to_vec(), keys: 0 };
-    flaws.extend(join.residual.iter().chain(&join.items).filter_map(|expr| misread(expr, &rows)));
-    flaws
+    errors.extend(join.residual.iter().chain(&join.items).filter_map(|expr| invalid_read(expr, &rows)));
+    errors
 }
 
 /// Validates a sequence. `inputs` holds the column count of each input, and `own` that of the output.
-pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> Vec<String> {
-    let mut flaws = Vec::new();
+pub fn sequence_errors(sequence: &Sequence, inputs: &[usize], own: usize) -> Vec<String> {
+    let mut errors = Vec::new();
     if sequence.items.len() != own {
-        flaws.push("item and column counts differ".to_string());
+        errors.push("item and column counts differ".to_string());
     }
     let slots: Vec<usize> = sequence.slots.iter().map(|slot| slot.columns.len()).collect();
     for key in &sequence.key {
         if key.values.len() != inputs.len() {
-            flaws.push(format!("key {} needs one value per input", key.name));
+            errors.push(format!("key {} needs one value per input", key.name));
         }
         for (value, width) in key.values.iter().zip(inputs) {
-            flaws.extend(misread(value, &Readable { record: Some(*width), of: Vec::new(), keys: 0 }));
+            errors.extend(invalid_read(value, &Readable { record: Some(*width), of: Vec::new(), keys: 0 }));
         }
     }
     let mut event = |event: &SequenceEvent, captures: bool| {
         let Some(&width) = inputs.get(event.input as usize) else {
-            flaws.push("an event without input".to_string());
+            errors.push("an event without input".to_string());
             return;
         };
         if captures && slots.get(event.slot as usize) != Some(&event.columns.len()) {
-            flaws.push("an event that does not fill its slot".to_string());
+            errors.push("an event that does not fill its slot".to_string());
         }
         if event.columns.iter().flatten().any(|column| *column as usize >= width) {
-            flaws.push("a captured column is out of range".to_string());
+            errors.push("a captured column is out of range".to_string());
         }
         let alone = Readable { record: Some(width), of: Vec::new(), keys: 0 };
         let captured = Readable { record: None, of: slots.clone(), keys: 0 };
         let both = Readable { record: Some(width), of: slots.clone(), keys: 0 };
-        flaws.extend(event.filter.iter().filter_map(|filter| misread(filter, &alone)));
-        flaws.extend(event.condition.iter().filter_map(|condition| misread(condition, &both)));
+        errors.extend(event.filter.iter().filter_map(|filter| invalid_read(filter, &alone)));
+        errors.extend(event.condition.iter().filter_map(|condition| invalid_read(condition, &both)));
         for (own, other) in &event.equalities {
-            flaws.extend(misread(own, &alone).into_iter().chain(misread(other, &captured)));
+            errors.extend(invalid_read(own, &alone).into_iter().chain(invalid_read(other, &captured)));
         }
         for note in &event.notes {
-            let said: Vec<&Expr> = match note {
+            let exprs: Vec<&Expr> = match note {
                 Note::Print(items) => items.iter().collect(),
                 Note::Log { message, data, .. } => message.iter().chain(data).collect(),
             };
-            flaws.extend(said.into_iter().filter_map(|expr| misread(expr, &both)));
+            errors.extend(exprs.into_iter().filter_map(|expr| invalid_read(expr, &both)));
         }
     };
     for element in sequence.alternatives.iter().flatten() {
@@ -139,6 +139,6 @@ pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> V
     };
     let is_result = |part: &Expr| matches!(part, Expr::Aggregate(at) if (*at as usize) < results);
     let items = sequence.items.iter().map(|item| item.map(&|part| is_result(part).then_some(Expr::MatchStart)));
-    flaws.extend(items.filter_map(|item| misread(&item, &matches)));
-    flaws
+    errors.extend(items.filter_map(|item| invalid_read(&item, &matches)));
+    errors
 }

@@ -12,11 +12,11 @@ fn checked(text: &str) -> String {
     let formatted = format(text).unwrap_or_else(|problems| panic!("{problems:?} in {text}"));
     assert_eq!(shape(&formatted), shape(text), "the meaning of\n{text}\nas\n{formatted}");
     assert_eq!(format(&formatted).as_deref(), Ok(&*formatted), "a second time, first\n{text}\n--- to\n{formatted}");
-    assert_eq!(letters(&formatted), letters(text), "{text}\n--- to\n{formatted}");
+    assert_eq!(strip_whitespace(&formatted), strip_whitespace(text), "{text}\n--- to\n{formatted}");
     formatted
 }
 
-fn letters(text: &str) -> String {
+fn strip_whitespace(text: &str) -> String {
     text.chars().filter(|char| !char.is_whitespace() && *char != '\u{feff}').collect()
 }
 

@@ -55,9 +55,9 @@ fn check(head: &str, unit: &str, tail: &str) {
     text += tail;
     let start = Instant::now();
     let compiled = compile(&text, &CompileOptions::default());
-    let took = start.elapsed();
+    let elapsed = start.elapsed();
     assert!(compiled.diagnostics.iter().all(|problem| problem.code != "E0110"), "{head}{unit}{tail} does not parse");
-    assert!(took < Duration::from_secs(60), "{head}{unit}… took {took:?}");
+    assert!(elapsed < Duration::from_secs(60), "{head}{unit}… took {elapsed:?}");
     let plan = compiled.plan.or(compiled.draft);
     let columns: usize = plan.iter().flat_map(|plan| &plan.layouts).map(|layout| layout.columns.len()).sum();
     assert!(columns < LONG_BYTES, "{head}{unit}… has {columns} columns");
@@ -89,6 +89,6 @@ fn explain_takes_linear_time() {
     let plan = compiled.plan.expect("the program is valid");
     let start = Instant::now();
     let explained = explain(&plan, &[]);
-    let took = start.elapsed();
-    assert!(explained.lines().count() >= plan.streams.len() && took < Duration::from_secs(10), "{took:?}");
+    let elapsed = start.elapsed();
+    assert!(explained.lines().count() >= plan.streams.len() && elapsed < Duration::from_secs(10), "{elapsed:?}");
 }

@@ -17,8 +17,8 @@ fn expected(case: &Path) -> Option<Counts> {
             let rest = line.split(&format!("\"{name}\":")).nth(1).unwrap_or_else(|| panic!("{name} in {line}"));
             rest.trim_start().trim_start_matches('"').split(['"', ',', '}']).next().unwrap_or_default().to_string()
         };
-        let place = (field("code"), field("line").parse().expect("a line number"));
-        *counts.entry(place).or_default() += 1;
+        let key = (field("code"), field("line").parse().expect("a line number"));
+        *counts.entry(key).or_default() += 1;
     }
     Some(counts)
 }

@@ -2,7 +2,7 @@
 //!
 //! Each file in `plans/` holds programs, each followed by `=>` and its plan, one fact per line (see [`facts`]).
 
-use crate::composites::{flaws_of_join, flaws_of_sequence, parts};
+use crate::composites::{join_errors, parts, sequence_errors};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::describe;
 use rarog_lang::plan::{Aggregate, AlertPart, Expr, Key, Layout, Node, Op, Plan, TopicPart};
@@ -14,10 +14,10 @@ fn tests() -> PathBuf {
 
 /// Returns a node's expressions, each with the index of the input that it reads.
 fn expressions(node: &Node) -> Vec<(usize, &Expr)> {
-    fn of_keys(key: &[Key]) -> impl Iterator<Item = &Expr> {
+    fn key_exprs(key: &[Key]) -> impl Iterator<Item = &Expr> {
         key.iter().map(|key| &key.value)
     }
-    fn of_calls(aggregate: &Aggregate) -> impl Iterator<Item = &Expr> {
+    fn call_arguments(aggregate: &Aggregate) -> impl Iterator<Item = &Expr> {
         aggregate.calls.iter().filter_map(|call| call.argument.as_ref())
     }
     fn first(exprs: Vec<&Expr>) -> Vec<(usize, &Expr)> {
@@ -30,9 +30,11 @@ fn expressions(node: &Node) -> Vec<(usize, &Expr)> {
             .collect(),
         Op::Filter(condition) => vec![(0, condition)],
         Op::Project { items, .. } | Op::Print(items) => first(items.iter().collect()),
-        Op::Window { key, aggregate, .. } => first(of_keys(key).chain(aggregate.iter().flat_map(of_calls)).collect()),
+        Op::Window { key, aggregate, .. } => {
+            first(key_exprs(key).chain(aggregate.iter().flat_map(call_arguments)).collect())
+        }
         Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
-            first(of_keys(key).chain(of_calls(aggregate)).collect())
+            first(key_exprs(key).chain(call_arguments(aggregate)).collect())
         }
         Op::Distinct { by, .. } => first(by.iter().collect()),
         Op::Process { args, .. } => first(args.iter().collect()),
@@ -64,8 +66,8 @@ fn flaws(plan: &Plan) -> Vec<String> {
     let mut flaws = Vec::new();
     let layout = |node: u32| &plan.layouts[plan.nodes[node as usize].layout as usize];
     for (id, node) in plan.nodes.iter().enumerate() {
-        let mut check = |right: bool, what: &str| {
-            if !right {
+        let mut check = |is_valid: bool, what: &str| {
+            if !is_valid {
                 flaws.push(format!("node {id} {}: {what}", describe::operator(plan, node)));
             }
         };
@@ -132,14 +134,14 @@ fn flaws(plan: &Plan) -> Vec<String> {
             }
             Op::Join(join) => {
                 let widths: Vec<usize> = node.inputs.iter().map(|input| layout(*input).columns.len()).collect();
-                let found = flaws_of_join(join, &widths, own.columns.len());
+                let found = join_errors(join, &widths, own.columns.len());
                 for flaw in &found {
                     check(false, flaw);
                 }
             }
             Op::Sequence(sequence) => {
                 let widths: Vec<usize> = node.inputs.iter().map(|input| layout(*input).columns.len()).collect();
-                let found = flaws_of_sequence(sequence, &widths, own.columns.len());
+                let found = sequence_errors(sequence, &widths, own.columns.len());
                 for flaw in &found {
                     check(false, flaw);
                 }
@@ -177,19 +179,19 @@ fn plan(program: &str) -> Plan {
 #[test]
 fn golden_plans_are_well_formed() {
     let mut count = 0;
-    let mut wrong = String::new();
+    let mut failures = String::new();
     for case in std::fs::read_dir(tests().join("../../tests/cases")).expect("the cases are there").flatten() {
         let Ok(program) = std::fs::read_to_string(case.path().join("program.vpl")) else { continue };
         let compiled = compile(&program, &CompileOptions::default());
         if let Some(plan) = compiled.plan.or(compiled.draft) {
             count += 1;
             for flaw in flaws(&plan) {
-                wrong += &format!("{}: {flaw}\n", case.file_name().display());
+                failures += &format!("{}: {flaw}\n", case.file_name().display());
             }
         }
     }
     assert!(count > 50, "only {count} cases have a plan");
-    assert!(wrong.is_empty(), "{wrong}");
+    assert!(failures.is_empty(), "{failures}");
 }
 
 /// Operators that often form a valid chain in random order.
@@ -317,7 +319,7 @@ fn facts(plan: &Plan) -> Vec<String> {
     for (id, node) in plan.nodes.iter().enumerate() {
         let inputs: Vec<String> = node.inputs.iter().map(u32::to_string).collect();
         let output = matches!(node.op, Op::Emit | Op::Send { output: true, .. });
-        let put_out = if output { " -> out" } else { "" };
+        let output_marker = if output { " -> out" } else { "" };
         let kind = format!("{:?}", node.op);
         let kind = kind.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_string();
         let kind = match &node.op {
@@ -326,7 +328,7 @@ fn facts(plan: &Plan) -> Vec<String> {
         };
         let layout = columns(&plan.layouts[node.layout as usize]);
         facts.push(format!(
-            "{id} {kind} [{}] {}: {layout}{put_out}",
+            "{id} {kind} [{}] {}: {layout}{output_marker}",
             inputs.join(" "),
             plan.streams[node.stream as usize].name
         ));

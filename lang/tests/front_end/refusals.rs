@@ -18,8 +18,8 @@ fn expected(program: &str) -> Vec<(String, usize, String)> {
     let mut expected = Vec::new();
     for (number, line) in program.lines().enumerate() {
         let Some((_, comment)) = line.rsplit_once("# ") else { continue };
-        for answer in comment.split("; ") {
-            let Some((code, text)) = answer.trim().split_once(' ') else { continue };
+        for entry in comment.split("; ") {
+            let Some((code, text)) = entry.trim().split_once(' ') else { continue };
             if code.len() == 5 && code.starts_with(['E', 'W']) && code[1..].bytes().all(|byte| byte.is_ascii_digit()) {
                 expected.push((code.to_string(), number + 1, text.to_string()));
             }
@@ -34,12 +34,12 @@ fn found(program: &str, warnings: bool) -> Vec<(String, usize, String)> {
     let options = CompileOptions { connector_kinds: &kinds, ..CompileOptions::default() };
     let compiled = compile(program, &options);
     let wanted = compiled.diagnostics.iter().filter(|problem| warnings || problem.code.starts_with('E'));
-    let answer = |problem: &rarog_lang::diagnostic::Diagnostic| {
+    let entry = |problem: &rarog_lang::diagnostic::Diagnostic| {
         let text = &program[problem.span.start as usize..problem.span.end as usize];
         let line = compiled.sources[0].position(problem.span.start).line;
         (problem.code.to_string(), line, text.lines().next().unwrap_or_default().to_string())
     };
-    wanted.map(answer).collect()
+    wanted.map(entry).collect()
 }
 
 fn check(name: &str) {

@@ -32,14 +32,14 @@ const KINDS: [Kind; 8] =
     [Kind::Int, Kind::Number, Kind::Bool, Kind::Str, Kind::Time, Kind::Duration, Kind::Ints, Kind::Map];
 
 /// Generates expressions over operands `v0`, `v1`, …
-struct Texts {
+struct ExprGenerator {
     state: u64,
     operands: Vec<Value>,
     /// The parameters of the enclosing lambdas.
     params: Vec<String>,
 }
 
-impl Texts {
+impl ExprGenerator {
     fn below(&mut self, bound: u64) -> u64 {
         // SplitMix64.
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -98,16 +98,16 @@ impl Texts {
         }
         let depth = depth - 1;
         if self.below(8) == 0 {
-            return self.of_any_kind(kind, depth);
+            return self.generic_expr(kind, depth);
         }
         match kind {
-            Kind::Int => self.of_int(depth),
-            Kind::Number => self.of_number(depth),
-            Kind::Bool => self.of_bool(depth),
-            Kind::Str => self.of_str(depth),
-            Kind::Time => self.of_time(depth),
-            Kind::Duration => self.of_duration(depth),
-            Kind::Ints => self.of_ints(depth),
+            Kind::Int => self.int_expr(depth),
+            Kind::Number => self.number_expr(depth),
+            Kind::Bool => self.bool_expr(depth),
+            Kind::Str => self.str_expr(depth),
+            Kind::Time => self.time_expr(depth),
+            Kind::Duration => self.duration_expr(depth),
+            Kind::Ints => self.array_expr(depth),
             Kind::Map => format!(
                 "set({}, {}, {})",
                 self.expr(kind, depth),
@@ -117,7 +117,7 @@ impl Texts {
         }
     }
 
-    fn of_any_kind(&mut self, kind: Kind, depth: u32) -> String {
+    fn generic_expr(&mut self, kind: Kind, depth: u32) -> String {
         let a = self.expr(kind, depth);
         let b = self.expr(kind, depth);
         match self.below(5) {
@@ -129,7 +129,7 @@ impl Texts {
         }
     }
 
-    fn of_int(&mut self, depth: u32) -> String {
+    fn int_expr(&mut self, depth: u32) -> String {
         let a = self.expr(Kind::Int, depth);
         let b = self.expr(Kind::Int, depth);
         match self.below(10) {
@@ -150,7 +150,7 @@ impl Texts {
         }
     }
 
-    fn of_number(&mut self, depth: u32) -> String {
+    fn number_expr(&mut self, depth: u32) -> String {
         let a = self.expr(Kind::Number, depth);
         let b = self.expr(Kind::Number, depth);
         match self.below(7) {
@@ -162,7 +162,7 @@ impl Texts {
         }
     }
 
-    fn of_bool(&mut self, depth: u32) -> String {
+    fn bool_expr(&mut self, depth: u32) -> String {
         let kind = self.pick(&KINDS);
         let a = self.expr(kind, depth);
         let b = self.expr(kind, depth);
@@ -201,7 +201,7 @@ impl Texts {
         }
     }
 
-    fn of_str(&mut self, depth: u32) -> String {
+    fn str_expr(&mut self, depth: u32) -> String {
         let a = self.expr(Kind::Str, depth);
         let b = self.expr(Kind::Str, depth);
         let kind = self.pick(&KINDS);
@@ -216,7 +216,7 @@ impl Texts {
         }
     }
 
-    fn of_time(&mut self, depth: u32) -> String {
+    fn time_expr(&mut self, depth: u32) -> String {
         match self.below(3) {
             0 => format!("to_timestamp({})", self.expr(Kind::Int, depth)),
             _ => format!(
@@ -228,7 +228,7 @@ impl Texts {
         }
     }
 
-    fn of_duration(&mut self, depth: u32) -> String {
+    fn duration_expr(&mut self, depth: u32) -> String {
         let a = self.expr(Kind::Duration, depth);
         match self.below(4) {
             0 => format!("({a} {} {})", self.pick(&["+", "-", "%"]), self.expr(Kind::Duration, depth)),
@@ -238,7 +238,7 @@ impl Texts {
         }
     }
 
-    fn of_ints(&mut self, depth: u32) -> String {
+    fn array_expr(&mut self, depth: u32) -> String {
         let a = self.expr(Kind::Ints, depth);
         match self.below(7) {
             0 => format!("[{}, {}]", self.expr(Kind::Int, depth), self.expr(Kind::Int, depth)),
@@ -301,7 +301,7 @@ impl Scope for Fields {
         Resolution::Unknown
     }
     fn object(&mut self, _: Object, _: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
-        expressions.refused()
+        expressions.error_expr()
     }
     fn member(&mut self, _: Object, _: &Ident, _: &mut Expressions) -> Resolution {
         Resolution::Unknown
@@ -343,14 +343,14 @@ fn value(text: &str, types: Vec<Type>, operands: &[Value]) -> Option<Value> {
     }
     let value = Evaluator::new(Vec::<Function>::new()).eval(&typed.expr, &Operands(operands));
     assert!(
-        is_of(&typed.ty, &value),
+        has_type(&typed.ty, &value),
         "{text} is {} by its type, and is {value:?} for {operands:?}",
         types::name(&typed.ty)
     );
     Some(value)
 }
 
-fn is_of(ty: &Type, value: &Value) -> bool {
+fn has_type(ty: &Type, value: &Value) -> bool {
     match (ty, value) {
         (Type::Any, _)
         | (_, Value::Null)
@@ -360,10 +360,10 @@ fn is_of(ty: &Type, value: &Value) -> bool {
         | (Type::Str, Value::Str(_))
         | (Type::Time, Value::Time(_))
         | (Type::Duration, Value::Duration(_)) => true,
-        (Type::Array(element), Value::Array(items)) => items.iter().all(|item| is_of(element, item)),
-        (Type::Map(_, element), Value::Map(map)) => map.values().all(|value| is_of(element, value)),
+        (Type::Array(element), Value::Array(items)) => items.iter().all(|item| has_type(element, item)),
+        (Type::Map(_, element), Value::Map(map)) => map.values().all(|value| has_type(element, value)),
         (Type::Record(_, fields), Value::Map(map)) => {
-            fields.iter().all(|(name, ty)| map.get(name).is_none_or(|value| is_of(ty, value)))
+            fields.iter().all(|(name, ty)| map.get(name).is_none_or(|value| has_type(ty, value)))
         }
         _ => false,
     }
@@ -384,10 +384,10 @@ fn folded_typed_and_untyped_results_agree() {
     let mut known = 0;
     let mut present = 0;
     for seed in 0..6_000 {
-        let mut texts = Texts { state: seed, operands: Vec::new(), params: Vec::new() };
-        let kind = texts.pick(&KINDS);
-        let template = texts.expr(kind, 1 + (seed % 4) as u32);
-        let operands = texts.operands;
+        let mut generator = ExprGenerator { state: seed, operands: Vec::new(), params: Vec::new() };
+        let kind = generator.pick(&KINDS);
+        let template = generator.expr(kind, 1 + (seed % 4) as u32);
+        let operands = generator.operands;
         let unknown = value(&template, vec![Type::Any; operands.len()], &operands);
         let types =
             operands.iter().map(|operand| if *operand == Value::Null { Type::Any } else { types::of_value(operand) });

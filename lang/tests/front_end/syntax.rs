@@ -336,7 +336,7 @@ fn error_help_messages() {
     ];
     for (text, help) in cases {
         let diagnostics = rarog_lang::parser::parse(text, 0).1;
-        let said = diagnostics.first().and_then(|diagnostic| diagnostic.help.as_deref()).unwrap_or("");
-        assert!(said.contains(help), "{text}: {diagnostics:?}");
+        let actual = diagnostics.first().and_then(|diagnostic| diagnostic.help.as_deref()).unwrap_or("");
+        assert!(actual.contains(help), "{text}: {diagnostics:?}");
     }
 }

@@ -25,7 +25,7 @@ const LINK_ENTRY: usize = 20;
 const TRAILER: usize = 20;
 
 /// Links up to this total size are stored inline with the head.
-const TOGETHER_BYTES: usize = 256 << 10;
+const INLINE_BYTES: usize = 256 << 10;
 /// The maximum block size.
 const BLOCK_BYTES: usize = 4 << 20;
 
@@ -53,7 +53,7 @@ impl From<Bytes> for SharedContent {
 
 /// Identifies a link by its chunk and checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChainPlace {
+pub struct LinkId {
     chunk: u64,
     crc: u32,
 }
@@ -105,7 +105,7 @@ impl CheckpointChain {
         let oldest = checkpoint.states.iter().map(|state| state.since.unwrap_or(chunk)).min().unwrap_or(chunk);
         self.links.retain(|link| link.chunk >= oldest && link.chunk < chunk);
         let states = checkpoint.manifest.operators.iter().map(|operator| operator.id).zip(&checkpoint.states);
-        self.links.push_back(ChainLink::new(chunk, written(states).into()));
+        self.links.push_back(ChainLink::new(chunk, serialize_link(states).into()));
         for (operator, state) in checkpoint.manifest.operators.iter_mut().zip(&mut checkpoint.states) {
             state.bins.clear();
             operator.parts = format::parts(state);
@@ -115,11 +115,11 @@ impl CheckpointChain {
 
     fn content(&mut self, head: &[u8]) -> SharedContent {
         let length: usize = self.links.iter().map(|link| link.length).sum();
-        let are_small = length <= TOGETHER_BYTES && head.len() <= BLOCK_BYTES;
-        let travel_together = are_small && self.links.iter().all(|link| link.bytes.is_some());
+        let are_small = length <= INLINE_BYTES && head.len() <= BLOCK_BYTES;
+        let is_inline = are_small && self.links.iter().all(|link| link.bytes.is_some());
         let mut rest = Vec::with_capacity(head.len() + self.links.len() * LINK_ENTRY + TRAILER);
         let mut blocks = Vec::new();
-        if travel_together {
+        if is_inline {
             for bytes in self.links.iter().flat_map(|link| &link.bytes) {
                 rest.extend_from_slice(bytes);
             }
@@ -139,7 +139,7 @@ impl CheckpointChain {
         rest.extend_from_slice(&crc.to_le_bytes());
         rest.extend_from_slice(MAGIC);
         let mut rest = Bytes::from(rest);
-        if !travel_together {
+        if !is_inline {
             for _ in 0..head.len() / BLOCK_BYTES {
                 let bytes = rest.split_to(BLOCK_BYTES);
                 blocks.push(ContentBlock { hash: hash128(&bytes), bytes: Some(bytes) });
@@ -159,8 +159,8 @@ impl CheckpointChain {
     }
 
     /// Returns the id of the newest link.
-    pub fn place(&self) -> Option<ChainPlace> {
-        self.links.back().map(|link| ChainPlace { chunk: link.chunk, crc: link.crc })
+    pub fn newest_link(&self) -> Option<LinkId> {
+        self.links.back().map(|link| LinkId { chunk: link.chunk, crc: link.crc })
     }
 
     /// Frees the blocks that the storage has received with the checkpoint after `chunk`.
@@ -222,7 +222,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     if u64::from(sealed.finalize()) != crc {
         return Err(CheckpointFormatError::DamagedHead);
     }
-    let travelled_together = !is_shared && in_rest.len() <= TOGETHER_BYTES;
+    let was_inline = !is_shared && in_rest.len() <= INLINE_BYTES;
     let mut links = BTreeMap::new();
     for link in &mut chain.links {
         let bytes = if is_shared {
@@ -233,7 +233,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
         } else {
             let (bytes, after) = in_rest.split_at_checked(link.length).ok_or_else(cut_off)?;
             in_rest = after;
-            if travelled_together {
+            if was_inline {
                 link.bytes = Some(Bytes::copy_from_slice(bytes));
             } else {
                 link.blocks = bytes.chunks(BLOCK_BYTES).map(hash128).collect();
@@ -259,7 +259,7 @@ fn joined(blocks: &[ContentBlock]) -> Option<Cow<'_, [u8]>> {
 
 impl OpenedChain<'_> {
     /// Merges the links. Returns the complete checkpoint and the chain to extend.
-    pub fn whole(self) -> Result<(Checkpoint, CheckpointChain), CheckpointFormatError> {
+    pub fn merge(self) -> Result<(Checkpoint, CheckpointChain), CheckpointFormatError> {
         if self.links.values().any(Option::is_none) {
             return Err(CheckpointFormatError::MissingBlocks);
         }
@@ -275,9 +275,9 @@ impl OpenedChain<'_> {
     }
 
     /// Returns the checkpoint without its bins, the chain to extend, and the state changes after the link `known`.
-    pub fn behind(
+    pub fn changes_after(
         self,
-        known: &ChainPlace,
+        known: &LinkId,
         takes_changes: impl Fn(&StableId) -> bool,
     ) -> Result<(Checkpoint, CheckpointChain, BTreeMap<StableId, LaterState>), CheckpointFormatError> {
         let mut later = later_states(&self.snapshots()?, known.chunk, takes_changes).map_err(damaged)?;
@@ -299,7 +299,7 @@ impl OpenedChain<'_> {
     }
 
     /// Whether this chain contains the link `known` and the bytes of all later links.
-    pub fn follows(&self, known: &ChainPlace) -> bool {
+    pub fn follows(&self, known: &LinkId) -> bool {
         let is_it = |link: &ChainLink| (link.chunk, link.crc) == (known.chunk, known.crc);
         let has_later = self.links.range(known.chunk + 1..).all(|(_, bytes)| bytes.is_some());
         has_later && self.chain.links.iter().any(is_it)
@@ -307,7 +307,7 @@ impl OpenedChain<'_> {
 
     fn snapshots(&self) -> Result<BTreeMap<u64, WrittenStates<'_>>, CheckpointFormatError> {
         let there = self.links.iter().filter_map(|(chunk, bytes)| Some((*chunk, bytes.as_deref()?)));
-        there.map(|(chunk, bytes)| Ok((chunk, states(bytes).ok_or(CheckpointFormatError::InvalidLink)?))).collect()
+        there.map(|(chunk, bytes)| Ok((chunk, parse_link(bytes).ok_or(CheckpointFormatError::InvalidLink)?))).collect()
     }
 }
 
@@ -317,7 +317,7 @@ fn damaged(_: SnapshotError) -> CheckpointFormatError {
 
 /// Serializes a link. Each state has its operator id, `since + 1` (0 for a full state) and its bin count, followed by
 /// the number, length and bytes of each bin.
-fn written<'s>(states: impl Iterator<Item = (StableId, &'s OperatorState)>) -> Vec<u8> {
+fn serialize_link<'s>(states: impl Iterator<Item = (StableId, &'s OperatorState)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (StableId(high, low), state) in states {
         bytes.extend_from_slice(&high.to_le_bytes());
@@ -333,7 +333,7 @@ fn written<'s>(states: impl Iterator<Item = (StableId, &'s OperatorState)>) -> V
     bytes
 }
 
-fn states(mut bytes: &[u8]) -> Option<WrittenStates<'_>> {
+fn parse_link(mut bytes: &[u8]) -> Option<WrittenStates<'_>> {
     let mut states = WrittenStates::new();
     let rest = &mut bytes;
     while !rest.is_empty() {
@@ -401,7 +401,7 @@ mod tests {
     }
 
     fn read(content: Vec<u8>) -> Option<Result<(Checkpoint, CheckpointChain), CheckpointFormatError>> {
-        open(&SharedContent::from(Bytes::from(content))).map(|opened| opened.and_then(OpenedChain::whole))
+        open(&SharedContent::from(Bytes::from(content))).map(|opened| opened.and_then(OpenedChain::merge))
     }
 
     fn whole(content: &SharedContent, earlier: &mut BTreeMap<(u64, u64), Bytes>) -> Vec<u8> {
@@ -416,8 +416,8 @@ mod tests {
     fn detects_corruption_and_truncation() {
         let mut chain = CheckpointChain::default();
         let content = whole(&chain.extend(checkpoint(4, 10)), &mut BTreeMap::new());
-        let (read_back, goes_on) = read(content.clone()).expect("it is a chain").expect("valid checkpoint");
-        assert_eq!((&read_back, &goes_on), (&checkpoint(4, 10), &chain));
+        let (read_back, resumed) = read(content.clone()).expect("it is a chain").expect("valid checkpoint");
+        assert_eq!((&read_back, &resumed), (&checkpoint(4, 10), &chain));
         for at in 0..content.len() {
             let mut wrong = content.clone();
             wrong[at] ^= 1;
@@ -432,7 +432,7 @@ mod tests {
     fn stored_blocks_are_not_resent() {
         let mut chain = CheckpointChain::default();
         let mut stored = BTreeMap::new();
-        let large = TOGETHER_BYTES + 1;
+        let large = INLINE_BYTES + 1;
         let first = chain.extend(checkpoint(4, large));
         assert!(first.blocks.iter().all(|block| block.bytes.is_some()) && first.blocks.len() == 1);
         whole(&first, &mut stored);
@@ -443,15 +443,15 @@ mod tests {
         let second = chain.extend(changes);
         assert_eq!(second.blocks.iter().filter(|block| block.bytes.is_none()).count(), 1);
         let content = whole(&second, &mut stored);
-        let goes_on = read(content).expect("it is a chain").map(|(_, goes_on)| goes_on.links.len());
+        let resumed = read(content).expect("it is a chain").map(|(_, resumed)| resumed.links.len());
         // The chain keeps both links until the next self-contained state.
-        assert_eq!(goes_on, Ok(2));
+        assert_eq!(resumed, Ok(2));
         assert_eq!(chain.extend(checkpoint(12, 1)).blocks, []);
     }
 
     #[test]
     fn large_head_is_stored_in_blocks() {
-        for state in [1, 10, TOGETHER_BYTES + 1, BLOCK_BYTES + 1] {
+        for state in [1, 10, INLINE_BYTES + 1, BLOCK_BYTES + 1] {
             let mut large = checkpoint(4, state);
             large.attachments = vec![vec![7; 2 * BLOCK_BYTES + 5]];
             large.manifest.attachments = vec![format::attachment(&large.attachments[0])];
@@ -463,12 +463,12 @@ mod tests {
                 content.blocks.len() == of_links.len() + 2
                     && content.blocks.iter().zip(of_links).all(|(a, b)| a.hash == b)
             );
-            let whole = open(&content).expect("it is a chain").and_then(OpenedChain::whole).map(|(read, _)| read);
+            let whole = open(&content).expect("it is a chain").and_then(OpenedChain::merge).map(|(read, _)| read);
             assert!(whole == Ok(large.clone()), "of a state of {state} bytes");
             // Also read it as contiguous bytes, as in a copy.
-            let piece = self::whole(&content, &mut BTreeMap::new());
+            let contiguous = self::whole(&content, &mut BTreeMap::new());
             assert!(
-                read(piece).expect("it is a chain").map(|(read, _)| read) == Ok(large),
+                read(contiguous).expect("it is a chain").map(|(read, _)| read) == Ok(large),
                 "of a state of {state} bytes"
             );
         }

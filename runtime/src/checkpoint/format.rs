@@ -86,7 +86,7 @@ impl Checkpoint {
     pub fn read(bytes: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
         let content = SharedContent::from(Bytes::copy_from_slice(bytes));
         match chain::open(&content) {
-            Some(opened) => opened.and_then(OpenedChain::whole).map(|(checkpoint, _)| checkpoint),
+            Some(opened) => opened.and_then(OpenedChain::merge).map(|(checkpoint, _)| checkpoint),
             None => Checkpoint::read_plain(bytes),
         }
     }

@@ -43,7 +43,7 @@ pub use manifest::{
     FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
 };
 pub use manifest::{KeyRouting, ReplicaLayout};
-pub use output::{StandardOutput, cut_back, position};
+pub use output::{StandardOutput, position, truncate_to};
 pub use pauses::PauseSummary;
 pub use position::merged_checksum;
 pub use prepared::{InitialState, PreparedState};
@@ -67,8 +67,8 @@ use rarog_dataflow::rt::SnapshotPause;
 use rarog_dataflow::snapshot::OperatorStates;
 use rarog_lang::plan::Plan;
 pub(crate) use resume::StatefulProgram;
+pub(crate) use resume_point::format_age;
 use resume_point::resume;
-pub(crate) use resume_point::shown_age;
 use schedule::CheckpointSchedule;
 use std::fs::File;
 use std::path::PathBuf;
@@ -301,7 +301,7 @@ impl Checkpoints {
     }
 
     /// Requests a checkpoint as soon as possible, even without new input.
-    pub fn miss(&self) {
+    pub fn demand(&self) {
         self.apply(CheckpointInput::Demand);
     }
 
@@ -388,7 +388,7 @@ impl Checkpoints {
     }
 
     /// Whether there are no periodic checkpoints, only requested ones.
-    pub fn is_at_end(&self) -> bool {
+    pub fn is_on_demand(&self) -> bool {
         self.machine.lock().is_on_demand()
     }
 
@@ -549,12 +549,12 @@ mod tests {
 
     /// Queues tasks for the test to run in reverse, and records the chunks that it stores.
     #[derive(Default)]
-    struct Backwards {
+    struct ReorderingStorage {
         work: Mutex<Vec<StorageTask>>,
         put: Mutex<Vec<u64>>,
     }
 
-    impl CheckpointStorage for Backwards {
+    impl CheckpointStorage for ReorderingStorage {
         fn is_incremental(&self) -> bool {
             true
         }
@@ -576,7 +576,7 @@ mod tests {
 
     #[test]
     fn stores_in_chunk_order() {
-        let shared = Arc::new(Backwards::default());
+        let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let reporter = Reporter::new(|_| {});
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &reporter);
@@ -600,7 +600,7 @@ mod tests {
         let compiled = rarog_lang::compile::compile("stream S = A .limit(3) .emit(v: v)", &Default::default());
         let plan = compiled.plan.expect("it has no errors");
         let limit = plan.nodes.iter().position(|node| node.op.has_state()).expect("a limit counts") as u32;
-        let shared = Arc::new(Backwards::default());
+        let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::from_secs(3600));
         let begun = Checkpoints::of_cluster("p", 0, &plan, None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
@@ -620,7 +620,7 @@ mod tests {
 
     #[test]
     fn finish_closes_copy_requests() {
-        let target = (Arc::new(Backwards::default()) as _, Duration::ZERO);
+        let target = (Arc::new(ReorderingStorage::default()) as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let mut before = checkpoints.request();
@@ -632,7 +632,7 @@ mod tests {
 
     #[test]
     fn pending_copy_is_not_stored_at_finish() {
-        let shared = Arc::new(Backwards::default());
+        let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
@@ -673,7 +673,7 @@ mod tests {
 
     #[test]
     fn sync_failure_stops_checkpoints() {
-        let shared = Arc::new(Backwards::default());
+        let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;

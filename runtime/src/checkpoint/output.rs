@@ -23,7 +23,7 @@ pub fn position(file: &File, path: &str) -> Option<OutputPosition> {
 }
 
 /// Truncates a file to its length at a checkpoint. `what` names the file in errors.
-pub fn cut_back(file: &File, what: &str, to: &OutputPosition) -> Result<(), TruncationError> {
+pub fn truncate_to(file: &File, what: &str, to: &OutputPosition) -> Result<(), TruncationError> {
     let metadata = file.metadata().map_err(|error| TruncationError::Metadata { what: what.into(), error })?;
     if (metadata.dev(), metadata.ino()) != to.file {
         return Err(TruncationError::Replaced { what: what.into() });
@@ -63,7 +63,7 @@ impl StandardOutput {
     }
 
     /// Truncates it to its length at a checkpoint.
-    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), TruncationError> {
-        cut_back(self.file.as_ref().ok_or(TruncationError::NotAFile)?, "standard output", to)
+    pub fn truncate_to(&self, to: &OutputPosition) -> Result<(), TruncationError> {
+        truncate_to(self.file.as_ref().ok_or(TruncationError::NotAFile)?, "standard output", to)
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 /// Bytes checksummed at the start of the file and before the position.
-const LOOKED_AT: u64 = 4096;
+const CHECKSUM_BYTES: u64 = 4096;
 
 impl FilePosition {
     /// Reads the file and fills in the checksums.
@@ -15,7 +15,7 @@ impl FilePosition {
         if self.merged.is_some() {
             return Ok(self);
         }
-        let looks = looks(Path::new(&self.path), self.offset)?;
+        let looks = checksums(Path::new(&self.path), self.offset)?;
         Ok(FilePosition { looks, ..self })
     }
 
@@ -30,7 +30,7 @@ impl FilePosition {
 
     /// Checks that `input` is the file that this position refers to. It may have grown since.
     pub fn check(&self, input: &Path) -> Result<(), CheckpointError> {
-        let looks = looks(input, self.offset).map_err(|error| match error.kind() {
+        let looks = checksums(input, self.offset).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => CheckpointError::InputTruncated {
                 input: input.into(),
                 offset: self.offset,
@@ -56,7 +56,7 @@ pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bo
     for input in inputs {
         let failed = |error| CheckpointError::read(input, error);
         let length = std::fs::metadata(input).map_err(failed)?.len();
-        let (head, tail) = looks(input, length).map_err(failed)?;
+        let (head, tail) = checksums(input, length).map_err(failed)?;
         for number in &[length, head.into(), tail.into()] {
             hasher.update(&number.to_le_bytes());
         }
@@ -65,15 +65,15 @@ pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bo
 }
 
 /// Returns checksums of the start of a file and of the bytes before `offset`.
-fn looks(path: &Path, offset: u64) -> io::Result<(u32, u32)> {
+fn checksums(path: &Path, offset: u64) -> io::Result<(u32, u32)> {
     let mut file = File::open(path)?;
     let mut part = |from: u64| -> io::Result<u32> {
-        let mut bytes = vec![0; LOOKED_AT.min(offset - from) as usize];
+        let mut bytes = vec![0; CHECKSUM_BYTES.min(offset - from) as usize];
         file.seek(SeekFrom::Start(from))?;
         file.read_exact(&mut bytes)?;
         Ok(crc32fast::hash(&bytes))
     };
-    Ok((part(0)?, part(offset.saturating_sub(LOOKED_AT))?))
+    Ok((part(0)?, part(offset.saturating_sub(CHECKSUM_BYTES))?))
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
         let at = FilePosition { path: name, offset: 8, ordered: Some(16), ..FilePosition::default() }.sealed().unwrap();
         at.check(&path).unwrap();
         std::fs::write(&path, "BATCH 5\nBATCH 1\nBATCH 0\n").unwrap();
-        assert!(at.check(&path).is_err_and(|why| why.to_string().contains("BATCH")));
+        assert!(at.check(&path).is_err_and(|reason| reason.to_string().contains("BATCH")));
         std::fs::remove_file(path).unwrap();
     }
 

@@ -7,7 +7,7 @@
 //! Invariant: a prepared state is used only with the same plan and the same chain. Otherwise the last checkpoint is
 //! restored in full.
 
-use crate::checkpoint::chain::{self, ChainPlace, CheckpointChain, SharedContent};
+use crate::checkpoint::chain::{self, CheckpointChain, LinkId, SharedContent};
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{InputPosition, LivePosition};
@@ -32,7 +32,7 @@ pub struct InitialState {
 #[derive(Clone)]
 pub struct PreparedState {
     plan: Arc<Plan>,
-    place: ChainPlace,
+    place: LinkId,
     operators: Arc<PreparedOperators>,
     /// The checkpoint blocks that are already loaded into the operators.
     blocks: Vec<(u64, u64)>,
@@ -66,7 +66,7 @@ impl PreparedState {
     ) -> Result<Option<PreparedState>, CheckpointError> {
         let program = StatefulProgram::of(plan);
         let ReadState { checkpoint, chain, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
-        let (Some(place), InputPosition::Live(position)) = (chain.place(), &checkpoint.manifest.input) else {
+        let (Some(place), InputPosition::Live(position)) = (chain.newest_link(), &checkpoint.manifest.input) else {
             return Ok(None);
         };
         if checkpoint.manifest.program != program.id {
@@ -100,13 +100,13 @@ impl InitialState {
         let fits =
             |it: &PreparedState| opened.program() == program.id && *it.plan == *plan && opened.follows(&it.place);
         let Some(prepared) = prepared.filter(fits) else {
-            let (checkpoint, chain) = opened.whole()?;
+            let (checkpoint, chain) = opened.merge()?;
             return Ok(ReadState { checkpoint, chain, operators: None });
         };
         let nodes: BTreeMap<StableId, NodeId> =
             program.operators.iter().map(|(node, operator)| (operator.id, *node)).collect();
         let takes_changes = |id: &StableId| nodes.get(id).is_some_and(|node| prepared.operators.takes_changes(*node));
-        let (checkpoint, chain, later) = opened.behind(&prepared.place, takes_changes)?;
+        let (checkpoint, chain, later) = opened.changes_after(&prepared.place, takes_changes)?;
         let by_node = |(id, later): (StableId, LaterState)| Some((*nodes.get(&id)?, later));
         prepared
             .operators

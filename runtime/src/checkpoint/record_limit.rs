@@ -8,14 +8,14 @@ use rarog_dataflow::rt::SnapshotPause;
 use std::time::Duration;
 
 /// The initial limit. Most operators serialize this many changed keys, out of a million, within [`TARGET_PAUSE`].
-const FIRST: usize = 4_000;
+const INITIAL_LIMIT: usize = 4_000;
 /// The minimum limit. Below it, checkpoints would dominate the run time for any operator.
-const LEAST: usize = 1_000;
+const MIN_LIMIT: usize = 1_000;
 /// The target duration of a pause.
-const PAUSE: Duration = Duration::from_millis(3);
+const TARGET_PAUSE: Duration = Duration::from_millis(3);
 /// If most of the state was serialized within this time, the limit doubles, because more records may not lengthen the
 /// pause.
-const LONGEST: Duration = Duration::from_millis(10);
+const MAX_FULL_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub struct RecordLimit {
@@ -28,7 +28,7 @@ pub struct RecordLimit {
 
 impl Default for RecordLimit {
     fn default() -> RecordLimit {
-        RecordLimit { limit: FIRST, since: 0, before: 0 }
+        RecordLimit { limit: INITIAL_LIMIT, since: 0, before: 0 }
     }
 }
 
@@ -48,12 +48,12 @@ impl RecordLimit {
     pub fn paused(&mut self, pause: SnapshotPause) {
         let records = self.before;
         // Too few records are not a representative sample.
-        if records >= LEAST / 2 {
+        if records >= MIN_LIMIT / 2 {
             let limit = match pause {
-                SnapshotPause { lasted, was_of_most: true } if lasted <= LONGEST => 2 * records as u128,
-                SnapshotPause { lasted, .. } => records as u128 * PAUSE.as_nanos() / lasted.as_nanos().max(1),
+                SnapshotPause { lasted, was_of_most: true } if lasted <= MAX_FULL_PAUSE => 2 * records as u128,
+                SnapshotPause { lasted, .. } => records as u128 * TARGET_PAUSE.as_nanos() / lasted.as_nanos().max(1),
             };
-            self.limit = usize::try_from(limit).unwrap_or(usize::MAX).max(LEAST);
+            self.limit = usize::try_from(limit).unwrap_or(usize::MAX).max(MIN_LIMIT);
         }
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn limit_adapts_to_pause() {
         assert!(limit_after(30, |_| 2_000_000) > 1_000_000, "the whole state serializes in 2 ms");
-        assert_eq!(limit_after(30, |records| records * 100_000), LEAST, "each record takes long");
+        assert_eq!(limit_after(30, |records| records * 100_000), MIN_LIMIT, "each record takes long");
         let bounded = limit_after(30, |records| records * 100);
         assert!(bounded.abs_diff(30_000) < 2000, "{bounded}");
     }
@@ -87,8 +87,10 @@ mod tests {
     #[test]
     fn limit_doubles_for_small_state() {
         let mut limit = RecordLimit::default();
-        for (ms, was_of_most, next) in [(9, true, 2 * FIRST), (9, false, FIRST / 3), (12, true, FIRST / 4)] {
-            limit.add(FIRST);
+        for (ms, was_of_most, next) in
+            [(9, true, 2 * INITIAL_LIMIT), (9, false, INITIAL_LIMIT / 3), (12, true, INITIAL_LIMIT / 4)]
+        {
+            limit.add(INITIAL_LIMIT);
             limit.begin();
             limit.paused(SnapshotPause { lasted: Duration::from_millis(ms), was_of_most });
             assert_eq!(limit.limit, next, "{ms} ms, {was_of_most}");
@@ -101,6 +103,6 @@ mod tests {
         assert!(!limit.add(10));
         limit.begin();
         limit.paused(SnapshotPause { lasted: Duration::from_nanos(10), was_of_most: true });
-        assert!(!limit.add(FIRST - 1) && limit.add(1));
+        assert!(!limit.add(INITIAL_LIMIT - 1) && limit.add(1));
     }
 }

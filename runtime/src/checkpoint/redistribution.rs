@@ -15,7 +15,7 @@ use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest, OperatorManifest, SourcePosition};
 use crate::checkpoint::prepared::{InitialState, ReadState};
-use crate::checkpoint::resume::{StatefulProgram, what};
+use crate::checkpoint::resume::{StatefulProgram, describe_operator};
 use crate::checkpoint::sink_outputs::SinkOutputs;
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::operators::ClockMode;
@@ -95,23 +95,24 @@ pub(super) fn divide(
         let replicas = if undivided.contains(&node) { 1 } else { before.replicas };
         plan.state_division(node, ReplicaDivision { replicas, ..before }, new.division)
     };
-    let is_put_together =
-        |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. } | StateDivision::Copy);
-    put_at_one_time(&mut old, plan, new, nodes.iter().filter(|(node, _)| is_put_together(node)))?;
+    let is_merged = |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. } | StateDivision::Copy);
+    align_watermarks(&mut old, plan, new, nodes.iter().filter(|(node, _)| is_merged(node)))?;
     let mut states = Vec::new();
     let mut lost = BTreeSet::new();
     for (node, operator) in nodes {
-        let found: BTreeMap<usize, _> =
-            old.iter().filter_map(|(replica, checkpoint)| Some((*replica, found(checkpoint, operator)?))).collect();
+        let found: BTreeMap<usize, _> = old
+            .iter()
+            .filter_map(|(replica, checkpoint)| Some((*replica, find_state(checkpoint, operator)?)))
+            .collect();
         let Some((description, first)) = found.get(&leader).or_else(|| found.values().next()).copied() else {
             continue;
         };
         let mut state = OperatorState { since: None, bins: BTreeMap::new(), ..first.clone() };
         let division = divided(node);
         if let StateDivision::Replica { .. } = division {
-            let goes_nowhere = |replica: &usize| *replica >= new.division.replicas && new.replica == 0;
-            if found.keys().any(goes_nowhere) {
-                lost.insert(what(description));
+            let is_dropped = |replica: &usize| *replica >= new.division.replicas && new.replica == 0;
+            if found.keys().any(is_dropped) {
+                lost.insert(describe_operator(description));
             }
             let Some((_, own)) = found.get(&new.replica) else { continue };
             state = OperatorState { since: None, ..(*own).clone() };
@@ -120,11 +121,11 @@ pub(super) fn divide(
         } else {
             for (_, part) in found.values() {
                 if (part.version, &part.accumulators) != (first.version, &first.accumulators) {
-                    return Err(CheckpointError::MixedVersions { operator: what(description) });
+                    return Err(CheckpointError::MixedVersions { operator: describe_operator(description) });
                 }
-                let is_its =
+                let is_owned =
                     |bin: u8| division == StateDivision::All || peer(bin, new.division.replicas) == new.replica;
-                for (bin, bytes) in part.bins.iter().filter(|(bin, _)| is_its(**bin)) {
+                for (bin, bytes) in part.bins.iter().filter(|(bin, _)| is_owned(**bin)) {
                     state.bins.entry(*bin).or_default().extend_from_slice(bytes);
                 }
             }
@@ -184,19 +185,19 @@ fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
 }
 
 /// Returns an operator's manifest entry and state in a checkpoint.
-fn found(checkpoint: &Checkpoint, operator: StableId) -> Option<(&OperatorManifest, &OperatorState)> {
+fn find_state(checkpoint: &Checkpoint, operator: StableId) -> Option<(&OperatorManifest, &OperatorState)> {
     let place = checkpoint.manifest.operators.iter().position(|of| of.id == operator)?;
     Some((&checkpoint.manifest.operators[place], &checkpoint.states[place]))
 }
 
 /// Counts the replicas in which an operator has keyed state.
 fn holders(old: &OldReplicas, operator: StableId) -> usize {
-    let states = old.values().filter_map(|checkpoint| found(checkpoint, operator));
+    let states = old.values().filter_map(|checkpoint| find_state(checkpoint, operator));
     states.filter(|(_, state)| state.bins.values().any(|bytes| !bytes.is_empty())).count()
 }
 
 /// Aligns the watermarks of these operators across the old replicas, which each saw different records.
-fn put_at_one_time<'n>(
+fn align_watermarks<'n>(
     old: &mut OldReplicas,
     plan: &Arc<Plan>,
     new: &NewReplica<'_>,
@@ -206,7 +207,7 @@ fn put_at_one_time<'n>(
     let mut taken = Vec::new();
     for checkpoint in old.values_mut() {
         let InputPosition::Live(position) = &checkpoint.manifest.input else { return Err(CheckpointError::NotLive) };
-        let sources = places(&position.sources, new.sources).into_iter().map(|place| place.map(|it| it as u32));
+        let sources = match_sources(&position.sources, new.sources).into_iter().map(|place| place.map(|it| it as u32));
         let mut states = BTreeMap::new();
         let mut from = Vec::new();
         for (node, id) in operators.clone() {
@@ -238,16 +239,16 @@ fn clocks(manifest: &Manifest) -> (Option<i64>, u64) {
 
 /// Maps each new source to an old one by name, or else by filter, because the client id prefix differs between
 /// replicas.
-fn places(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
+fn match_sources(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
     let filter = |name: &str| name.split_once(' ').map(|(_, filter)| filter.to_owned());
     let mut taken: BTreeSet<usize> = (0..before.len()).filter(|place| names.contains(&before[*place].name)).collect();
     let place = |name: &String| {
         if let Some(same) = before.iter().position(|source| source.name == *name) {
             return Some(same);
         }
-        let is_it =
+        let is_match =
             |(place, source): &(usize, &SourcePosition)| !taken.contains(place) && filter(&source.name) == filter(name);
-        let found = before.iter().enumerate().find(is_it).map(|(place, _)| place);
+        let found = before.iter().enumerate().find(is_match).map(|(place, _)| place);
         taken.extend(found);
         found
     };
@@ -268,7 +269,7 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
         for (name, of) in &position.partitions {
             partitions.entry(name.clone()).or_default().extend_from_slice(of);
         }
-        for (source, place) in sources.iter_mut().zip(places(&position.sources, new.sources)) {
+        for (source, place) in sources.iter_mut().zip(match_sources(&position.sources, new.sources)) {
             let Some(before) = place.map(|place| &position.sources[place]) else { continue };
             (source.clock, source.time) = (source.clock.max(before.clock), source.time.max(before.time));
             if before.clock.is_some() && before.clock == source.clock {
@@ -309,7 +310,7 @@ mod tests {
         "stream Sums = R.partition_by(k).aggregate(k: k, t: sum(v))\nstream Few = R.limit(9).emit(v: v)\n";
 
     /// Builds a replica's checkpoint with this clock, sums in these bins, and `left` records remaining in its limit.
-    fn left(plan: &Plan, clock: i64, bins: &[u8], left: u8) -> SharedContent {
+    fn replica_checkpoint(plan: &Plan, clock: i64, bins: &[u8], left: u8) -> SharedContent {
         let program = StatefulProgram::of(plan);
         let mut operators = Vec::new();
         let mut states = Vec::new();
@@ -364,7 +365,12 @@ mod tests {
     #[test]
     fn only_keyed_state_is_redistributed() {
         let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("it compiles"));
-        let old = || BTreeMap::from([(0, left(&plan, 7, &[0, 2], 3)), (1, left(&plan, 8, &[1, 3], 4))]);
+        let old = || {
+            BTreeMap::from([
+                (0, replica_checkpoint(&plan, 7, &[0, 2], 3)),
+                (1, replica_checkpoint(&plan, 8, &[1, 3], 4)),
+            ])
+        };
         let sources = ["new in".to_owned()];
         let markers = BTreeMap::from([("new".to_owned(), "marker".to_owned())]);
         let part = |replica, replicas, field_before| {

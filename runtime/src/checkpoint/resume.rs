@@ -70,14 +70,14 @@ impl StatefulProgram {
         let mut orphans: BTreeMap<usize, &OperatorManifest> = stored.iter().enumerate().collect();
         for (node, operator) in &self.operators {
             let Some(Inheritance { from, notes, dropped, .. }) = heirs.get(node) else {
-                fit.new.push(what(operator));
+                fit.new.push(describe_operator(operator));
                 continue;
             };
             orphans.remove(from);
-            fit.kept.push([&[what(operator)], &notes[..]].concat().join("; "));
+            fit.kept.push([&[describe_operator(operator)], &notes[..]].concat().join("; "));
             fit.dropped.extend(dropped.iter().map(|call| format!("stream {}: {call}", operator.stream)));
         }
-        fit.dropped.extend(orphans.into_values().map(what));
+        fit.dropped.extend(orphans.into_values().map(describe_operator));
         fit
     }
 
@@ -111,6 +111,6 @@ impl StatefulProgram {
 }
 
 /// Describes an operator for the user.
-pub fn what(operator: &OperatorManifest) -> String {
+pub fn describe_operator(operator: &OperatorManifest) -> String {
     format!("stream {}: {}", operator.stream, operator.does)
 }

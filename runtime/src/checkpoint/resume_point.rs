@@ -36,7 +36,7 @@ pub fn resume(
 ) -> Result<ResumePoint, CheckpointError> {
     let sinks = checkpoint.take_outputs().map_err(|error| CheckpointError::concerning(pipeline, error))?;
     let manifest = checkpoint.manifest.clone();
-    let age = shown_age(Clock::System.wall(), manifest.written);
+    let age = format_age(Clock::System.wall(), manifest.written);
     let place = match &manifest.input {
         InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
         InputPosition::Live(_) => "after the messages that it covers".into(),
@@ -67,7 +67,7 @@ pub fn seen_bytes(seen: &SeenMessages) -> Vec<u8> {
 }
 
 /// Formats the time between two wall-clock times in ns: `850 ms`, `12 s`, `3 h`.
-pub fn shown_age(now: i64, since: i64) -> String {
+pub fn format_age(now: i64, since: i64) -> String {
     let age = Duration::from_nanos(now.saturating_sub(since).max(0).unsigned_abs());
     match age.as_secs() {
         0 => format!("{} ms", age.as_millis()),

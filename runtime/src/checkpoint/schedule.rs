@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 const SHARE: u32 = 10;
 
 /// An urgent checkpoint starts immediately if the last one took no longer than this.
-const SLIGHT: Duration = Duration::from_millis(10);
+const CHEAP: Duration = Duration::from_millis(10);
 /// The same threshold when outputs are waiting. Any delay adds to their latency, so checkpoints may run back to back.
-const SLIGHT_FOR_OUTPUTS: Duration = Duration::from_millis(100);
+const CHEAP_FOR_OUTPUTS: Duration = Duration::from_millis(100);
 
 /// The cap on the interval after a failed checkpoint.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The urgency of the next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct CheckpointSchedule {
     min_interval: Duration,
     last: Instant,
     cost: Duration,
-    under_way: bool,
+    in_progress: bool,
     /// Whether the last checkpoint could not be stored.
     has_failed: bool,
 }
@@ -43,7 +43,7 @@ impl CheckpointSchedule {
             min_interval: Duration::ZERO,
             last: now,
             cost: Duration::ZERO,
-            under_way: false,
+            in_progress: false,
             has_failed: false,
         }
     }
@@ -62,22 +62,22 @@ impl CheckpointSchedule {
     pub fn due_in(&self, now: Instant, demand: CheckpointDemand) -> Option<Duration> {
         let Some(interval) = self.interval else { return Some(Duration::ZERO) };
         let wait = match demand {
-            _ if self.has_failed => interval.min(AGAIN).max(self.cost * (SHARE - 1)),
-            CheckpointDemand::Urgent => self.cost.saturating_sub(SLIGHT) * (SHARE - 1),
-            CheckpointDemand::Outputs if self.cost <= SLIGHT_FOR_OUTPUTS => Duration::ZERO,
+            _ if self.has_failed => interval.min(RETRY_INTERVAL).max(self.cost * (SHARE - 1)),
+            CheckpointDemand::Urgent => self.cost.saturating_sub(CHEAP) * (SHARE - 1),
+            CheckpointDemand::Outputs if self.cost <= CHEAP_FOR_OUTPUTS => Duration::ZERO,
             CheckpointDemand::Outputs => self.cost,
             CheckpointDemand::None => interval.max(self.cost * (SHARE - 1)),
         };
-        (!self.under_way).then(|| wait.saturating_sub(now.saturating_duration_since(self.last)))
+        (!self.in_progress).then(|| wait.saturating_sub(now.saturating_duration_since(self.last)))
     }
 
     pub fn begin(&mut self) {
-        self.under_way = true;
+        self.in_progress = true;
     }
 
     /// Records the end of a checkpoint that took `cost`.
     pub fn done(&mut self, now: Instant, cost: Duration, has_failed: bool) {
-        (self.last, self.cost, self.under_way, self.has_failed) = (now, cost, false, has_failed);
+        (self.last, self.cost, self.in_progress, self.has_failed) = (now, cost, false, has_failed);
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
         pace.done(at(300), Duration::from_millis(50), false);
         assert_eq!((due_in(&pace, 300), urgent_in(&pace, 300)), (ms(450), ms(360)));
         assert_eq!(pace.due_in(at(300), CheckpointDemand::Outputs), ms(0));
-        pace.done(at(400), SLIGHT, false);
+        pace.done(at(400), CHEAP, false);
         assert_eq!((due_in(&pace, 400), urgent_in(&pace, 400)), (ms(100), ms(0)));
         pace.done(at(500), Duration::from_millis(300), false);
         assert_eq!(pace.due_in(at(600), CheckpointDemand::Outputs), ms(200));

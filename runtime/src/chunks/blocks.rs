@@ -17,13 +17,13 @@ pub struct Blocks {
     /// The number of lines per chunk. `None` cuts by size.
     rows: Option<usize>,
     /// The maximum number of lines per chunk.
-    most: usize,
+    max_lines: usize,
     buffer: Vec<u8>,
     /// The start of the unconsumed part of the buffer.
     start: usize,
     filled: usize,
     /// The bytes dropped from the last line, if it is oversized.
-    left_out: Option<u64>,
+    skipped: Option<u64>,
     gaps: VecDeque<Gap>,
     /// The input offset of the next chunk.
     position: u64,
@@ -35,7 +35,7 @@ pub struct Blocks {
 struct Gap {
     /// The end of the line, relative to `start`.
     end: usize,
-    left_out: u64,
+    skipped: u64,
 }
 
 impl Blocks {
@@ -44,11 +44,11 @@ impl Blocks {
         let rows = rows.map(|rows| rows.max(1));
         Blocks {
             rows,
-            most: usize::MAX,
+            max_lines: usize::MAX,
             buffer: Vec::new(),
             start: 0,
             filled: 0,
-            left_out: None,
+            skipped: None,
             gaps: VecDeque::new(),
             position: 0,
             ended: false,
@@ -62,7 +62,7 @@ impl Blocks {
 
     /// Limits the number of lines in the following chunks.
     pub fn limit(&mut self, lines: usize) {
-        self.most = lines.max(1);
+        self.max_lines = lines.max(1);
     }
 
     /// Returns the buffer space to read into.
@@ -82,23 +82,23 @@ impl Blocks {
     pub fn filled(&mut self, count: usize) -> usize {
         let from = self.filled;
         self.filled += count;
-        if let Some(before) = self.left_out {
+        if let Some(before) = self.skipped {
             let fresh = &self.buffer[from..self.filled];
             let line_end = memchr::memchr(b'\n', fresh);
             let rest = line_end.unwrap_or(fresh.len());
             self.buffer.copy_within(from + rest..self.filled, from);
             self.filled -= rest;
-            self.left_out = Some(before + rest as u64);
+            self.skipped = Some(before + rest as u64);
             if line_end.is_some() {
-                let left_out = self.left_out.take().unwrap_or_default();
-                self.gaps.push_back(Gap { end: from + 1 - self.start, left_out });
+                let skipped = self.skipped.take().unwrap_or_default();
+                self.gaps.push_back(Gap { end: from + 1 - self.start, skipped });
             }
         }
         let line = memchr::memrchr(b'\n', &self.buffer[self.start..self.filled]);
         let line = line.map_or(self.start, |at| self.start + at + 1);
         if let Some(over @ 1..) = (self.filled - line).checked_sub(MESSAGE_BYTES + 1) {
             self.filled -= over;
-            self.left_out = Some(over as u64);
+            self.skipped = Some(over as u64);
         }
         count
     }
@@ -128,25 +128,25 @@ impl Blocks {
     }
 
     /// Takes the number of bytes dropped from the chunk that ends at `end`.
-    fn left_out_before(&mut self, end: usize) -> u64 {
-        let is_over = self.gaps.front().is_some_and(|gap| gap.end == end);
-        let gap = if is_over { self.gaps.pop_front() } else { None };
+    fn take_skipped(&mut self, end: usize) -> u64 {
+        let ends_at_gap = self.gaps.front().is_some_and(|gap| gap.end == end);
+        let gap = if ends_at_gap { self.gaps.pop_front() } else { None };
         for gap in &mut self.gaps {
             gap.end -= end;
         }
-        let at_end = if self.ended && self.start + end == self.filled { self.left_out.take() } else { None };
-        gap.map_or(0, |gap| gap.left_out) + at_end.unwrap_or_default()
+        let at_end = if self.ended && self.start + end == self.filled { self.skipped.take() } else { None };
+        gap.map_or(0, |gap| gap.skipped) + at_end.unwrap_or_default()
     }
 
     /// Cuts the next chunk if enough input is buffered; the last chunk may be empty. With `quiet`, any complete lines
     /// are enough. `spare` may supply a buffer for reuse.
     pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Option<Vec<u8>> {
         let bytes = &self.buffer[self.start..self.filled];
-        let behind = |lines: usize| memchr::memchr_iter(b'\n', bytes).nth(lines - 1);
-        let full = if self.most == usize::MAX { None } else { behind(self.most) };
+        let nth_line_end = |lines: usize| memchr::memchr_iter(b'\n', bytes).nth(lines - 1);
+        let full = if self.max_lines == usize::MAX { None } else { nth_line_end(self.max_lines) };
         let end = match self.rows {
             _ if full.is_some() => full,
-            Some(rows) => behind(rows),
+            Some(rows) => nth_line_end(rows),
             None if quiet || self.ended || bytes.len() >= CHUNK_BYTES => memchr::memrchr(b'\n', bytes),
             None => None,
         };
@@ -159,7 +159,7 @@ impl Blocks {
             Some(gap) => end.map_or(gap.end, |end| end.min(gap.end)),
             None => end?,
         };
-        self.position += end as u64 + self.left_out_before(end);
+        self.position += end as u64 + self.take_skipped(end);
         if self.rows.is_some() || full.is_some() {
             let lines = self.buffer[self.start..self.start + end].to_vec();
             self.start += end;

@@ -39,13 +39,13 @@ pub struct ChunkCutter {
     /// The detected form, unless it is UTF-8 lines.
     form: Option<TextForm>,
     /// A note on the detected format that has not been reported yet.
-    taken: Option<String>,
+    detection_note: Option<String>,
     /// The columns expected in a CSV header.
     columns: WantedColumns,
     /// The codec whose payloads the text may consist of.
     codec: Option<&'static Codec>,
     /// The maximum number of records per chunk.
-    most: usize,
+    max_records: usize,
     ended: bool,
 }
 
@@ -73,10 +73,10 @@ impl ChunkCutter {
             rows,
             format,
             form,
-            taken: None,
+            detection_note: None,
             columns: WantedColumns::default(),
             codec: None,
-            most: usize::MAX,
+            max_records: usize::MAX,
             ended: false,
         }
     }
@@ -95,7 +95,7 @@ impl ChunkCutter {
     /// Takes the note on the detected format, and a warning if columns are missing. `reading` is `None` for a file that
     /// replaces all sources.
     pub fn notes(&mut self, name: &str, decoder: &Decoder, reading: Option<&TopicReading>) -> Vec<String> {
-        let Some(taken) = self.taken() else { return Vec::new() };
+        let Some(taken) = self.take_detection_note() else { return Vec::new() };
         let missing = self.form().and_then(|form| decoder.missing_columns(reading, &form.syntax));
         let missing = missing.map(|missing| format!("warning: {name}: {missing}"));
         std::iter::once(format!("{name}: {taken}")).chain(missing).collect()
@@ -103,7 +103,7 @@ impl ChunkCutter {
 
     /// Limits the number of records in the following chunks; `None` removes the limit.
     pub fn limit(&mut self, records: Option<usize>) {
-        self.most = records.unwrap_or(usize::MAX);
+        self.max_records = records.unwrap_or(usize::MAX);
     }
 
     /// Returns the detected form if the text is not UTF-8 lines. It is needed to resume from the current position.
@@ -112,8 +112,8 @@ impl ChunkCutter {
     }
 
     /// Takes the note on the detected format, if it is worth reporting.
-    pub fn taken(&mut self) -> Option<String> {
-        self.taken.take()
+    pub fn take_detection_note(&mut self) -> Option<String> {
+        self.detection_note.take()
     }
 
     /// Reads once and returns the number of bytes, which is 0 at the end of the input.
@@ -184,33 +184,33 @@ impl ChunkCutter {
         quiet: bool,
         spare: impl FnOnce() -> Option<Vec<u8>>,
     ) -> Result<Option<TextChunk>, TextError> {
-        if let FormCutter::Unknown(head, looked) = &mut self.cutter {
+        if let FormCutter::Unknown(head, examined) = &mut self.cutter {
             let head = std::mem::take(head);
-            let looked = *looked;
-            self.recognise(head, looked)?;
+            let examined = *examined;
+            self.detect_format(head, examined)?;
         }
         Ok(match &mut self.cutter {
             FormCutter::Unknown(..) => None,
-            FormCutter::Frames(cutter) => cutter.cut(self.most.min(self.rows.unwrap_or(FRAMES))),
+            FormCutter::Frames(cutter) => cutter.cut(self.max_records.min(self.rows.unwrap_or(FRAMES))),
             FormCutter::Text(cutter) => {
-                cutter.limit(self.most);
+                cutter.limit(self.max_records);
                 cutter.cut(quiet, spare)
             }
             FormCutter::Lines(blocks, syntax) => {
-                blocks.limit(self.most);
+                blocks.limit(self.max_records);
                 let offset = blocks.position();
                 blocks.cut(quiet, spare).map(|mut text| {
                     if offset == 0 {
-                        blank_mark(&mut text);
+                        blank_bom(&mut text);
                     }
-                    TextChunk { behind: blocks.position(), ..TextChunk::lines(syntax.clone(), text, offset) }
+                    TextChunk { end_offset: blocks.position(), ..TextChunk::lines(syntax.clone(), text, offset) }
                 })
             }
         })
     }
 
     /// Detects the format in fixed-size steps, so that the result does not depend on read sizes.
-    fn recognise(&mut self, head: Vec<u8>, mut looked: usize) -> Result<(), TextError> {
+    fn detect_format(&mut self, head: Vec<u8>, mut examined: usize) -> Result<(), TextError> {
         let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
         let found = loop {
             if let Some(codec) = framed.filter(|_| FrameCutter::recognizes(&head)) {
@@ -218,17 +218,17 @@ impl ChunkCutter {
                     TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::Frames(codec.info.name.into()) };
                 break FormGuess::Form { form, begin: 0, taken: None };
             }
-            let length = head.len().min(looked + GUESS_BYTES);
+            let length = head.len().min(examined + GUESS_BYTES);
             let is_whole = self.ended && length == head.len() || length >= GUESS_LIMIT_BYTES;
             match guess(&head[..length], is_whole, self.format, &self.columns) {
-                FormGuess::Open if length == looked + GUESS_BYTES => looked = length,
+                FormGuess::Open if length == examined + GUESS_BYTES => examined = length,
                 found => break found,
             }
         };
         let begin = match found {
             FormGuess::Refused(cause) => return Err(TextError::UnsupportedFormat(cause)),
             FormGuess::Open => {
-                self.cutter = FormCutter::Unknown(head, looked);
+                self.cutter = FormCutter::Unknown(head, examined);
                 return Ok(());
             }
             FormGuess::Lines { json } => {
@@ -237,7 +237,7 @@ impl ChunkCutter {
             }
             FormGuess::Form { form, begin, taken } => {
                 self.cutter = of_form(&form, self.rows, begin);
-                (self.form, self.taken) = (Some(form), taken);
+                (self.form, self.detection_note) = (Some(form), taken);
                 begin as usize
             }
         };
@@ -271,9 +271,9 @@ fn lines(json: bool, rows: Option<usize>, offset: u64) -> FormCutter {
 }
 
 /// Replaces a leading BOM with spaces, which keeps it out of the first record and preserves offsets.
-fn blank_mark(lines: &mut [u8]) {
-    const MARK: &[u8] = "\u{feff}".as_bytes();
-    if lines.starts_with(MARK) {
-        lines[..MARK.len()].fill(b' ');
+fn blank_bom(lines: &mut [u8]) {
+    const BOM: &[u8] = "\u{feff}".as_bytes();
+    if lines.starts_with(BOM) {
+        lines[..BOM.len()].fill(b' ');
     }
 }

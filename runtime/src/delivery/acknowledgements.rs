@@ -21,7 +21,7 @@ pub struct OutputTag(u64);
 /// Bits of a tag for the message's index in its chunk.
 const INDEX_BITS: u32 = 24;
 /// The index for an output that no message caused.
-const NOBODY: u64 = (1 << INDEX_BITS) - 1;
+const NO_MESSAGE: u64 = (1 << INDEX_BITS) - 1;
 
 impl OutputTag {
     pub fn number(self) -> u64 {
@@ -42,7 +42,7 @@ struct PendingChunk<R> {
     waiting: Vec<u32>,
     /// The number of unconfirmed outputs, including those that no message caused.
     unconfirmed: u64,
-    through: bool,
+    is_complete: bool,
     /// The number of receipts not yet returned.
     left: usize,
 }
@@ -52,7 +52,7 @@ impl<R: Copy> PendingChunk<R> {
     fn confirm(&mut self, message: usize) -> Option<R> {
         let waiting = self.waiting.get_mut(message)?;
         *waiting = waiting.checked_sub(1)?;
-        if *waiting > 0 || !self.through {
+        if *waiting > 0 || !self.is_complete {
             return None;
         }
         self.left -= 1;
@@ -96,7 +96,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
             records: None,
             waiting: Vec::new(),
             unconfirmed: 0,
-            through: false,
+            is_complete: false,
             left,
         });
     }
@@ -125,13 +125,13 @@ impl<R: Copy> PendingAcknowledgements<R> {
             chunk.unconfirmed += 1;
         }
         match self.chunk(seq) {
-            Some(chunk) if (message as usize) < chunk.receipts.len() && message < NOBODY => {
+            Some(chunk) if (message as usize) < chunk.receipts.len() && message < NO_MESSAGE => {
                 chunk.waiting.resize(chunk.receipts.len(), 0);
                 chunk.waiting[message as usize] += 1;
                 OutputTag(seq << INDEX_BITS | message)
             }
             // The output came from a timer, or from a source without acknowledgements.
-            _ => OutputTag(seq << INDEX_BITS | NOBODY),
+            _ => OutputTag(seq << INDEX_BITS | NO_MESSAGE),
         }
     }
 
@@ -139,7 +139,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
     /// `done`.
     pub fn complete(&mut self, seq: u64, done: &mut Vec<R>) {
         let Some(chunk) = self.chunk(seq) else { return };
-        chunk.through = true;
+        chunk.is_complete = true;
         if chunk.waiting.is_empty() {
             done.append(&mut chunk.receipts);
             chunk.left = 0;
@@ -149,18 +149,18 @@ impl<R: Copy> PendingAcknowledgements<R> {
             done.extend(receipts.filter(|(_, waiting)| **waiting == 0).map(|(receipt, _)| *receipt));
             chunk.left -= done.len() - before;
         }
-        self.forget();
+        self.pop_finished();
     }
 
     /// Marks an output as confirmed or dead-lettered.
     pub fn confirm(&mut self, tag: OutputTag) -> Option<R> {
         self.unconfirmed = self.unconfirmed.saturating_sub(1);
         let seq = tag.0 >> INDEX_BITS;
-        let message = (tag.0 & NOBODY) as usize;
+        let message = (tag.0 & NO_MESSAGE) as usize;
         let chunk = self.chunk(seq)?;
         chunk.unconfirmed = chunk.unconfirmed.saturating_sub(1);
         let receipt = chunk.confirm(message);
-        self.forget();
+        self.pop_finished();
         receipt
     }
 
@@ -173,8 +173,8 @@ impl<R: Copy> PendingAcknowledgements<R> {
         self.chunks.get_mut(usize::try_from(seq.checked_sub(self.first)?).ok()?)
     }
 
-    fn forget(&mut self) {
-        while self.chunks.front().is_some_and(|chunk| chunk.through && chunk.left == 0 && chunk.unconfirmed == 0) {
+    fn pop_finished(&mut self) {
+        while self.chunks.front().is_some_and(|chunk| chunk.is_complete && chunk.left == 0 && chunk.unconfirmed == 0) {
             self.chunks.pop_front();
             self.first += 1;
         }
@@ -219,11 +219,11 @@ mod tests {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a']);
         acks.open(1, Vec::new());
-        let behind = acks.caused(0, 1); // fired after the last record
+        let trailing = acks.caused(0, 1); // fired after the last record
         let idle = acks.caused(1, 0); // fired by time
         assert_eq!(complete(&mut acks, 0), "a");
         assert_eq!(complete(&mut acks, 1), "");
-        assert_eq!((acks.confirm(behind), acks.confirm(idle)), (None, None));
+        assert_eq!((acks.confirm(trailing), acks.confirm(idle)), (None, None));
         assert_eq!((acks.chunks.len(), acks.unconfirmed()), (0, 0));
     }
 
@@ -232,14 +232,14 @@ mod tests {
         let mut acks = PendingAcknowledgements::starting_at(7);
         acks.open(7, vec!['a']);
         acks.open(8, Vec::new());
-        let behind = acks.caused(7, 1);
+        let trailing = acks.caused(7, 1);
         let idle = acks.caused(8, 0);
         assert_eq!(complete(&mut acks, 7), "a");
         assert_eq!(complete(&mut acks, 8), "");
         assert!(!acks.is_done_up_to(7));
         acks.confirm(idle);
         assert!(!acks.is_done_up_to(7));
-        acks.confirm(behind);
+        acks.confirm(trailing);
         assert!(acks.is_done_up_to(8));
     }
 

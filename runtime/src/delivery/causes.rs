@@ -50,8 +50,12 @@ impl FiringKind {
                     allowed_lateness,
                     ..
                 } => {
-                    let told = *allowed_lateness == 0 || revision.is_some();
-                    return if told { FiringKind::Window { operator: at, revision } } else { FiringKind::Other };
+                    let is_distinguishable = *allowed_lateness == 0 || revision.is_some();
+                    return if is_distinguishable {
+                        FiringKind::Window { operator: at, revision }
+                    } else {
+                        FiringKind::Other
+                    };
                 }
                 Op::Window { .. } => return FiringKind::Other,
                 op if op.has_late_records() => return FiringKind::Other,
@@ -124,7 +128,7 @@ impl<'c> OutputIds<'c> {
 
     /// Returns the id of a row. Rows must be requested in order.
     pub fn next(&mut self, rows: &Rows, row: usize, content: &[u8]) -> OutputId {
-        let mark = match self.mark(rows, row, content) {
+        let mark = match self.cause_key(rows, row, content) {
             window @ CauseKey::Window(..) => window,
             mark if self.is_divided => CauseKey::Content(self.divided_cause(mark, rows, row)),
             mark => mark,
@@ -145,7 +149,7 @@ impl<'c> OutputIds<'c> {
         output(cause, self.node, index)
     }
 
-    fn mark(&self, rows: &Rows, row: usize, content: &[u8]) -> CauseKey {
+    fn cause_key(&self, rows: &Rows, row: usize, content: &[u8]) -> CauseKey {
         let position = rows.pos[row];
         let fired = position & ((1 << phase::BITS) - 1) != phase::DIRECT;
         match (self.firing, &rows.rank) {
@@ -154,7 +158,7 @@ impl<'c> OutputIds<'c> {
                 let revision = if let Some(Value::Int(number)) = revision { number } else { 0 };
                 CauseKey::Window(rank[row].in_firing(), rows.time[row], revision)
             }
-            _ if fired || self.is_nobodys(rows, row) => {
+            _ if fired || self.has_no_record(rows, row) => {
                 CauseKey::Content(self.identity.content(rows.time[row], content))
             }
             _ => CauseKey::Record(self.causes[row]),
@@ -175,7 +179,7 @@ impl<'c> OutputIds<'c> {
     }
 
     /// Returns whether no record of the chunk caused the row.
-    fn is_nobodys(&self, rows: &Rows, row: usize) -> bool {
+    fn has_no_record(&self, rows: &Rows, row: usize) -> bool {
         if let Some(sent) = self.sent_causes {
             return rows.pos[row] >> phase::BITS >= sent.len() as u64;
         }
@@ -366,8 +370,8 @@ mod tests {
             assert_eq!(of(&plain, node), FiringKind::Other, "node {node}");
         }
         assert_eq!(of(&plan(9, vec![]), 2), FiringKind::Other, "corrections that cannot be told apart");
-        let told = plan(9, vec![revision]);
-        assert_eq!(of(&told, 2), FiringKind::Window { operator: 1, revision: Some(0) });
+        let with_revision = plan(9, vec![revision]);
+        assert_eq!(of(&with_revision, 2), FiringKind::Window { operator: 1, revision: Some(0) });
         let week = Window::Calendar(Calendar { period: Period::Week, offset: 0, time_zone: None });
         let nodes = vec![node(Op::Input(0), &[]), node(window(week, 0), &[0]), node(Op::Emit, &[1])];
         assert_eq!(of(&Plan { nodes, ..plain }, 2), FiringKind::Window { operator: 1, revision: None });

@@ -28,7 +28,7 @@ const PENDING_LIMIT_BYTES: usize = 16 << 20;
 /// rest.
 const SENT_LIMIT: usize = 20_000;
 /// Marks a tag as an outbox sequence number. No message waits for such outputs.
-const OF_OUTBOX: u64 = 1 << 63;
+const OUTBOX_BIT: u64 = 1 << 63;
 
 /// Called when the pending outputs change. The argument is whether sending waits for the next checkpoint.
 pub type OutputsChanged = Arc<dyn Fn(bool) + Send + Sync>;
@@ -38,7 +38,7 @@ pub struct Outbox {
     pub holds: bool,
     state: Mutex<OutboxState>,
     /// Held while sending, to keep outputs in order.
-    turn: Mutex<()>,
+    send_lock: Mutex<()>,
     on_change: OutputsChanged,
 }
 
@@ -66,8 +66,8 @@ struct OutboxState {
 }
 
 /// Returns whether a tag was assigned by an outbox.
-pub fn is_of_outbox(tag: u64) -> bool {
-    tag & OF_OUTBOX != 0
+pub fn is_outbox_tag(tag: u64) -> bool {
+    tag & OUTBOX_BIT != 0
 }
 
 /// Returns the approximate size of an output in a checkpoint.
@@ -80,7 +80,7 @@ impl Outbox {
     pub fn new(holds: bool, left: SinkOutputs, on_change: OutputsChanged) -> Outbox {
         let SinkOutputs { sink, outputs } = left;
         // Avoid reusing numbers after a fallback to an older checkpoint, because the server may still know later ones.
-        let next = sink.next.max(OF_OUTBOX | now_us());
+        let next = sink.next.max(OUTBOX_BIT | now_us());
         let state = OutboxState {
             sink: SinkManifest { next, ..sink },
             bytes: outputs.iter().map(cost).sum(),
@@ -94,7 +94,7 @@ impl Outbox {
             is_connected: false,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
         };
-        Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), on_change }
+        Outbox { holds, state: Mutex::new(state), send_lock: Mutex::default(), on_change }
     }
 
     /// Holds the outputs of a chunk, in order.
@@ -153,7 +153,7 @@ impl Outbox {
     /// after that, nothing more is sent. Returns `false` while any sent output is unconfirmed, because only this
     /// connection can learn its outcome.
     pub fn hand_over(&self, last: u64) -> bool {
-        let _turn = self.turn.lock();
+        let _turn = self.send_lock.lock();
         let mut state = self.state.lock();
         let first = state.pending.first_key_value().map(|(tag, (chunk, _))| (*tag, *chunk));
         state.is_handed_over |= state.stored >= last && first.is_none_or(|(_, chunk)| chunk > last);
@@ -161,7 +161,7 @@ impl Outbox {
     }
 
     fn send(&self, sink: &dyn Sink, limit: usize) -> io::Result<()> {
-        let _turn = self.turn.lock();
+        let _turn = self.send_lock.lock();
         let outputs: Vec<Output> = {
             let mut state = self.state.lock();
             if state.is_handed_over {
@@ -225,7 +225,7 @@ impl Outbox {
 /// Returns microseconds since the Unix epoch. On average, an outbox assigns fewer than one number per microsecond.
 fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or_default() & !OF_OUTBOX
+    u64::try_from(since.as_micros()).unwrap_or_default() & !OUTBOX_BIT
 }
 
 #[cfg(test)]
@@ -236,16 +236,16 @@ mod tests {
 
     /// Records the tags that are sent and forgotten.
     #[derive(Default)]
-    struct NotingSink(Mutex<(Vec<u64>, Vec<u64>)>);
+    struct RecordingSink(Mutex<(Vec<u64>, Vec<u64>)>);
 
-    impl NotingSink {
+    impl RecordingSink {
         /// Takes the tags sent and forgotten since the last call.
-        fn noted(&self) -> (Vec<u64>, Vec<u64>) {
+        fn take_recorded(&self) -> (Vec<u64>, Vec<u64>) {
             std::mem::take(&mut self.0.lock())
         }
     }
 
-    impl Sink for NotingSink {
+    impl Sink for RecordingSink {
         fn send(&self, outputs: &[Output]) -> io::Result<()> {
             self.0.lock().0.extend(outputs.iter().map(|output| output.tag));
             Ok(())
@@ -274,14 +274,14 @@ mod tests {
     #[test]
     fn send_and_forget_wait_for_checkpoints() {
         let outbox = outbox(true, SinkOutputs::default());
-        let sink = NotingSink::default();
+        let sink = RecordingSink::default();
         outbox.hold(3, outputs(2));
         outbox.hold(4, outputs(1));
         let first = tags(outbox.checkpoint(4));
         outbox.hold(5, outputs(1));
-        assert!(sink.noted().0.is_empty() && first.is_sorted() && first.iter().all(|tag| is_of_outbox(*tag)));
+        assert!(sink.take_recorded().0.is_empty() && first.is_sorted() && first.iter().all(|tag| is_outbox_tag(*tag)));
         outbox.stored(4, &sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.noted(), (first.clone(), vec![]));
+        assert_eq!(sink.take_recorded(), (first.clone(), vec![]));
         outbox.confirmed(vec![first[1]]);
         assert_eq!(
             tags(outbox.left()),
@@ -292,43 +292,43 @@ mod tests {
         assert_eq!(second, [first[0], first[2], first[2] + 1]);
         outbox.confirmed(vec![first[0]]);
         outbox.stored(6, &sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.noted(), (vec![second[2]], vec![first[1]]), "the other one is in the checkpoint");
+        assert_eq!(sink.take_recorded(), (vec![second[2]], vec![first[1]]), "the other one is in the checkpoint");
         // The next checkpoint supersedes one that was never stored.
         assert_eq!(tags(outbox.checkpoint(7)), second[1..]);
         outbox.confirmed(second[1..].to_vec());
         assert_eq!(tags(outbox.checkpoint(8)), [0; 0]);
         outbox.stored(8, &sink).expect("the sink accepts all outputs");
-        assert_eq!((sink.noted().1, outbox.pending()), ([&first[..1], &second[1..]].concat(), 0));
+        assert_eq!((sink.take_recorded().1, outbox.pending()), ([&first[..1], &second[1..]].concat(), 0));
     }
 
     #[test]
     fn sent_outputs_are_bounded() {
         let outbox = outbox(true, SinkOutputs::default());
-        let sink = NotingSink::default();
+        let sink = RecordingSink::default();
         outbox.hold(1, outputs(SENT_LIMIT + 5));
         assert!(!outbox.has_room());
         outbox.checkpoint(1);
         outbox.stored(1, &sink).expect("the sink accepts all outputs");
-        let (sent, _) = sink.noted();
+        let (sent, _) = sink.take_recorded();
         assert_eq!(sent.len(), SENT_LIMIT);
         outbox.confirmed(sent[..3].to_vec());
         outbox.stored(1, &sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.noted(), (vec![], vec![]), "a checkpoint has them still");
+        assert_eq!(sink.take_recorded(), (vec![], vec![]), "a checkpoint has them still");
         outbox.checkpoint(2);
         outbox.stored(2, &sink).expect("the sink accepts all outputs");
-        assert_eq!((sink.noted().0.len(), outbox.has_room()), (3, false));
+        assert_eq!((sink.take_recorded().0.len(), outbox.has_room()), (3, false));
         outbox.send_rest(&sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.noted().0.len(), 2);
+        assert_eq!(sink.take_recorded().0.len(), 2);
     }
 
     #[test]
     fn hands_over_unsent_outputs() {
         let outbox = outbox(true, SinkOutputs::default());
-        let sink = NotingSink::default();
+        let sink = RecordingSink::default();
         outbox.hold(1, outputs(2));
         outbox.checkpoint(1);
         outbox.stored(1, &sink).expect("the sink accepts all outputs");
-        let (sent, _) = sink.noted();
+        let (sent, _) = sink.take_recorded();
         outbox.hold(2, outputs(1));
         assert!(!outbox.hand_over(1), "sent outputs are unconfirmed");
         outbox.confirmed(sent.clone());
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(tags(outbox.checkpoint(2)), [sent[1] + 1]);
         outbox.stored(2, &sink).expect("the sink accepts all outputs");
         outbox.send_rest(&sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.noted().0, [0; 0]);
+        assert_eq!(sink.take_recorded().0, [0; 0]);
     }
 
     #[test]

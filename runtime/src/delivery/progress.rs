@@ -147,8 +147,8 @@ impl DeliveryProgress {
     /// The inlet of an unusable record, and its message if it came from one.
     pub fn place(&self, dead: &DeadRecord) -> Option<(usize, Option<Message>)> {
         // An operator's dead letter has a record index; any other has a message index.
-        let met = dead.stream.is_some();
-        let message = if met { self.lock().hold.acks.message(dead.chunk, dead.index) } else { dead.index };
+        let is_from_operator = dead.stream.is_some();
+        let message = if is_from_operator { self.lock().hold.acks.message(dead.chunk, dead.index) } else { dead.index };
         self.place_of_message(dead.chunk, message)
     }
 

@@ -5,7 +5,7 @@ use super::sequencer::{ChunkOrder, SequencerInput};
 use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
 use crate::dead_letters::RecordOrigin;
 use crate::intake::clocks::ClockStatus;
-use crate::intake::{Observation, ObservedChunk, ObservedLetter, ObservedStart};
+use crate::intake::{Observation, ObservedChunk, ObservedDeadLetter, ObservedStart};
 use crate::pipeline::status::EndpointStatus;
 use crate::recording::ChunkHeader;
 use bytes::Bytes;
@@ -43,7 +43,7 @@ pub enum ToPrimary {
     OutputsChanged {
         is_awaited: bool,
     },
-    Dead(Box<SentLetter>),
+    Dead(Box<SentDeadLetter>),
     /// Outputs for observers. If `injected` is set, they are all outputs of that chunk, and a caller is waiting for
     /// them.
     Outputs {
@@ -191,7 +191,7 @@ pub struct SentChunk {
     lines: Vec<String>,
     answers: String,
     outputs: Vec<(NodeId, PackedBatch)>,
-    dead: Vec<ObservedLetter>,
+    dead: Vec<ObservedDeadLetter>,
 }
 
 impl SentChunk {
@@ -225,7 +225,7 @@ impl SentChunk {
 
 /// A [`DeadRecord`] with its origin.
 #[derive(Serialize, Deserialize)]
-pub struct SentLetter {
+pub struct SentDeadLetter {
     reason: String,
     place: (u64, u64, Option<u64>),
     stream: Option<Arc<str>>,
@@ -243,16 +243,16 @@ fn interned(reason: String) -> &'static str {
     known
 }
 
-impl SentLetter {
-    pub fn of(record: &DeadRecord, origin: &RecordOrigin) -> SentLetter {
+impl SentDeadLetter {
+    pub fn of(record: &DeadRecord, origin: &RecordOrigin) -> SentDeadLetter {
         let DeadRecord { reason, chunk, index, position, stream, detail, raw } = record.clone();
         let place = (chunk, index, position);
         let origin = origin.clone();
-        SentLetter { reason: reason.into(), place, stream, detail, raw: raw.into(), origin }
+        SentDeadLetter { reason: reason.into(), place, stream, detail, raw: raw.into(), origin }
     }
 
     pub fn into_parts(self) -> (DeadRecord, RecordOrigin) {
-        let SentLetter { reason, place: (chunk, index, position), stream, detail, raw, origin } = self;
+        let SentDeadLetter { reason, place: (chunk, index, position), stream, detail, raw, origin } = self;
         (DeadRecord { reason: interned(reason), chunk, index, position, stream, detail, raw: raw.into() }, origin)
     }
 }

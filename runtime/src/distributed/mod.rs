@@ -112,7 +112,7 @@ impl Member {
     }
 
     /// Handles a message from the primary that concerns the intake or acknowledgements.
-    fn obey(&self, message: ToSecondary) {
+    fn handle(&self, message: ToSecondary) {
         let Some(pipeline) = self.pipeline() else { return };
         match message {
             ToSecondary::Order(order) => {
@@ -129,7 +129,7 @@ impl Member {
         }
     }
 
-    pub(crate) fn tell_sequencer(&self, input: SequencerInput) {
+    pub(crate) fn send_to_sequencer(&self, input: SequencerInput) {
         self.send(ToPrimary::Sequencer(input));
     }
 
@@ -170,7 +170,7 @@ impl Member {
         }
         // The sequencer's window leaves room for the chunks that are not reported.
         if (seq + 1).is_multiple_of(self.layout.peers() as u64) {
-            self.tell_sequencer(SequencerInput::Completed(seq));
+            self.send_to_sequencer(SequencerInput::Completed(seq));
         }
         if let Some(pipeline) = self.pipeline().filter(|_| !self.units.has_checkpoints) {
             let member = Arc::downgrade(self);

@@ -31,7 +31,7 @@ const WINDOW_PER_PEER: usize = 5;
 /// The interval for announcing the clocks of merged sources and checking for observers.
 const TICK: Duration = Duration::from_millis(25);
 /// How long secondaries get to report why they ended, or to acknowledge their input and close.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// One worker's share of a pipeline's load and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Primary {
 
     fn send(&self, member: &Member, to: usize, message: ToSecondary) {
         match to.checked_sub(1) {
-            None => member.obey(message),
+            None => member.handle(message),
             // Sending fails only if the link is down, which is reported separately.
             Some(secondary) => {
                 self.messages_sent.fetch_add(1, Ordering::SeqCst);
@@ -260,8 +260,13 @@ impl Primary {
                 }
             }
             ToPrimary::Report(report) => self.add_report(&pipeline, from, report),
-            ToPrimary::Ended(MemberError::Failed(why)) => {
-                self.end(member, from, MemberError::Failed(format!("worker {}: {why}", member.workers[from])), false);
+            ToPrimary::Ended(MemberError::Failed(reason)) => {
+                self.end(
+                    member,
+                    from,
+                    MemberError::Failed(format!("worker {}: {reason}", member.workers[from])),
+                    false,
+                );
             }
             ToPrimary::Ended(error) => self.end(member, from, error, false),
         }
@@ -343,11 +348,11 @@ impl Primary {
         let before = known.take().unwrap_or_default();
         pipeline.counters.add(&before.counters, &report.counters);
         let is_same = before.ends.iter().map(|end| &end.state).eq(report.ends.iter().map(|end| &end.state));
-        let is_news = !is_same || before.trouble != report.trouble || before.clocks.is_empty();
+        let has_changed = !is_same || before.trouble != report.trouble || before.clocks.is_empty();
         *known = Some(report);
         drop(state);
         pipeline.host.flush_dead_letters();
-        if is_news {
+        if has_changed {
             pipeline.notice();
         }
     }
@@ -383,35 +388,35 @@ impl Primary {
     }
 
     /// Waits for a condition, until the deadline if there is one.
-    fn wait(&self, deadline: Option<Instant>, is_over: impl Fn(&PrimaryState) -> bool) -> MutexGuard<'_, PrimaryState> {
+    fn wait(&self, deadline: Option<Instant>, is_done: impl Fn(&PrimaryState) -> bool) -> MutexGuard<'_, PrimaryState> {
         let mut state = self.state.lock();
         match deadline {
-            Some(deadline) => _ = self.changed.wait_while_until(&mut state, |state| !is_over(state), deadline),
-            None => self.changed.wait_while(&mut state, |state| !is_over(state)),
+            Some(deadline) => _ = self.changed.wait_while_until(&mut state, |state| !is_done(state), deadline),
+            None => self.changed.wait_while(&mut state, |state| !is_done(state)),
         }
         state
     }
 
     pub(super) fn wait_for_cause(&self) -> Option<MemberError> {
         let is_known = |state: &PrimaryState| state.cause.is_some() || state.secondaries.iter().all(|of| of.has_ended);
-        drop(self.wait(Some(Instant::now() + PATIENCE), is_known));
+        drop(self.wait(Some(Instant::now() + SHUTDOWN_GRACE), is_known));
         self.cause()
     }
 
     pub(super) fn wait_for_parts(&self, member: &Member, deadline: Option<Instant>) {
-        let is_over = |state: &PrimaryState| {
+        let is_done = |state: &PrimaryState| {
             let next = state.sequencer.next_chunk();
             let is_confirmed = member.units.has_checkpoints || state.unconfirmed_from.iter().all(|from| *from == next);
             state.secondaries.iter().any(|of| of.has_ended) || is_confirmed && !state.is_assembling()
         };
-        drop(self.wait(deadline, is_over));
+        drop(self.wait(deadline, is_done));
     }
 
     /// Sends `Close` to the secondaries, and waits until they have sent their outputs and acknowledgements.
     pub fn close(&self, member: &Member, deadline: Option<Instant>) {
         self.state.lock().is_closed = true;
         self.broadcast(member, &ToSecondary::Close);
-        let deadline = deadline.max(Some(Instant::now() + PATIENCE));
+        let deadline = deadline.max(Some(Instant::now() + SHUTDOWN_GRACE));
         drop(self.wait(deadline, |state| state.secondaries.iter().all(|of| of.is_gone)));
     }
 }

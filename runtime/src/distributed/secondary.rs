@@ -1,6 +1,6 @@
 //! The secondary role: forwards outputs, dead letters and status to the primary.
 
-use super::messages::{EndpointReport, MemberReport, SentLetter, ToPrimary, ToSecondary};
+use super::messages::{EndpointReport, MemberReport, SentDeadLetter, ToPrimary, ToSecondary};
 use super::{Member, MemberError, MemberRole, send_frame, serve_link};
 use crate::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use crate::pipeline::LivePipeline;
@@ -76,7 +76,7 @@ impl Default for Secondary {
 
 impl Secondary {
     pub(super) fn start(&self, member: &Arc<Member>, pipeline: &LivePipeline) -> io::Result<()> {
-        pipeline.copy_dead_letters(Arc::new(LetterForwarder(Arc::downgrade(member))));
+        pipeline.copy_dead_letters(Arc::new(DeadLetterForwarder(Arc::downgrade(member))));
         let queue = self.queue.lock().take().expect("a member is attached once");
         serve_link(member, &member.control[0], queue, |member, message| {
             if let Some(secondary) = member.secondary() {
@@ -107,7 +107,7 @@ impl Secondary {
         match message {
             Ok(ToSecondary::Watch { nodes, outputs }) => return self.watch(&pipeline, nodes, outputs),
             Ok(ToSecondary::Close) => self.state.lock().is_closed = true,
-            Ok(message) => return member.obey(message),
+            Ok(message) => return member.handle(message),
             Err(error) => {
                 self.state.lock().error = Some(member.lost(0, &error));
                 member.disconnect();
@@ -188,12 +188,12 @@ impl Member {
 }
 
 /// The primary stores a dead letter before it releases its chunk, because both travel on the same link.
-struct LetterForwarder(Weak<Member>);
+struct DeadLetterForwarder(Weak<Member>);
 
-impl DeadLetterStore for LetterForwarder {
+impl DeadLetterStore for DeadLetterForwarder {
     fn add(&self, record: &DeadRecord, origin: &RecordOrigin) {
         if let Some(member) = self.0.upgrade() {
-            member.send(ToPrimary::Dead(Box::new(SentLetter::of(record, origin))));
+            member.send(ToPrimary::Dead(Box::new(SentDeadLetter::of(record, origin))));
         }
     }
 
@@ -211,7 +211,7 @@ struct ForwardingProbe {
 }
 
 impl RecordObserver for ForwardingProbe {
-    fn see(&self, node: NodeId, rows: &Rows) {
+    fn observe(&self, node: NodeId, rows: &Rows) {
         if self.nodes.contains(&node) && !self.is_done() {
             let (rows, missed) = self.quotas.take(node, rows, WATCHED_ROWS);
             _ = self.outbox.send(ToPrimary::Observed { node, rows: rows.map(Box::new), missed: missed as u64 });

@@ -106,7 +106,7 @@ impl Run<'_> {
             0 if self.assembly.is_empty() => self.sequencer.step(0, SequencerInput::Barrier, 0),
             0 | 1 => self.sequencer.tick(0),
             2..=4 => self.members[index].read(),
-            5..=9 => self.obey(index),
+            5..=9 => self.execute_order(index),
             10..=13 => self.process(index)?,
             _ => match self.members[index].outbox.pop_front() {
                 Some(Upward::Sequencer(input)) => self.sequencer.step(index, input, 0),
@@ -123,7 +123,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn obey(&mut self, index: usize) {
+    fn execute_order(&mut self, index: usize) {
         let member = &mut self.members[index];
         let has = |defect| self.defect == Some(defect);
         match if has(Defect::ReordersOrders) { member.inbox.pop_back() } else { member.inbox.pop_front() } {
@@ -133,7 +133,7 @@ impl Run<'_> {
                     TicketContent::Input => {
                         let time = self.durable.files[index][member.cut];
                         member.cut += 1;
-                        member.tell(SequencerInput::Reached { source: 0, clock: time });
+                        member.send(SequencerInput::Reached { source: 0, clock: time });
                         let clock = if has(Defect::IgnoresClockRange) { time - 1 } else { ticket.clocks.apply(time) };
                         (chunk.record, chunk.clock) = (Some(time), clock);
                     }
@@ -182,7 +182,7 @@ impl Run<'_> {
             };
             member.outbox.push_back(Upward::Part(member.next_chunk, part));
         }
-        member.tell(SequencerInput::Completed(member.next_chunk));
+        member.send(SequencerInput::Completed(member.next_chunk));
         member.next_chunk += 1;
         Ok(())
     }
@@ -213,14 +213,14 @@ impl Run<'_> {
 }
 
 impl ModelMember {
-    fn tell(&mut self, input: SequencerInput) {
+    fn send(&mut self, input: SequencerInput) {
         self.outbox.push_back(Upward::Sequencer(input));
     }
 
     fn request(&mut self, sources: Vec<u32>, state: UnitState) {
         let reports =
             vec![Some(SourceReport { mark: IdleClock::Active, clock: None, state, front: NEVER, backlog_end: None })];
-        self.tell(SequencerInput::Request(ChunkRequest {
+        self.send(SequencerInput::Request(ChunkRequest {
             records: sources.len(),
             sources,
             reports,
@@ -234,7 +234,7 @@ impl ModelMember {
             self.request(vec![0], UnitState::Backlog);
         } else if self.cut == RECORDS && !std::mem::replace(&mut self.has_reported_end, true) {
             self.request(Vec::new(), UnitState::Ended);
-            self.tell(SequencerInput::Status(MemberStatus { input: InputProgress::Ended, ..MemberStatus::default() }));
+            self.send(SequencerInput::Status(MemberStatus { input: InputProgress::Ended, ..MemberStatus::default() }));
         }
     }
 }

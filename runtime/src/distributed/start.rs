@@ -8,7 +8,7 @@ use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
 use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
 use crate::order::SourceGraph;
 use crate::pipeline::resume::{LiveStart, resume_sources};
-use crate::pipeline::sinks::heir;
+use crate::pipeline::sinks::successor;
 use crate::wiring::Wiring;
 use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
 use serde::{Deserialize, Serialize};
@@ -61,12 +61,12 @@ impl Member {
 
 /// Makes this worker the primary. Leaves only its own part in `wiring` and `start`.
 pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> Result<Arc<Member>, MemberError> {
-    let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
+    let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_on_demand());
     let graph = SourceGraph::new(wiring);
     let units = InputUnits::assign(wiring, &graph.relations, links.workers.len(), has_checkpoints);
     let has_secondary = |SinkOutputs { sink, .. }: &mut SinkOutputs| {
         (1..units.members).contains(&(sink.member as usize))
-            && heir(&wiring.sinks, sink).is_some_and(|heir| runs_on_all_members(&*wiring.sinks[heir].setup))
+            && successor(&wiring.sinks, sink).is_some_and(|heir| runs_on_all_members(&*wiring.sinks[heir].setup))
     };
     let inherited: Vec<SinkOutputs> = start.outputs.extract_if(.., has_secondary).collect();
     let primary = Primary::new(&units, graph, links.threads, start.start.chunk, inherited.clone());

@@ -66,10 +66,10 @@ pub struct FileShare {
 impl FileShare {
     /// Returns whether the member reads a file that it has found.
     pub fn owns(&self, path: &Path, inode: u64) -> bool {
-        let is_it = |file: &&AssignedFile| if self.follows { file.inode == inode } else { file.path == path };
+        let is_match = |file: &&AssignedFile| if self.follows { file.inode == inode } else { file.path == path };
         // Inodes are often allocated in strides.
         let by_inode = || (inode.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % self.members;
-        self.files.iter().find(is_it).map(|file| file.member).or_else(|| self.follows.then(by_inode))
+        self.files.iter().find(is_match).map(|file| file.member).or_else(|| self.follows.then(by_inode))
             == Some(self.member)
     }
 

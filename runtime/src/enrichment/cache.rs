@@ -1,6 +1,6 @@
 //! A TTL cache for lookup results. All entries have the same TTL, so both expiry and eviction are FIFO.
 
-use rarog_lang::limits::CACHED_ANSWERS;
+use rarog_lang::limits::CACHED_RESPONSES;
 use rarog_lang::value::Map;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -39,9 +39,9 @@ impl AnswerCache {
     }
 
     fn evict(&mut self, now: Instant) {
-        while let Some((key, came, bytes)) = self.order.front()
-            && (now.saturating_duration_since(*came) >= self.ttl
-                || self.order.len() > CACHED_ANSWERS
+        while let Some((key, inserted, bytes)) = self.order.front()
+            && (now.saturating_duration_since(*inserted) >= self.ttl
+                || self.order.len() > CACHED_RESPONSES
                 || self.bytes > CACHED_BYTES)
         {
             self.answers.remove(key);
@@ -59,7 +59,7 @@ mod tests {
     fn evicts_by_count_size_and_age() {
         let mut cache = AnswerCache::new(Duration::from_secs(5));
         let now = Instant::now();
-        for key in 0..=CACHED_ANSWERS {
+        for key in 0..=CACHED_RESPONSES {
             cache.insert(key.to_string().into(), Arc::default(), 2, now);
         }
         assert_eq!(["0", "1"].map(|key| cache.get(key, now).is_some()), [false, true]);

@@ -47,7 +47,7 @@ struct Enricher {
 struct CachedKeys {
     cache: AnswerCache,
     /// For each key with a request in flight, the other records that wait for it.
-    asked: HashMap<Arc<str>, Vec<(Arc<OpenRequest>, usize)>>,
+    in_flight: HashMap<Arc<str>, Vec<(Arc<OpenRequest>, usize)>>,
 }
 
 /// Shared by all waiting records of a chunk. Sends the reply when the last reference is dropped.
@@ -88,26 +88,26 @@ impl Enrichment {
                 state: ConnectionState::Connected,
                 ..EndpointStatus::waiting(&name)
             }));
-            let told = status.clone();
-            let say = move |report: TroubleReport| match report {
+            let hook_status = status.clone();
+            let on_trouble = move |report: TroubleReport| match report {
                 TroubleReport::Failing { reason, .. } => {
-                    let reason = secrets.hidden(reason);
+                    let reason = secrets.redact_text(reason);
                     reporter.report(&format!("{} (out): requests from .enrich are failing: {reason}", name.connector));
-                    told.lock().state = ConnectionState::Disconnected(reason);
+                    hook_status.lock().state = ConnectionState::Disconnected(reason);
                 }
                 TroubleReport::Over => {
                     reporter.report(&format!("{} (out): requests succeed again", name.connector));
-                    told.lock().state = ConnectionState::Connected;
+                    hook_status.lock().state = ConnectionState::Connected;
                 }
             };
-            let client = setup.open(timeout, Box::new(say)).map_err(|error| context.secrets.redact(error))?;
+            let client = setup.open(timeout, Box::new(on_trouble)).map_err(|error| context.secrets.redact(error))?;
             let enricher = Enricher {
                 name: recording::enrich_name(plan, node),
                 fields: enrich.fields.clone(),
                 secrets: context.secrets.clone(),
                 observers: observers.clone(),
                 cached: (!ttl.is_zero())
-                    .then(|| Mutex::new(CachedKeys { cache: AnswerCache::new(ttl), asked: HashMap::new() })),
+                    .then(|| Mutex::new(CachedKeys { cache: AnswerCache::new(ttl), in_flight: HashMap::new() })),
                 status,
             };
             enrichment.servers.insert(node, (client, Arc::new(enricher)));
@@ -128,7 +128,7 @@ impl Enrichment {
     /// Looks up the keys of a chunk.
     pub fn answer(&self, request: EnrichRequest) {
         if let Some((client, enricher)) = self.servers.get(&request.node) {
-            return enricher.ask(&**client, request);
+            return enricher.look_up(&**client, request);
         }
         let mut recorded = self.recorded.lock();
         let recorded = recorded.entry(request.node).or_default();
@@ -152,7 +152,7 @@ impl Enrichment {
 }
 
 impl Enricher {
-    fn ask(self: &Arc<Self>, client: &dyn RequestClient, EnrichRequest { chunk, keys, reply, .. }: EnrichRequest) {
+    fn look_up(self: &Arc<Self>, client: &dyn RequestClient, EnrichRequest { chunk, keys, reply, .. }: EnrichRequest) {
         let name = self.name.clone();
         let observers = self.observers.clone();
         let all = keys.clone();
@@ -170,14 +170,14 @@ impl Enricher {
         for (row, key) in keys.into_iter().enumerate() {
             match key {
                 None => _ = open.answers[row].set(EnrichAnswer::error(NO_KEY)),
-                Some(key) if self.cached.as_ref().is_some_and(|cached| cached.lock().serves(&key, &open, row, now)) => {
-                }
+                Some(key)
+                    if self.cached.as_ref().is_some_and(|cached| cached.lock().try_serve(&key, &open, row, now)) => {}
                 Some(key) => {
                     let this = self.clone();
                     let open = open.clone();
-                    client.ask(
+                    client.look_up(
                         key.to_string(),
-                        Box::new(move |reply| _ = open.answers[row].set(this.replied(key, reply))),
+                        Box::new(move |reply| _ = open.answers[row].set(this.handle_reply(key, reply))),
                     );
                 }
             }
@@ -185,7 +185,7 @@ impl Enricher {
     }
 
     /// Converts a reply to the requesting record's result, and shares it with the records that wait for the same key.
-    fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
+    fn handle_reply(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
         let mut status = self.status.lock();
         (status.sent, status.received) = (status.sent + 1, status.received + u64::from(result.is_ok()));
         drop(status);
@@ -194,11 +194,11 @@ impl Enricher {
             Err(error @ RequestError::Timeout) => {
                 EnrichAnswer { status: AnswerStatus::Timeout, ..EnrichAnswer::error(&error.to_string()) }
             }
-            Err(error) => EnrichAnswer::error(&self.secrets.hidden(&error.to_string())),
+            Err(error) => EnrichAnswer::error(&self.secrets.redact_text(&error.to_string())),
         };
         answer.latency_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
         let Some(mut cached) = self.cached.as_ref().map(Mutex::lock) else { return answer };
-        let others = cached.asked.remove(&key).unwrap_or_default();
+        let others = cached.in_flight.remove(&key).unwrap_or_default();
         if let Ok(fields) = &answer.fields {
             cached.cache.insert(
                 key,
@@ -218,11 +218,11 @@ impl Enricher {
 
 impl CachedKeys {
     /// Serves a record from the cache or from a request in flight. Returns `false` if the caller must send a request.
-    fn serves(&mut self, key: &Arc<str>, open: &Arc<OpenRequest>, row: usize, now: Instant) -> bool {
-        match (self.cache.get(key, now), self.asked.get_mut(key)) {
+    fn try_serve(&mut self, key: &Arc<str>, open: &Arc<OpenRequest>, row: usize, now: Instant) -> bool {
+        match (self.cache.get(key, now), self.in_flight.get_mut(key)) {
             (Some(fields), _) => _ = open.answers[row].set(EnrichAnswer::cached(fields)),
             (None, Some(waiting)) => waiting.push((open.clone(), row)),
-            (None, None) => return self.asked.insert(key.clone(), Vec::new()).is_some(),
+            (None, None) => return self.in_flight.insert(key.clone(), Vec::new()).is_some(),
         }
         true
     }

@@ -4,7 +4,7 @@
 //! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
 use super::{IntakeState, LiveIntake};
-use crate::checkpoint::shown_age;
+use crate::checkpoint::format_age;
 use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::clock::{FOREVER, NEVER};
@@ -69,7 +69,7 @@ impl UnreadBacklog {
     fn describe(&self, wall: i64) -> String {
         let size = format!("{} message{}", self.messages, if self.messages == 1 { "" } else { "s" });
         let Some(since) = self.down_since else { return size };
-        format!("{size} after a downtime of up to {}", shown_age(self.first_message.unwrap_or(wall), since))
+        format!("{size} after a downtime of up to {}", format_age(self.first_message.unwrap_or(wall), since))
     }
 }
 
@@ -110,7 +110,7 @@ impl LiveIntake {
         state.owes_chunk |= state.backlogs.ends.is_some();
         if backlog == Backlog::Read && (read.messages > 0 || read.down_since.is_some()) {
             let connector = &self.parts.connectors[inlet];
-            (self.parts.say)(&format!("connector {connector}: backlog read: {}", read.describe(wall)));
+            (self.parts.log)(&format!("connector {connector}: backlog read: {}", read.describe(wall)));
         }
     }
 
@@ -153,7 +153,7 @@ impl LiveIntake {
         {
             let connector = &self.parts.connectors[inlet];
             let size = backlog.describe(wall);
-            (self.parts.say)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));
+            (self.parts.log)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));
         }
     }
 }

@@ -25,9 +25,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The minimum interval between empty chunks for an idle source.
-const SHORTEST_TICK: Duration = Duration::from_millis(100);
+const MIN_TICK: Duration = Duration::from_millis(100);
 /// The maximum interval. Windows that have already waited long can tolerate a coarser tick.
-const LONGEST_TICK: Duration = Duration::from_secs(5);
+const MAX_TICK: Duration = Duration::from_secs(5);
 /// An idle source's clock may lag by `1 / LAG` of its idle time.
 const LAG: u32 = 32;
 /// How far an idle source's clock stays behind when it catches up after a restart, for messages in transit.
@@ -57,9 +57,9 @@ struct SourceClock {
     /// record.
     is_by_arrival: Option<bool>,
     /// When the source connected. `None` while it is disconnected.
-    heard_since: Option<Instant>,
+    connected_since: Option<Instant>,
     /// Whether the source has been polled empty since backpressure last ended.
-    is_asked: bool,
+    is_polled: bool,
     ended: bool,
     feeds_absence: bool,
     /// Whether messages that waited at its server may still be unread.
@@ -98,9 +98,9 @@ impl SourceClock {
         match self.units {
             _ if self.ended && self.undecoded == 0 => UnitState::Ended,
             Some(state) if state.is_behind() => state,
-            None if self.heard_since.is_none() => UnitState::Disconnected { is_overdue: self.is_overdue(now) },
+            None if self.connected_since.is_none() => UnitState::Disconnected { is_overdue: self.is_overdue(now) },
             _ if is_held => UnitState::Backlog,
-            None if self.is_behind || !self.is_asked => UnitState::Backlog,
+            None if self.is_behind || !self.is_polled => UnitState::Backlog,
             _ if self.undecoded > 0 => UnitState::CaughtUp,
             Some(state) => state,
             None if now < self.idle_since() || !self.is_silent(now, is_held) => UnitState::CaughtUp,
@@ -128,16 +128,17 @@ impl SourceClock {
 
     /// Returns whether no record with an earlier time than the wall clock is expected.
     fn is_at_wall_clock(&self, is_held: bool) -> bool {
-        let is_current = self.heard_since.is_some() && !self.is_behind && self.is_asked && !is_held;
+        let is_current = self.connected_since.is_some() && !self.is_behind && self.is_polled && !is_held;
         self.is_untimed && self.undecoded == 0 && (is_current || self.is_by_arrival == Some(true))
     }
 
     /// Returns whether the source has been idle long enough to assume that no older records are pending.
     fn is_silent(&self, now: Instant, is_held: bool) -> bool {
-        let is_asked = self.is_asked && !is_held;
-        let is_heard = |since| is_asked && now.saturating_duration_since(since) >= self.idle_after;
+        let is_polled = self.is_polled && !is_held;
+        let is_connected_long_enough = |since| is_polled && now.saturating_duration_since(since) >= self.idle_after;
         let awaits_backlog = self.is_behind && self.feeds_absence;
-        self.is_by_arrival == Some(true) || !awaits_backlog && self.heard_since.is_some_and(is_heard)
+        self.is_by_arrival == Some(true)
+            || !awaits_backlog && self.connected_since.is_some_and(is_connected_long_enough)
     }
 }
 
@@ -172,7 +173,7 @@ pub struct SourceClocks {
     endpoints: Vec<EndpointClock>,
     graph: Arc<SourceGraph>,
     /// Whether the state is at its limit. Only advancing watermarks free it, so sources that are behind can be idle.
-    pub rests: bool,
+    pub is_state_full: bool,
     /// Whether any operator fires or expires state by event time.
     by_event_time: bool,
     /// Interval and initial delay of each timer, ns.
@@ -207,8 +208,8 @@ impl SourceClocks {
             clock: None,
             moved: now,
             is_by_arrival: None,
-            heard_since: Some(now),
-            is_asked: true,
+            connected_since: Some(now),
+            is_polled: true,
             ended: false,
             feeds_absence: plan.feeds_absence(number, idle.len()),
             is_behind: true,
@@ -225,7 +226,7 @@ impl SourceClocks {
             passed_over: Duration::ZERO,
             is_remote: false,
         };
-        let by_event_time = plan.nodes.iter().any(|node| node.op.goes_by_watermark());
+        let by_event_time = plan.nodes.iter().any(|node| node.op.uses_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
             Op::Timer { interval, initial_delay, .. } => Some((*interval, *initial_delay)),
             _ => None,
@@ -234,7 +235,7 @@ impl SourceClocks {
             sources: (0..).zip(idle).map(source).collect(),
             endpoints: Vec::new(),
             graph: Arc::default(),
-            rests: false,
+            is_state_full: false,
             by_event_time,
             timers: timers.collect(),
             origin: None,
@@ -266,7 +267,7 @@ impl SourceClocks {
     /// Returns the mark of a source, regardless of other sources.
     fn mark(&self, index: usize, now: Instant) -> IdleClock {
         let source = &self.sources[index];
-        let may_lag = self.rests || self.graph.polled.contains(&(index as u32));
+        let may_lag = self.is_state_full || self.graph.polled.contains(&(index as u32));
         // A record without a timestamp is never late.
         let is_untimed = source.is_by_arrival == Some(true) && !source.units.is_some_and(UnitState::is_behind);
         let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
@@ -285,7 +286,7 @@ impl SourceClocks {
             _ if now < source.idle_since() => IdleClock::Active,
             Some(clock) if source.is_silent(now, self.is_held) => after(clock, source.idle_progress(now, self.transit)),
             // Downstream readers of its windows keep waiting for them.
-            Some(clock) if !may_lag && source.heard_since.is_some() => IdleClock::RunsOn(clock),
+            Some(clock) if !may_lag && source.connected_since.is_some() => IdleClock::RunsOn(clock),
             _ => IdleClock::Idle,
         }
     }
@@ -298,7 +299,7 @@ impl SourceClocks {
     }
 
     /// Keeps only the sources that this member reads, and the timers only at the primary.
-    pub(crate) fn keep_those_of(&mut self, member: &Member) {
+    pub(crate) fn restrict_to(&mut self, member: &Member) {
         for (source, reader) in self.sources.iter_mut().zip(&member.units.sources) {
             source.is_remote = !reader.includes(member.layout.process);
             source.ended = source.is_remote;
@@ -392,7 +393,7 @@ impl SourceClocks {
             resumed.backlog_read = Some(now);
             if backlog == Backlog::Read {
                 // The server queued messages during the downtime, so that time counts as connected.
-                source.heard_since = now.checked_sub(source.idle_after).or(source.heard_since);
+                source.connected_since = now.checked_sub(source.idle_after).or(source.connected_since);
             }
         }
     }
@@ -403,7 +404,7 @@ impl SourceClocks {
     }
 
     /// Records that a source has delivered records.
-    pub fn spoke(&mut self, source: u32, now: Instant) {
+    pub fn record_activity(&mut self, source: u32, now: Instant) {
         if let Some(source) = self.sources.get_mut(source as usize) {
             // A message in the backlog was sent earlier; `reached` estimates when.
             source.resumed = source.resumed.filter(|resumed| resumed.backlog_read.is_none());
@@ -453,7 +454,7 @@ impl SourceClocks {
         }
         let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
         let is_connected = *state == ConnectionState::Connected;
-        source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));
+        source.connected_since = is_connected.then(|| source.connected_since.unwrap_or(now));
         source.is_connecting = *state == ConnectionState::Connecting;
         source.passed_over = Duration::ZERO;
         if !source.is_connecting {
@@ -463,7 +464,7 @@ impl SourceClocks {
 
     /// Records that the sources are open, and have begun to connect.
     pub fn opened(&mut self, now: Instant) {
-        for source in self.sources.iter_mut().filter(|source| source.heard_since.is_none()) {
+        for source in self.sources.iter_mut().filter(|source| source.connected_since.is_none()) {
             source.down_since.get_or_insert(now);
         }
     }
@@ -508,7 +509,7 @@ impl SourceClocks {
     pub fn hold(&mut self, is_held: bool) {
         if std::mem::replace(&mut self.is_held, is_held) && !is_held {
             for source in &mut self.sources {
-                source.is_asked = false;
+                source.is_polled = false;
             }
         }
     }
@@ -518,10 +519,10 @@ impl SourceClocks {
     pub fn found_empty(&mut self, sources: &[u32]) -> bool {
         for source in sources {
             if let Some(source) = self.sources.get_mut(*source as usize) {
-                source.is_asked = true;
+                source.is_polled = true;
             }
         }
-        self.sources.iter().all(|source| source.is_asked || source.ended)
+        self.sources.iter().all(|source| source.is_polled || source.ended)
     }
 
     /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
@@ -595,7 +596,7 @@ impl SourceClocks {
             let due = match now.checked_duration_since(since) {
                 // The source has just become idle, so the watermark can advance without it.
                 _ if self.last_chunk < since => since,
-                Some(silence) => self.last_chunk + (silence / LAG).clamp(SHORTEST_TICK, LONGEST_TICK),
+                Some(silence) => self.last_chunk + (silence / LAG).clamp(MIN_TICK, MAX_TICK),
                 None => since,
             };
             due.saturating_duration_since(now)
@@ -672,7 +673,7 @@ mod tests {
         let mut clocks = clocks(window(), &[10, 2], start);
         clocks.reached(0, 100 * SECOND, None);
         assert_eq!(clocks.marks(start + seconds(1)), None);
-        clocks.spoke(0, start + seconds(1));
+        clocks.record_activity(0, start + seconds(1));
         let marks = clocks.marks(start + seconds(4)).expect("one is silent");
         assert_eq!(*marks, [IdleClock::Active, IdleClock::Idle], "the second never had a time");
         assert_eq!(clocks.active_source(start + seconds(4)), 0);
@@ -680,7 +681,7 @@ mod tests {
         assert_eq!(*marks, [IdleClock::RunsOn(103 * SECOND), IdleClock::Idle]);
         clocks.reached(1, 500 * SECOND, None);
         assert_eq!(clocks.active_source(start + seconds(14)), 1, "the one that is farther");
-        clocks.spoke(0, start + seconds(15));
+        clocks.record_activity(0, start + seconds(15));
         assert_eq!(clocks.active_source(start + seconds(15)), 0, "an active source counts immediately");
         clocks.ended(0);
         assert!(!clocks.all_ended(&[]));
@@ -736,15 +737,15 @@ mod tests {
         let mut clocks = clocks(window(), &[10], start);
         clocks.set_backlog(&[0], Backlog::Read, start);
         for _ in 0..2 {
-            clocks.spoke(0, start);
+            clocks.record_activity(0, start);
         }
         clocks.decoded(0, 1, Some(true));
         assert_eq!(clocks.marks(start), None, "a chunk that is not decoded may have timestamps");
         clocks.decoded(0, 0, Some(false));
         clocks.cut(100 * SECOND, start);
         assert_eq!(clocks.marks(start + seconds(1)).as_deref(), Some(&vec![IdleClock::AtWallClock(101 * SECOND)]));
-        assert_eq!(clocks.next_tick(0, start), Some(SHORTEST_TICK));
-        clocks.spoke(0, start);
+        assert_eq!(clocks.next_tick(0, start), Some(MIN_TICK));
+        clocks.record_activity(0, start);
         clocks.decoded(0, 2, Some(false));
         assert_eq!(clocks.marks(start + seconds(1)), None);
     }
@@ -767,7 +768,7 @@ mod tests {
         let mark = |clocks: &SourceClocks, after| clocks.mark(0, start + seconds(after));
         assert_eq!([0, 20].map(|after| mark(&clocks, after)), [IdleClock::Active; 2]);
         // By its timestamp, this message was sent at second 102.
-        clocks.spoke(0, start + seconds(1));
+        clocks.record_activity(0, start + seconds(1));
         clocks.reached(0, 42 * SECOND, Some(131 * SECOND));
         clocks.decoded(0, 0, Some(false));
         clocks.set_backlog(&[0], Backlog::Read, start + seconds(2));
@@ -778,7 +779,7 @@ mod tests {
         let mut position = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
         clocks.save(&mut position);
         assert_eq!(position.sources[0].silent_since, Some(102 * SECOND));
-        clocks.spoke(0, start + seconds(21));
+        clocks.record_activity(0, start + seconds(21));
         clocks.decoded(0, 1, Some(false));
         assert_eq!(mark(&clocks, 22), IdleClock::Active);
     }
@@ -806,11 +807,11 @@ mod tests {
         assert_eq!(clocks.next_tick(0, start), Some(seconds(10)));
         assert_eq!(clocks.next_tick(0, start + seconds(10)), Some(Duration::ZERO));
         clocks.cut(0, start + seconds(10));
-        assert_eq!(clocks.next_tick(0, start + seconds(10)), Some(SHORTEST_TICK));
+        assert_eq!(clocks.next_tick(0, start + seconds(10)), Some(MIN_TICK));
         clocks.cut(0, start + seconds(42));
         assert_eq!(clocks.next_tick(0, start + seconds(42)), Some(seconds(1)));
         clocks.cut(0, start + seconds(10_000));
-        assert_eq!(clocks.next_tick(0, start + seconds(10_000)), Some(LONGEST_TICK));
+        assert_eq!(clocks.next_tick(0, start + seconds(10_000)), Some(MAX_TICK));
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl LiveIntake {
         if let Some(notice) = self.parts.notice.as_ref().filter(|_| at_markers(state) > were_at_markers) {
             notice();
         }
-        if state.next_ready().is_none() && state.sources.iter().any(OpenSource::has_passed_over) {
+        if state.next_ready().is_none() && state.sources.iter().any(OpenSource::skipped_last_batch) {
             self.parts.wakers.wake();
         }
     }
@@ -81,7 +81,7 @@ impl LiveIntake {
             merged.poll(index, &mut state.sources[index], &context);
             self.note_end(state, index);
         }
-        let bodies = merged.release(&mut state.sources, rows, state.load.is_under_way(), now);
+        let bodies = merged.release(&mut state.sources, rows, state.load.is_in_progress(), now);
         self.clocks.lock().set_merged(&merged.progress(&state.sources));
         for index in polled {
             let own = bodies.iter().filter(|(of, _)| *of == index).map(|(_, body)| body);
@@ -98,13 +98,13 @@ impl LiveIntake {
         // although nothing was lost.
         state.dirty |=
             state.sources[index].messages().is_some_and(|of| of.partitioned().is_some_and(|of| of.has_advanced()));
-        if state.load.is_under_way() {
+        if state.load.is_in_progress() {
             self.note_load(state, index, bodies, now);
         }
         if !bodies.is_empty() && !state.sources[index].has_partitions() {
             self.clocks.lock().delivered(index, now);
         }
-        if state.is_reopened && bodies.is_empty() && !state.sources[index].has_passed_over() {
+        if state.is_reopened && bodies.is_empty() && !state.sources[index].skipped_last_batch() {
             let sources = state.sources[index].sources();
             state.is_reopened = !self.clocks.lock().found_empty(&sources);
         }
@@ -145,6 +145,6 @@ impl LiveIntake {
         let of_merge = state.merged.as_ref().and_then(|merged| merged.longest_wait());
         let mut waits = of_merge.into_iter().chain(state.tickets.paused.values().cloned()).chain(of_clocks);
         let wait = waits.find(|wait| now.saturating_duration_since(wait.since) > limit)?;
-        (!state.is_full && !state.rests).then(|| wait.to_string())
+        (!state.is_full && !state.is_state_full).then(|| wait.to_string())
     }
 }

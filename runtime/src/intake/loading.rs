@@ -50,7 +50,7 @@ impl TableLoad {
     }
 
     /// Returns whether any source is still loading.
-    pub fn is_under_way(&self) -> bool {
+    pub fn is_in_progress(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -63,19 +63,19 @@ impl TableLoad {
 
     /// Records a poll of an endpoint. Returns its sources that are no longer awaited, each with `true` if loaded and
     /// `false` if timed out.
-    pub fn asked(&mut self, inlet: usize, sign: LoadSign, now: Instant) -> Vec<(LoadingSource, bool)> {
-        let mut over = Vec::new();
+    pub fn record_poll(&mut self, inlet: usize, sign: LoadSign, now: Instant) -> Vec<(LoadingSource, bool)> {
+        let mut finished = Vec::new();
         self.waiting.retain_mut(|(source, began, quiet)| {
             if source.inlet != inlet {
                 return true;
             }
             *quiet = (sign == LoadSign::Quiet).then(|| quiet.unwrap_or(now));
             let is_loaded = sign == LoadSign::Done || quiet.is_some_and(|since| now - since >= QUIET);
-            let is_over = is_loaded || now - *began.get_or_insert(now) >= source.limit && sign != LoadSign::Reading;
-            over.extend(is_over.then(|| (source.clone(), is_loaded)));
-            !is_over
+            let is_finished = is_loaded || now - *began.get_or_insert(now) >= source.limit && sign != LoadSign::Reading;
+            finished.extend(is_finished.then(|| (source.clone(), is_loaded)));
+            !is_finished
         });
-        over
+        finished
     }
 }
 
@@ -97,8 +97,9 @@ mod tests {
 
     fn outcomes(load: &mut TableLoad, inlet: usize, signs: &[(u64, LoadSign)]) -> Vec<Option<bool>> {
         let start = Instant::now();
-        let asked = |(ms, sign): &(u64, LoadSign)| load.asked(inlet, *sign, start + Duration::from_millis(*ms)).pop();
-        signs.iter().map(asked).map(|over| over.map(|(_, is_loaded)| is_loaded)).collect()
+        let poll =
+            |(ms, sign): &(u64, LoadSign)| load.record_poll(inlet, *sign, start + Duration::from_millis(*ms)).pop();
+        signs.iter().map(poll).map(|finished| finished.map(|(_, is_loaded)| is_loaded)).collect()
     }
 
     #[test]

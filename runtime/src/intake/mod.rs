@@ -24,7 +24,7 @@ mod wakers;
 
 pub use observers::{IntakeObservers, ObservedRecords};
 pub(crate) use observers::{
-    Observation, ObservedChunk, ObservedChunks, ObservedIntake, ObservedLetter, ObservedStart, RecorderQueue,
+    Observation, ObservedChunk, ObservedChunks, ObservedDeadLetter, ObservedIntake, ObservedStart, RecorderQueue,
 };
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 pub use wakers::Wakers;
@@ -47,7 +47,7 @@ use rarog_connectors::connector::{ConnectionState, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReadings, batch_offset_behind,
+    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReadings, batch_offset_after,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
@@ -112,7 +112,7 @@ pub struct IntakeParts {
     /// When the checkpoint that the run resumes from was written, in ns since the Unix epoch.
     pub checkpointed_at: Option<i64>,
     /// The log callback.
-    pub say: Box<dyn Fn(&str) + Send + Sync>,
+    pub log: Box<dyn Fn(&str) + Send + Sync>,
     /// Set if the pipeline runs on several workers, with the producer part of output ids.
     pub member: Option<(Arc<Member>, ProducerIdentity)>,
 }
@@ -156,7 +156,7 @@ struct IntakeState {
     /// Whether the sinks are full.
     is_full: bool,
     /// Whether intake is paused because the state is at its limit.
-    rests: bool,
+    is_state_full: bool,
     /// Whether a chunk is needed even without input, so that operators measure their state or learn that tables are
     /// loaded.
     owes_chunk: bool,
@@ -176,7 +176,7 @@ impl IntakeState {
     /// Returns the index of the next body to cut. Injected events stay queued until tables are loaded, because their
     /// caller waits for the results.
     fn next_ready(&self) -> Option<usize> {
-        let waits = self.load.is_under_way() && !self.stopping;
+        let waits = self.load.is_in_progress() && !self.stopping;
         self.ready.iter().position(|(_, body)| !(waits && matches!(body, ChunkBody::Injected { .. })))
     }
 }
@@ -215,7 +215,7 @@ impl LiveIntake {
         clocks.set_endpoints(parts.graph.clone(), &parts.routes);
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         if let Some((member, _)) = &parts.member {
-            clocks.keep_those_of(member);
+            clocks.restrict_to(member);
         }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
@@ -235,7 +235,7 @@ impl LiveIntake {
             dirty: false,
             last_input: 0,
             is_full: false,
-            rests: false,
+            is_state_full: false,
             owes_chunk: false,
             load: TableLoad::new(parts.loading.clone()),
             backlogs: Backlogs::new(plan, idle.len()),
@@ -288,7 +288,7 @@ impl LiveIntake {
             state.merged = self.merge(&sources).map(Box::new);
             (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
-            self.hold(&mut state);
+            self.update_hold(&mut state);
         }
         self.parts.wakers.wake();
     }
@@ -330,14 +330,14 @@ impl LiveIntake {
     }
 
     /// Pauses or resumes consumption. Time keeps passing during a pause.
-    pub fn rest(&self, rests: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         {
             let mut state = self.state.lock();
             // Operators measure their state only when a chunk arrives.
-            state.owes_chunk |= rests;
-            if std::mem::replace(&mut state.rests, rests) != rests {
-                self.hold(&mut state);
-            } else if !rests {
+            state.owes_chunk |= is_paused;
+            if std::mem::replace(&mut state.is_state_full, is_paused) != is_paused {
+                self.update_hold(&mut state);
+            } else if !is_paused {
                 return;
             }
         }
@@ -345,10 +345,11 @@ impl LiveIntake {
     }
 
     /// Informs the clocks whether intake is paused.
-    fn hold(&self, state: &mut IntakeState) {
-        let is_held = state.is_full || state.rests || state.tickets.rests || state.load.is_under_way();
+    fn update_hold(&self, state: &mut IntakeState) {
+        let is_held =
+            state.is_full || state.is_state_full || state.tickets.is_state_full || state.load.is_in_progress();
         self.clocks.lock().hold(is_held);
-        self.clocks.lock().rests = state.rests || state.tickets.rests;
+        self.clocks.lock().is_state_full = state.is_state_full || state.tickets.is_state_full;
         // The source of injected events comes last, and has no endpoint to poll.
         let routes: usize = self.parts.routes.iter().map(Vec::len).sum();
         if !is_held && state.is_attached && routes < self.idle.len() {
@@ -384,7 +385,7 @@ impl LiveIntake {
             {
                 checkpoints.hurry();
             }
-            if state.load.is_under_way() {
+            if state.load.is_in_progress() {
                 drop(state);
                 self.parts.wakers.wake();
                 return Some(LOAD_TICK);
@@ -403,7 +404,7 @@ impl LiveIntake {
             due.into_iter().chain(of_waits).chain(self.checkpoint_due(&state)).min()
         };
         // A run with periodic checkpoints needs ticks, even if none is due now.
-        let by_time = self.parts.checkpoints.as_ref().filter(|checkpoints| !checkpoints.is_at_end());
+        let by_time = self.parts.checkpoints.as_ref().filter(|checkpoints| !checkpoints.is_on_demand());
         let due = due.or_else(|| by_time.map(|_| Duration::MAX))?;
         if due.is_zero() {
             self.parts.wakers.wake();
@@ -471,15 +472,15 @@ impl LiveIntake {
     }
 
     /// Returns whether the intake has yielded its end.
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.state.lock().ended
     }
 
     /// Returns the last chunk with input once every source has reached its end marker. Always `None` without sources.
     pub fn last_before_markers(&self) -> Option<u64> {
         let state = self.state.lock();
-        let is_taken_in = state.is_attached && state.ready.is_empty();
-        (is_taken_in && state.sources.iter().all(OpenSource::is_at_marker)).then_some(state.last_input)
+        let is_drained = state.is_attached && state.ready.is_empty();
+        (is_drained && state.sources.iter().all(OpenSource::is_at_marker)).then_some(state.last_input)
     }
 
     /// Requests an early checkpoint of the input so far.
@@ -507,13 +508,13 @@ impl LiveIntake {
             ChunkBody::Clock { source, clock } => clocks.reached(*source, *clock, None),
             ChunkBody::Messages(batch) => {
                 for source in batch.mixed.as_ref().map_or(&*batch.sources, |mixed| &mixed.sources) {
-                    clocks.spoke(*source, now);
+                    clocks.record_activity(*source, now);
                 }
             }
             ChunkBody::Text(TextRecords { source, .. })
             | ChunkBody::Refresh(_, source)
             | ChunkBody::Injected { source, .. } => {
-                clocks.spoke(*source, now);
+                clocks.record_activity(*source, now);
             }
         }
         drop(clocks);
@@ -534,9 +535,9 @@ impl LiveIntake {
         }
         let seq = state.seq;
         state.seq += 1;
-        let loading = state.load.is_under_way();
+        let loading = state.load.is_in_progress();
         // A pipeline at its state limit reads no further, and only advancing watermarks free its state.
-        let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.rests);
+        let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.is_state_full);
         let mut chunk = Chunk { seq, source, now: Some(state.wall), loading, backlog_ends, ..Chunk::default() };
         chunk.sender.unit = unit;
         clocks.mark_chunk(&mut chunk, now);
@@ -589,7 +590,7 @@ impl LiveIntake {
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, part, source, now),
             ChunkBody::Text(mut records) => {
                 let position = &mut state.position.sources[records.source as usize];
-                (position.offset, position.form) = (records.part.behind, records.form.clone());
+                (position.offset, position.form) = (records.part.end_offset, records.form.clone());
                 position.batch = records.batch.unwrap_or(position.batch);
                 position.files = std::mem::take(&mut records.files);
                 self.cut_text(state, inlet, records, now)
@@ -641,7 +642,7 @@ impl LiveIntake {
         }
         let with_causes = self.parts.member.as_ref().filter(|(member, _)| member.units.sends_causes);
         let identity = with_causes.map(|(_, identity)| *identity);
-        let stand = self.seal(state, &mut chunk, false);
+        let barrier_positions = self.seal(state, &mut chunk, false);
         let progress = self.parts.progress.clone();
         let clocks = self.clocks.clone();
         let replies = self.replies.clone();
@@ -661,7 +662,7 @@ impl LiveIntake {
             if let Some(ClockPromise(shared)) = &owed {
                 _ = shared.set((decoded.chunk.clocks.clone(), decoded.chunk.now, is_untimed));
             }
-            settle(stand, seq);
+            settle(barrier_positions, seq);
             decoded
         }))
     }
@@ -681,7 +682,7 @@ impl LiveIntake {
         let position = &mut state.position.sources[source as usize];
         let batch = position.batch;
         if part.syntax == TextSyntax::Evt {
-            position.batch = batch_offset_behind(&part.text, batch);
+            position.batch = batch_offset_after(&part.text, batch);
         }
         if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| self.member().is_none()) {
             checkpoints.count(part.text.len() / LINE_BYTES);
@@ -691,7 +692,7 @@ impl LiveIntake {
         let identity =
             self.parts.member.as_ref().filter(is_shared).map(|(member, id)| member.units.has_ids.then_some(*id));
         chunk.sender.has_positions = identity.is_none();
-        let stand = self.seal(state, &mut chunk, false);
+        let barrier_positions = self.seal(state, &mut chunk, false);
         let decoder = self.decoder.clone();
         let clocks = self.clocks.clone();
         PullResult::Chunk(Box::new(move || {
@@ -703,7 +704,7 @@ impl LiveIntake {
             clocks.lock().decoded_chunk(&decoded.chunk, ends_untimed(&decoded));
             // Release the carry first, because `settle` may wait for the time after this chunk.
             drop(carry);
-            settle(stand, seq);
+            settle(barrier_positions, seq);
             decoded
         }))
     }
@@ -711,18 +712,18 @@ impl LiveIntake {
     /// Cuts a chunk that only advances the clock of a source that shares another's records.
     fn cut_clock_chunk(&self, state: &mut IntakeState, source: u32, shared: SharedClocks, now: Instant) -> PullResult {
         let mut chunk = self.frame(state, source, now);
-        let stand = self.seal(state, &mut chunk, false);
+        let barrier_positions = self.seal(state, &mut chunk, false);
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
         let clocks = self.clocks.clone();
         let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
             // This cannot deadlock: the chunk that sets the clocks was pulled earlier and waits for nothing.
-            let (of_records, came, is_untimed) = shared.wait().clone();
+            let (of_records, arrival, is_untimed) = shared.wait().clone();
             if let Some(clock) = of_records.last() {
-                clocks.lock().reached(source, *clock, came);
+                clocks.lock().reached(source, *clock, arrival);
             }
             clocks.lock().decoded(source, chunk.seq, is_untimed);
-            settle(stand, chunk.seq);
+            settle(barrier_positions, chunk.seq);
             DecodedChunk::empty(Chunk { clocks: of_records, ..chunk }, inputs)
         }))
     }
@@ -735,11 +736,11 @@ impl LiveIntake {
             // A program with only timers has the wall clock as its only source.
             chunk.clocks.extend(chunk.now);
         }
-        let stand = self.seal(state, &mut chunk, end || last);
+        let barrier_positions = self.seal(state, &mut chunk, end || last);
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
         let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
-            settle(stand, chunk.seq);
+            settle(barrier_positions, chunk.seq);
             DecodedChunk::empty(chunk, inputs)
         }))
     }
@@ -784,14 +785,14 @@ impl LiveIntake {
         }
         let is_full = !self.parts.wakers.check_room(&self.parts.gate);
         if std::mem::replace(&mut state.is_full, is_full) != is_full {
-            self.hold(&mut state);
+            self.update_hold(&mut state);
         }
         if is_full {
             // Checkpoints must continue, because they release held outputs and thereby make room.
             let is_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
             return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
         }
-        if state.next_ready().is_none() && !state.stopping && !state.rests {
+        if state.next_ready().is_none() && !state.stopping && !state.is_state_full {
             if let Some(delay) = state.linger.remaining(now).filter(|_| self.parts.clock.is_real()) {
                 self.parts.wakers.set_timer(true);
                 return PullResult::Later(delay);
@@ -848,9 +849,9 @@ struct BarrierPositions {
 
 /// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
 /// to finish decoding.
-fn settle(stand: Option<BarrierPositions>, chunk: u64) {
+fn settle(barrier_positions: Option<BarrierPositions>, chunk: u64) {
     let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
-        stand
+        barrier_positions
     else {
         return;
     };

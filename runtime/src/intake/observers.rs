@@ -46,15 +46,15 @@ pub enum ObservedRecords {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ObservedLetter {
+pub(crate) struct ObservedDeadLetter {
     pub reason: String,
     /// The index of the record, if it was decoded.
     pub record: Option<u64>,
 }
 
-impl From<&DeadRecord> for ObservedLetter {
-    fn from(dead: &DeadRecord) -> ObservedLetter {
-        ObservedLetter { reason: dead.reason.into(), record: dead.stream.as_ref().map(|_| dead.index) }
+impl From<&DeadRecord> for ObservedDeadLetter {
+    fn from(dead: &DeadRecord) -> ObservedDeadLetter {
+        ObservedDeadLetter { reason: dead.reason.into(), record: dead.stream.as_ref().map(|_| dead.index) }
     }
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct ObservedChunk {
     /// The recorded `.enrich` responses, as lines.
     pub answers: String,
     pub outputs: Vec<OutputRows>,
-    pub dead: Vec<ObservedLetter>,
+    pub dead: Vec<ObservedDeadLetter>,
     /// The queue capacity that it occupies.
     pub permit: Option<OwnedSemaphorePermit>,
 }
@@ -195,7 +195,7 @@ impl IntakeObserver {
         let seq = completed.chunk.seq;
         let mut chunk = self.in_flight.remove(&seq).unwrap_or_default();
         if !self.observation.options.is_plain {
-            let results = completed.outputs.iter().filter(|of| self.plan.nodes[of.node as usize].op.gives_results());
+            let results = completed.outputs.iter().filter(|of| self.plan.nodes[of.node as usize].op.emits_results());
             chunk.outputs = results.cloned().collect();
         }
         chunk.start = (seq == self.observation.from).then(|| ObservedStart {

@@ -24,11 +24,11 @@ impl LiveIntake {
         now: Instant,
     ) -> PullResult {
         let mut chunk = Chunk { clocks: vec![clock], ..self.frame(state, source, now) };
-        let stand = self.seal(state, &mut chunk, false);
+        let barrier_positions = self.seal(state, &mut chunk, false);
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
         let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
-            settle(stand, chunk.seq);
+            settle(barrier_positions, chunk.seq);
             DecodedChunk::empty(chunk, inputs)
         }))
     }

@@ -32,7 +32,7 @@ impl LiveIntake {
         let connector = self.parts.connectors.get(first as usize);
         let mut endpoints = state.sources.iter_mut().zip(&self.parts.connectors);
         let reads = |source: &mut OpenSource| {
-            if let OpenSource::Messages(open) = source { open.way_of(topic).is_some() } else { false }
+            if let OpenSource::Messages(open) = source { open.route_topic(topic).is_some() } else { false }
         };
         endpoints
             .position(|(source, name)| Some(name) == connector && reads(source))
@@ -40,31 +40,33 @@ impl LiveIntake {
     }
 
     /// Routes messages, grouping consecutive ones with the same target.
-    pub fn ways(&self, messages: Vec<ReinjectedMessage>) -> Vec<InjectionTarget> {
+    pub fn route_injected(&self, messages: Vec<ReinjectedMessage>) -> Vec<InjectionTarget> {
         let mut state = self.state.lock();
-        let mut ways: Vec<InjectionTarget> = Vec::new();
+        let mut targets: Vec<InjectionTarget> = Vec::new();
         for ReinjectedMessage { inlet, topic, payload, source } in messages {
             let inlet = inlet.map(|first| self.inlet_of_topic(&mut state, first, &topic));
             let open = inlet.and_then(|inlet| state.sources.get_mut(inlet as usize));
             let readings = self.decoder.readings();
-            let by_itself = || {
+            let default_reading = || {
                 Arc::new(if topic.is_empty() { readings.of_lines(None) } else { readings.of_recorded(&topic, false) })
             };
             let (source, reading) = match open {
-                Some(OpenSource::Messages(open)) => open.way_of(&topic).unwrap_or_else(|| (source, by_itself())),
+                Some(OpenSource::Messages(open)) => {
+                    open.route_topic(&topic).unwrap_or_else(|| (source, default_reading()))
+                }
                 Some(OpenSource::Text(text)) => (text.source(), text.reading().clone()),
                 Some(OpenSource::Polled(table)) => (table.source, table.reading.clone()),
-                None => (source, by_itself()),
+                None => (source, default_reading()),
             };
             let message = Message::new(topic, payload.into());
-            match ways.last_mut() {
-                Some(way) if (way.inlet, way.source) == (inlet, source) => {
-                    way.messages.push(message);
-                    way.readings.push(reading);
+            match targets.last_mut() {
+                Some(target) if (target.inlet, target.source) == (inlet, source) => {
+                    target.messages.push(message);
+                    target.readings.push(reading);
                 }
-                _ => ways.push(InjectionTarget { inlet, source, messages: vec![message], readings: vec![reading] }),
+                _ => targets.push(InjectionTarget { inlet, source, messages: vec![message], readings: vec![reading] }),
             }
         }
-        ways
+        targets
     }
 }

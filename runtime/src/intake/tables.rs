@@ -13,7 +13,7 @@ use std::time::Instant;
 impl LiveIntake {
     /// Returns whether any table is waiting for its initial rows.
     pub fn is_loading(&self) -> bool {
-        self.state.lock().load.is_under_way()
+        self.state.lock().load.is_in_progress()
     }
 
     /// Returns the connection state of an endpoint if it is polled.
@@ -26,7 +26,7 @@ impl LiveIntake {
         let has_snapshot = |body: &&ChunkBody| matches!(body, ChunkBody::Messages(MessageBatch { messages, .. }) if messages.iter().any(|of| of.is_snapshot));
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
             (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
-            (Some(table), _) if table.is_through() => LoadSign::Done,
+            (Some(table), _) if table.is_loaded() => LoadSign::Done,
             (_, Some(of)) if of.partitioned().is_some() => match (of.backlog(), of.state()) {
                 (Backlog::Read, _) if bodies.is_empty() => LoadSign::Done,
                 (_, ConnectionState::Connected) => LoadSign::Reading,
@@ -37,10 +37,10 @@ impl LiveIntake {
             }
             _ => LoadSign::Waiting,
         };
-        for (source, is_loaded) in state.load.asked(inlet, sign, now) {
+        for (source, is_loaded) in state.load.record_poll(inlet, sign, now) {
             state.position.sources[source.source as usize].is_loading = false;
             if !is_loaded {
-                (self.parts.say)(&format!(
+                (self.parts.log)(&format!(
                     "warning: table {} is not loaded after {:?}: lookups continue with the rows loaded so far; \
                      .from(…, load: d) waits longer",
                     source.table, source.limit
@@ -48,7 +48,7 @@ impl LiveIntake {
             }
             // Admit the other inlets, and force a chunk that releases the events buffered by lookups.
             (state.owes_chunk, state.dirty) = (true, true);
-            self.hold(state);
+            self.update_hold(state);
         }
     }
 
@@ -67,7 +67,7 @@ impl LiveIntake {
             };
             position.has_best_effort_rows = true;
             if let Some(warning) = state.sources[inlet].messages().and_then(|of| of.best_effort_row_warning(topic)) {
-                (self.parts.say)(&format!("warning: {warning}"));
+                (self.parts.log)(&format!("warning: {warning}"));
             }
         }
     }
@@ -78,7 +78,7 @@ impl LiveIntake {
         let polled: Vec<&PolledTable> = state.sources.iter().filter_map(OpenSource::polled).collect();
         let is_watched =
             polled.len() == state.sources.len() && (has_timers || polled.iter().any(|of| !of.table.is_plain_file));
-        if is_watched || state.load.is_under_way() { Vec::new() } else { polled.iter().map(|of| of.source).collect() }
+        if is_watched || state.load.is_in_progress() { Vec::new() } else { polled.iter().map(|of| of.source).collect() }
     }
 
     /// Cuts a part of a refresh and decodes it immediately, because the next part depends on its contents.
@@ -94,7 +94,7 @@ impl LiveIntake {
         chunk.sender.has_positions = true;
         let seq = chunk.seq;
         self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
-        let stand = self.seal(state, &mut chunk, false);
+        let barrier_positions = self.seal(state, &mut chunk, false);
         let OpenSource::Polled(polled) = &mut state.sources[inlet as usize] else {
             unreachable!("only polled sources yield refresh parts")
         };
@@ -102,21 +102,21 @@ impl LiveIntake {
         self.parts.observers.show(
             seq,
             || decoded.records,
-            polled.came(),
+            polled.arrival_time(),
             || match &part {
                 RefreshPart::Command(line) => ObservedRecords::Command(polled.table.clone(), line.clone()),
                 RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), rows.clone()),
             },
         );
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {
-            self.clocks.lock().reached(source, *clock, Some(polled.came()));
+            self.clocks.lock().reached(source, *clock, Some(polled.arrival_time()));
         }
         self.clocks.lock().decoded(source, seq, Some(false));
         if let Some(checkpoints) = &self.parts.checkpoints {
             checkpoints.count(decoded.records as usize);
         }
         PullResult::Chunk(Box::new(move || {
-            settle(stand, seq);
+            settle(barrier_positions, seq);
             decoded
         }))
     }

@@ -36,7 +36,7 @@ fn parts() -> IntakeParts {
         merge_scope: MergeScope::All,
         clock: Clock::System,
         checkpointed_at: None,
-        say: Box::new(|_| {}),
+        log: Box::new(|_| {}),
         notice: None,
         member: None,
     }

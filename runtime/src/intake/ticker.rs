@@ -10,8 +10,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The minimum and maximum intervals between checks of an intake.
-const SHORTEST: Duration = Duration::from_millis(1);
-const LONGEST: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Ticker {
     schedule: Mutex<Schedule>,
@@ -20,18 +20,18 @@ struct Ticker {
 
 struct Schedule {
     /// The intakes by their next check time. A sequence number breaks ties.
-    looks: BTreeMap<(Instant, u64), Weak<LiveIntake>>,
+    queue: BTreeMap<(Instant, u64), Weak<LiveIntake>>,
     last_number: u64,
     has_thread: bool,
 }
 
 static TICKER: Ticker = Ticker {
-    schedule: Mutex::new(Schedule { looks: BTreeMap::new(), last_number: 0, has_thread: false }),
+    schedule: Mutex::new(Schedule { queue: BTreeMap::new(), last_number: 0, has_thread: false }),
     changed: Condvar::new(),
 };
 
 /// Registers an intake to be woken for timers and idle timeouts until it ends.
-pub fn look_after(intake: &Arc<LiveIntake>) {
+pub fn register(intake: &Arc<LiveIntake>) {
     // An intake that needs no ticks now never will.
     let Some(due) = intake.next_tick() else { return };
     let mut schedule = TICKER.schedule.lock();
@@ -47,7 +47,7 @@ pub fn look_after(intake: &Arc<LiveIntake>) {
 impl Schedule {
     fn add(&mut self, due: Duration, intake: Weak<LiveIntake>) {
         self.last_number += 1;
-        self.looks.insert((Instant::now() + due.clamp(SHORTEST, LONGEST), self.last_number), intake);
+        self.queue.insert((Instant::now() + due.clamp(MIN_INTERVAL, MAX_INTERVAL), self.last_number), intake);
     }
 }
 
@@ -55,7 +55,7 @@ impl Ticker {
     fn run(&self) {
         let mut schedule = self.schedule.lock();
         loop {
-            let Some(next) = schedule.looks.first_entry() else {
+            let Some(next) = schedule.queue.first_entry() else {
                 self.changed.wait(&mut schedule);
                 continue;
             };
@@ -67,7 +67,7 @@ impl Ticker {
             let intake = next.remove();
             drop(schedule);
             // The schedule lock is released here, because waking a pipeline takes the pipeline's lock.
-            let due = intake.upgrade().filter(|intake| !intake.is_over()).and_then(|intake| intake.next_tick());
+            let due = intake.upgrade().filter(|intake| !intake.has_ended()).and_then(|intake| intake.next_tick());
             schedule = self.schedule.lock();
             if let Some(due) = due {
                 schedule.add(due, intake);

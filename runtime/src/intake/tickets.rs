@@ -36,11 +36,11 @@ pub(super) struct Tickets {
     lingers_until: Option<Instant>,
     /// The status last sent to the primary.
     status: MemberStatus,
-    progress: Option<Vec<Option<ToldProgress>>>,
+    progress: Option<Vec<Option<ReportedProgress>>>,
     /// The sources that are too far ahead of another one.
     pub paused: BTreeMap<u32, InputWait>,
     /// Whether the state of any member is at its limit.
-    pub rests: bool,
+    pub is_state_full: bool,
     /// Whether the last chunk has ended event time.
     has_ended: bool,
     /// Whether a record without a timestamp has been reported in a unit that `out_of_order` has split off.
@@ -49,15 +49,17 @@ pub(super) struct Tickets {
 
 /// The part of a report whose changes must reach the sequencer immediately.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct ToldProgress {
+struct ReportedProgress {
     state: UnitState,
     front: Option<i64>,
 }
 
-impl ToldProgress {
-    fn of(report: Option<SourceReport>) -> Option<ToldProgress> {
-        report
-            .map(|report| ToldProgress { state: report.state, front: report.state.is_behind().then_some(report.front) })
+impl ReportedProgress {
+    fn of(report: Option<SourceReport>) -> Option<ReportedProgress> {
+        report.map(|report| ReportedProgress {
+            state: report.state,
+            front: report.state.is_behind().then_some(report.front),
+        })
     }
 }
 
@@ -105,9 +107,9 @@ impl LiveIntake {
                     parking_lot::MutexGuard::unlocked(&mut state, || settle(Some(positions), chunk));
                 }
                 ChunkOrder::Rest(rests) => {
-                    state.tickets.rests = rests;
+                    state.tickets.is_state_full = rests;
                     state.owes_chunk |= rests;
-                    self.hold(&mut state);
+                    self.update_hold(&mut state);
                 }
                 ChunkOrder::Pause { source, holder: None } => _ = state.tickets.paused.remove(&source),
                 ChunkOrder::Pause { source, holder: Some(holder) } => {
@@ -135,11 +137,11 @@ impl LiveIntake {
     fn request(&self, state: &mut IntakeState, member: &Member, now: Instant) -> Option<Duration> {
         let is_full = !self.parts.wakers.check_room(&self.parts.gate);
         if std::mem::replace(&mut state.is_full, is_full) != is_full {
-            self.hold(state);
+            self.update_hold(state);
         }
         let is_waited_for = LiveIntake::is_waited_for(state);
         state.tickets.lingers_until.take_if(|until| *until <= now || is_waited_for);
-        let takes_input = !is_full && !state.stopping && !state.rests && !state.tickets.rests;
+        let takes_input = !is_full && !state.stopping && !state.is_state_full && !state.tickets.is_state_full;
         loop {
             while let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
                 let request = self.chunk_request(state, body.sources(), body.records(), now);
@@ -150,7 +152,7 @@ impl LiveIntake {
                     && self.parts.clock.is_real();
                 state.tickets.lingers_until = is_little.then(|| now + LINGER).or(state.tickets.lingers_until);
                 state.tickets.requested.push_back((inlet, body));
-                member.tell_sequencer(SequencerInput::Request(request));
+                member.send_to_sequencer(SequencerInput::Request(request));
             }
             let has_room = state.tickets.requested.len() < REQUESTS_PER_THREAD * member.layout.threads;
             if !takes_input || !has_room || state.tickets.lingers_until.is_some() {
@@ -165,7 +167,7 @@ impl LiveIntake {
         self.send_status(state, member);
         if !state.tickets.is_barrier_requested && self.checkpoint_due(state).is_some_and(|due| due.is_zero()) {
             state.tickets.is_barrier_requested = true;
-            member.tell_sequencer(SequencerInput::Barrier);
+            member.send_to_sequencer(SequencerInput::Barrier);
         }
         state.tickets.lingers_until.map(|until| until - now)
     }
@@ -177,12 +179,12 @@ impl LiveIntake {
         }
         let clocks = self.clocks.lock();
         let is_due = clocks.next_tick(self.parts.clock.wall(), now).is_some_and(|due| due.is_zero());
-        let progress = clocks.reports(now).map(ToldProgress::of);
-        let has_changed = state.tickets.progress.as_ref().is_none_or(|told| !progress.eq(told.iter().copied()));
+        let progress = clocks.reports(now).map(ReportedProgress::of);
+        let has_changed = state.tickets.progress.as_ref().is_none_or(|reported| !progress.eq(reported.iter().copied()));
         drop(clocks);
         if std::mem::take(&mut state.owes_chunk) || is_due || has_changed {
             state.tickets.is_time_requested = true;
-            member.tell_sequencer(SequencerInput::Request(self.chunk_request(state, Vec::new(), 0, now)));
+            member.send_to_sequencer(SequencerInput::Request(self.chunk_request(state, Vec::new(), 0, now)));
         }
     }
 
@@ -192,8 +194,8 @@ impl LiveIntake {
             Some(SourceReport { backlog_end: backlog_end(source), ..report? })
         };
         let reports: Vec<_> = self.clocks.lock().reports(now).enumerate().map(with_end).collect();
-        state.tickets.progress = Some(reports.iter().copied().map(ToldProgress::of).collect());
-        ChunkRequest { sources, records, reports, is_loading: state.load.is_under_way() }
+        state.tickets.progress = Some(reports.iter().copied().map(ReportedProgress::of).collect());
+        ChunkRequest { sources, records, reports, is_loading: state.load.is_in_progress() }
     }
 
     /// Returns whether a source sends no more until its messages are acknowledged.
@@ -219,9 +221,9 @@ impl LiveIntake {
         let is_dirty = state.dirty && member.units.has_checkpoints;
         let is_urgent = is_dirty
             && (LiveIntake::is_waited_for(state) || (0..state.sources.len()).any(|inlet| ends_backlog(state, inlet)));
-        let status = MemberStatus { is_full: state.is_full, rests: state.rests, is_dirty, is_urgent, input };
+        let status = MemberStatus { is_full: state.is_full, rests: state.is_state_full, is_dirty, is_urgent, input };
         if std::mem::replace(&mut state.tickets.status, status) != status {
-            member.tell_sequencer(SequencerInput::Status(status));
+            member.send_to_sequencer(SequencerInput::Status(status));
         }
     }
 
@@ -273,7 +275,7 @@ impl LiveIntake {
                 (is_injected, Some(range.apply(before).max(overtaken)));
             if member.units.is_merged(source) {
                 let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
-                member.tell_sequencer(SequencerInput::Reached { source, clock });
+                member.send_to_sequencer(SequencerInput::Reached { source, clock });
                 for clock in &mut chunk.clocks {
                     *clock = range.apply(*clock);
                 }

@@ -15,7 +15,7 @@ use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
-use rarog_connectors::file::{NextPiece, PieceReader};
+use rarog_connectors::file::{BlockReader, NextBlock};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordTimer, TimedRecord};
 use rarog_dataflow::text::{SourceFile, TextFormat};
@@ -31,11 +31,11 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The bytes of a file.
 pub trait ByteSource {
     /// Returns [`NextBlock::Idle`] if the file may still grow. Other files then do not wait for it.
-    fn next_piece(&mut self) -> io::Result<NextPiece>;
+    fn next_block(&mut self) -> io::Result<NextBlock>;
 }
 
-impl ByteSource for PieceReader {
-    fn next_piece(&mut self) -> io::Result<NextPiece> {
+impl ByteSource for BlockReader {
+    fn next_block(&mut self) -> io::Result<NextBlock> {
         self.next(None)
     }
 }
@@ -78,18 +78,18 @@ pub struct FileMerge<S> {
     /// If `false`, the files are consecutive parts of one input, and are read in sequence.
     pub by_time: bool,
     /// Receives the notes on detected formats.
-    say: Box<dyn Fn(&str) + Send + Sync>,
+    log: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 impl<S: ByteSource> FileMerge<S> {
     /// `subscriptions` is `None` for files that replace all sources.
-    pub fn new(plan: &Plan, subscriptions: Option<&[u32]>, say: Box<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
+    pub fn new(plan: &Plan, subscriptions: Option<&[u32]>, log: Box<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
         let timer = RecordTimer::new(plan, subscriptions);
-        FileMerge { files: Vec::new(), timer, replaces_sources: subscriptions.is_none(), by_time: true, say }
+        FileMerge { files: Vec::new(), timer, replaces_sources: subscriptions.is_none(), by_time: true, log }
     }
 
-    pub fn say(&self, line: &str) {
-        (self.say)(line);
+    pub fn log(&self, line: &str) {
+        (self.log)(line);
     }
 
     /// Adds a file whose `source` starts at the position `from`.
@@ -159,17 +159,17 @@ impl<S: ByteSource> FileMerge<S> {
         let file = &mut self.files[index];
         while file.records.is_empty() && !file.cutter.is_empty() {
             let Some(part) = file.cutter.cut(true, || None)? else {
-                match file.source.next_piece()? {
-                    NextPiece::Piece(piece) => file.cutter.push(&piece.bytes),
-                    NextPiece::Quiet => break,
-                    NextPiece::End => file.cutter.end(),
+                match file.source.next_block()? {
+                    NextBlock::Block(block) => file.cutter.push(&block.bytes),
+                    NextBlock::Idle => break,
+                    NextBlock::End => file.cutter.end(),
                 }
                 continue;
             };
             let (decoder, reading) = self.timer.decoder();
             let notes = file.cutter.notes(&file.name, decoder, Some(reading).filter(|_| !self.replaces_sources));
             for note in &notes {
-                (self.say)(note);
+                (self.log)(note);
             }
             let source = || Arc::new(SourceFile { name: file.name.clone(), syntax: part.syntax.clone() });
             let mut records =

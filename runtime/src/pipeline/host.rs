@@ -64,7 +64,7 @@ pub struct PipelineHost {
     observer: OnceLock<Arc<dyn OutputObserver>>,
     /// Dead letters held until their chunk completes, because checkpoints of a file run record the dead-letter file's
     /// length.
-    held_letters: Mutex<BTreeMap<u64, Vec<DeadRecord>>>,
+    held_dead_letters: Mutex<BTreeMap<u64, Vec<DeadRecord>>>,
     /// Whether dead letters may still be in the file's buffer.
     unwritten: AtomicBool,
     /// Set after a write failure. Nothing is sent or completed after that.
@@ -98,7 +98,7 @@ impl PipelineHost {
         PipelineHost {
             parts,
             observer: OnceLock::new(),
-            held_letters: Mutex::default(),
+            held_dead_letters: Mutex::default(),
             unwritten: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         }
@@ -148,7 +148,7 @@ impl PipelineHost {
     }
 
     /// The status of the servers that `.enrich` queries.
-    pub fn asked_servers(&self) -> Vec<super::status::EndpointStatus> {
+    pub fn enrich_servers(&self) -> Vec<super::status::EndpointStatus> {
         self.parts.enrichment.servers()
     }
 
@@ -185,7 +185,7 @@ impl PipelineHost {
         let seq = completed.chunk.seq;
         match &self.parts.ends {
             HostEnds::Files(origin) => {
-                while let Some(due) = self.held_letters.lock().first_entry().filter(|first| *first.key() <= seq) {
+                while let Some(due) = self.held_dead_letters.lock().first_entry().filter(|first| *first.key() <= seq) {
                     for record in due.remove() {
                         self.add_dead_letter(&record, origin);
                     }
@@ -247,7 +247,7 @@ impl Host for PipelineHost {
                 self.add_dead_letter(&record, &origin);
             }
             HostEnds::Files(origin) if self.parts.storing.is_none() => self.add_dead_letter(&record, origin),
-            HostEnds::Files(_) => self.held_letters.lock().entry(record.chunk).or_default().push(record),
+            HostEnds::Files(_) => self.held_dead_letters.lock().entry(record.chunk).or_default().push(record),
         }
     }
 

@@ -29,7 +29,7 @@ impl LivePipeline {
     pub(crate) fn release(&self, chunk: u64) {
         self.progress.stored(chunk);
         if self.member.as_ref().is_some_and(|member| member.units.has_checkpoints) {
-            super::sinks::stored(&self.sinks, chunk, &self.trouble);
+            super::sinks::on_checkpoint_stored(&self.sinks, chunk, &self.trouble);
         }
     }
 

@@ -56,9 +56,9 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
 /// The poll interval of blocking waits.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for closing an idle endpoint gracefully.
-const GOODBYE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A pipeline whose sources and sinks are open or opening.
 pub struct LivePipeline {
@@ -130,7 +130,7 @@ impl LivePipeline {
         let is_resumed = start.chunk > 0;
         let member = options.member.clone();
         let holds_receipts =
-            member.is_some() || checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
+            member.is_some() || checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_on_demand());
         let progress = Arc::new(DeliveryProgress::starting_at(start.chunk, holds_receipts, seen));
         let incarnation = checkpoints.as_ref().map_or(u64::from(options.forget), |checkpoints| checkpoints.incarnation);
         let identity = options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation));
@@ -142,7 +142,7 @@ impl LivePipeline {
         let reports = sinks::reports(&progress, &report, &wakers, file, trouble.clone(), secrets.clone());
         let watch = ConnectionWatch {
             label: label.clone(),
-            reporter: without(secrets, &context.reporter),
+            reporter: redacting(secrets, &context.reporter),
             trouble: trouble.clone(),
             notice: options.notice.clone(),
         };
@@ -152,7 +152,7 @@ impl LivePipeline {
             let progress = progress.clone();
             let sinks = Arc::downgrade(&sinks);
             let trouble = Arc::downgrade(&trouble);
-            tell_of_stored(checkpoints, progress, sinks, trouble, options, wakers.clone());
+            notify_on_stored(checkpoints, progress, sinks, trouble, options, wakers.clone());
         }
         let clock_mode = ClockMode { sources: idle.len(), replay: false };
         let budget = options.retention.as_ref().filter(|_| member.is_none());
@@ -168,7 +168,7 @@ impl LivePipeline {
             merge_scope: merge_scope(&sources, options),
             clock: options.clock.clone(),
             checkpointed_at,
-            say: watch.speaker(),
+            log: watch.log_hook(),
             progress: progress.clone(),
             wakers,
             gate: sinks::gate(sinks.clone(), trouble.clone()),
@@ -262,8 +262,8 @@ impl LivePipeline {
     ) -> Result<(), PipelineError> {
         // Mark the sources as connecting while the sinks connect, so that their clocks do not advance past queued
         // messages.
-        let unheard: Vec<u32> = sources.iter().flat_map(|end| &end.routes).map(|route| route.source).collect();
-        self.intake.connected(&unheard, &ConnectionState::Connecting);
+        let pending_sources: Vec<u32> = sources.iter().flat_map(|end| &end.routes).map(|route| route.source).collect();
+        self.intake.connected(&pending_sources, &ConnectionState::Connecting);
         let this = self.clone();
         let connect = move || {
             if this.is_paused || !this.wait_for_sinks() {
@@ -298,9 +298,9 @@ impl LivePipeline {
                 if self.stop.is_requested() {
                     return false;
                 }
-                if sink.wait_connected(LOOK) && (!open.is_draining() || sink.flush(LOOK)) {
+                if sink.wait_connected(POLL_INTERVAL) && (!open.is_draining() || sink.flush(POLL_INTERVAL)) {
                     if open.is_retired {
-                        sink.close(GOODBYE);
+                        sink.close(CLOSE_TIMEOUT);
                     }
                     return true;
                 }
@@ -321,8 +321,8 @@ impl LivePipeline {
         let mut left = options.connect_timeout;
         sources.iter().all(|end| {
             loop {
-                let Err(error) = end.setup.forget(GOODBYE) else { return true };
-                left = left.map(|left| left.saturating_sub(GOODBYE));
+                let Err(error) = end.setup.forget(CLOSE_TIMEOUT) else { return true };
+                left = left.map(|left| left.saturating_sub(CLOSE_TIMEOUT));
                 if left == Some(Duration::ZERO) {
                     self.trouble.fail(PipelineError::Unreachable(error.to_string()));
                 }
@@ -350,7 +350,7 @@ impl LivePipeline {
             let start = TextStart {
                 position: place.cloned().unwrap_or_default(),
                 plan: self.plan.clone(),
-                say: watch.speaker().into(),
+                log: watch.log_hook().into(),
                 // Report from another thread: the reader holds the intake lock, which stopping the pipeline needs.
                 failed: Box::new(move |error| {
                     let of_text = of_text.clone();
@@ -360,7 +360,7 @@ impl LivePipeline {
             let sources: Vec<u32> = end.routes.iter().map(|route| route.source).collect();
             let hooks = SourceHooks {
                 wake: Arc::new(move || wakers.wake()),
-                state: self.tell_clocks(sources.clone(), watch.state_hook(format!("{what} (in)"))),
+                state: self.with_clock_updates(sources.clone(), watch.state_hook(format!("{what} (in)"))),
                 failed: Box::new(move |error| trouble.fail(PipelineError::Unusable(error.to_string()))),
                 lost: watch.losses(&what),
                 notice: watch.notice_hook(format!("{what} (in)")),
@@ -371,7 +371,7 @@ impl LivePipeline {
                 self.intake.connected(&sources, &ConnectionState::Connected);
             }
             if let Some(address) = source.messages().and_then(|source| source.listens_on()) {
-                watch.say(&format!("{what} (in): listening on {address}"));
+                watch.log(&format!("{what} (in): listening on {address}"));
             }
             Ok(source)
         };
@@ -379,7 +379,7 @@ impl LivePipeline {
     }
 
     /// Wraps a state hook so that it also updates these sources' clocks.
-    fn tell_clocks(&self, sources: Vec<u32>, hook: StateHook) -> StateHook {
+    fn with_clock_updates(&self, sources: Vec<u32>, hook: StateHook) -> StateHook {
         let intake = Arc::downgrade(&self.intake);
         Box::new(move |state| {
             if let Some(intake) = intake.upgrade() {
@@ -460,10 +460,10 @@ impl LivePipeline {
 
     /// Returns a warning that names the input unit for which others have waited for longer than `limit`.
     pub fn holdup(&self, limit: Duration) -> Option<String> {
-        let wait = self.context.secrets.hidden(&self.intake.holdup(limit)?);
+        let wait = self.context.secrets.redact_text(&self.intake.holdup(limit)?);
         let causes = self.ends().into_iter().filter_map(|EndpointStatus { name, state, .. }| {
-            let ConnectionState::Disconnected(why) = state else { return None };
-            Some(format!("{} ({}): {why}; ", name.connector, if name.comes_in { "in" } else { "out" }))
+            let ConnectionState::Disconnected(reason) = state else { return None };
+            Some(format!("{} ({}): {reason}; ", name.connector, if name.is_source { "in" } else { "out" }))
         });
         Some(causes.collect::<BTreeSet<_>>().into_iter().chain([wait]).collect())
     }
@@ -494,11 +494,11 @@ impl LivePipeline {
     pub fn is_at_markers(&self) -> bool {
         let Some(last) = self.intake.last_before_markers() else { return false };
         let outboxes = self.sinks.iter().flat_map(|open| &open.outbox);
-        let are_over = outboxes.filter(|outbox| !outbox.hand_over(last)).count() == 0;
-        if !are_over {
+        let are_handed_over = outboxes.filter(|outbox| !outbox.hand_over(last)).count() == 0;
+        if !are_handed_over {
             self.intake.hurry();
         }
-        are_over
+        are_handed_over
     }
 
     /// Returns the status of all endpoints, sinks first. A paused pipeline has only sinks.
@@ -512,7 +512,7 @@ impl LivePipeline {
             None => EndpointStatus::waiting(name),
         });
         let ends = self.own_sinks().map(EndpointStatus::of_sink).chain(sources.filter(|_| !self.is_paused));
-        let mut ends: Vec<EndpointStatus> = ends.map(|end| end.without(&self.context.secrets)).collect();
+        let mut ends: Vec<EndpointStatus> = ends.map(|end| end.redacted(&self.context.secrets)).collect();
         if let Some((member, primary)) = &self.primary() {
             primary.add_ends(member, &mut ends);
         }
@@ -520,8 +520,8 @@ impl LivePipeline {
     }
 
     /// Returns the status of the `.enrich` servers. They are not endpoints: the pipeline continues without them.
-    pub fn asked_servers(&self) -> Vec<EndpointStatus> {
-        self.host.asked_servers()
+    pub fn enrich_servers(&self) -> Vec<EndpointStatus> {
+        self.host.enrich_servers()
     }
 
     /// Returns the number of outputs that are neither confirmed nor dead-lettered.
@@ -538,14 +538,14 @@ impl LivePipeline {
     /// Requests a checkpoint even if no input has arrived.
     pub fn store_state(&self) {
         if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.miss();
+            checkpoints.demand();
             self.trouble.wakers.wake();
         }
     }
 
     /// Returns whether this run has stored a checkpoint, or stores none while running.
     pub fn is_state_stored(&self) -> bool {
-        self.checkpoints.as_ref().is_none_or(|checkpoints| checkpoints.is_at_end() || checkpoints.has_stored())
+        self.checkpoints.as_ref().is_none_or(|checkpoints| checkpoints.is_on_demand() || checkpoints.has_stored())
     }
 
     /// Returns the number of dead letters.
@@ -613,14 +613,14 @@ impl LivePipeline {
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if
     /// the intake has ended or there are no checkpoints.
     pub fn snapshot(&self) -> Option<oneshot::Receiver<Arc<[u8]>>> {
-        let checkpoints = self.checkpoints.as_ref().filter(|_| !self.intake.is_over())?;
+        let checkpoints = self.checkpoints.as_ref().filter(|_| !self.intake.has_ended())?;
         let snapshot = checkpoints.request();
         self.trouble.wakers.wake();
         Some(snapshot)
     }
 
     /// Aborts all connections. Nothing more is sent or acknowledged.
-    pub fn cut(&self) {
+    pub fn abort(&self) {
         self.give_up();
         if let Some(member) = &self.member {
             member.close_mesh();
@@ -653,9 +653,13 @@ impl LivePipeline {
                 open.sink.end_checkpoints();
             }
         }
-        let over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        let is_expired = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
         let flush = |sink: &dyn Sink| {
-            while !over() && !self.trouble.has_given_up() && !sink.state().is_final() && !sink.flush(LOOK) {}
+            while !is_expired()
+                && !self.trouble.has_given_up()
+                && !sink.state().is_final()
+                && !sink.flush(POLL_INTERVAL)
+            {}
         };
         for open in self.sinks.iter() {
             flush(&*open.sink);
@@ -669,14 +673,14 @@ impl LivePipeline {
         if let Some((member, primary)) = &self.primary() {
             primary.close(member, for_secondaries);
         }
-        let goodbye = if self.trouble.has_given_up() { Duration::ZERO } else { GOODBYE };
+        let close_timeout = if self.trouble.has_given_up() { Duration::ZERO } else { CLOSE_TIMEOUT };
         for open in self.sinks.iter() {
-            open.sink.close(goodbye);
+            open.sink.close(close_timeout);
         }
         self.stop.request();
         self.end_connecting();
         for source in self.intake.sources().iter().flatten() {
-            source.close(GOODBYE);
+            source.close(CLOSE_TIMEOUT);
         }
     }
 
@@ -704,7 +708,7 @@ impl LivePipeline {
     /// Reports the input and output totals.
     pub fn summary(&self, elapsed: Duration) {
         self.report.summary(&self.counters, elapsed);
-        let say = |line: String| self.context.reporter.report(&format!("{}  {line}", self.label));
+        let log = |line: String| self.context.reporter.report(&format!("{}  {line}", self.label));
         let counts: Vec<MessageCounts> = self.intake.sources().iter().flatten().map(|source| source.counts()).collect();
         let sum = |count: fn(&MessageCounts) -> u64| counts.iter().map(count).sum::<u64>();
         let recognised = sum(|counts| counts.recognised);
@@ -714,38 +718,38 @@ impl LivePipeline {
         let unconfirmed = self.progress.unconfirmed();
         let leftovers = self.intake.leftovers();
         if sent > 0 {
-            say(format!("sent {sent}"));
+            log(format!("sent {sent}"));
         }
         if unconfirmed > 0 {
-            say(format!("{unconfirmed} outputs are not confirmed; their input is redelivered at the next start"));
+            log(format!("{unconfirmed} outputs are not confirmed; their input is redelivered at the next start"));
         }
         let pending: usize = self.sinks.iter().flat_map(|open| &open.outbox).map(|outbox| outbox.pending()).sum();
         if pending > 0 {
-            say(format!("{pending} outputs are not confirmed; the next start sends those that have not arrived"));
+            log(format!("{pending} outputs are not confirmed; the next start sends those that have not arrived"));
         }
         if due > 0 {
-            say(format!("{due} messages were processed but not acknowledged; they are redelivered at the next start"));
+            log(format!("{due} messages were processed but not acknowledged; they are redelivered at the next start"));
         }
         if let Some(first) = counts.iter().find(|counts| counts.lost.count > 0) {
             let lost = LostMessages { count: sum(|counts| counts.lost.count), ..first.lost };
-            say(format!("{lost} lost: the buffer was full"));
+            log(format!("{lost} lost: the buffer was full"));
         }
         let sessions = sum(|counts| counts.sessions_lost);
         if sessions > 0 {
-            say(format!("input sessions lost by the broker, with the messages that waited in them: {sessions}"));
+            log(format!("input sessions lost by the broker, with the messages that waited in them: {sessions}"));
         }
         let skipped: u64 = self.ends().iter().flat_map(|end| &end.partitions).map(|partition| partition.skipped).sum();
         if skipped > 0 {
-            say(format!("{skipped} records lost: the server deleted them before they were read"));
+            log(format!("{skipped} records lost: the server deleted them before they were read"));
         }
         if passed_over > 0 {
-            say(format!("{passed_over} messages did not fit in the buffer and were fetched from the broker again"));
+            log(format!("{passed_over} messages did not fit in the buffer and were fetched from the broker again"));
         }
         if recognised > 0 {
-            say(format!("{recognised} messages were redelivered after a reconnect and deduplicated"));
+            log(format!("{recognised} messages were redelivered after a reconnect and deduplicated"));
         }
         if leftovers > 0 {
-            say(format!("{leftovers} messages came from subscriptions left by an earlier run of {}", self.name));
+            log(format!("{leftovers} messages came from subscriptions left by an earlier run of {}", self.name));
         }
     }
 }
@@ -772,14 +776,14 @@ fn prepare_files(
     if options.sorts
         && let Some(end) = of_streams.find_map(|end| (!end.setup.sort()).then_some(&end.name))
     {
-        let why = format!("--sort needs files that end, but connector {} has no end; use --input", end.connector);
-        return Err(PipelineError::Unusable(why));
+        let reason = format!("--sort needs files that end, but connector {} has no end; use --input", end.connector);
+        return Err(PipelineError::Unusable(reason));
     }
-    let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_at_end()) else { return Ok(()) };
+    let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_on_demand()) else { return Ok(()) };
     let folder = options.checkpoints.as_ref().map(|settings| settings.dir.clone());
     // On a cluster, a rescaled replica runs beside its predecessor of the same name.
     let pipeline = if folder.is_some() { name.into() } else { format!("{name}{}", checkpoints.incarnation) };
-    let recovery = FileRecovery { folder, pipeline, next_chunk, forgets: options.forget };
+    let recovery = FileRecovery { folder, pipeline, next_chunk, starts_fresh: options.forget };
     for end in &mut wiring.sinks {
         end.setup.recover(&recovery);
     }
@@ -824,7 +828,7 @@ fn failure(
 }
 
 /// Registers a callback that notifies sources, sinks and the change hook of each stored checkpoint.
-fn tell_of_stored(
+fn notify_on_stored(
     checkpoints: &Checkpoints,
     progress: Arc<DeliveryProgress>,
     sinks: Weak<Vec<OpenSink>>,
@@ -843,7 +847,7 @@ fn tell_of_stored(
             } else {
                 progress.stored(chunk);
                 if let Some((sinks, trouble)) = sinks.upgrade().zip(trouble.upgrade()) {
-                    sinks::stored(&sinks, chunk, &trouble);
+                    sinks::on_checkpoint_stored(&sinks, chunk, &trouble);
                 }
             }
         }
@@ -868,8 +872,8 @@ fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntak
 }
 
 /// Wraps a reporter so that it redacts secrets.
-fn without(secrets: &Secrets, reporter: &Reporter) -> Reporter {
+fn redacting(secrets: &Secrets, reporter: &Reporter) -> Reporter {
     let secrets = secrets.clone();
     let reporter = reporter.clone();
-    Reporter::new(move |line| reporter.report(&secrets.hidden(line)))
+    Reporter::new(move |line| reporter.report(&secrets.redact_text(line)))
 }

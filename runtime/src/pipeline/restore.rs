@@ -19,7 +19,7 @@ pub struct LostState<'l> {
 }
 
 /// Prepares a checkpoint for `rarog restore`, and rejects one that the pipeline cannot resume from.
-pub fn put_back(
+pub fn prepare_restore(
     mut checkpoint: Checkpoint,
     wiring: &Wiring,
     lost: Option<LostState<'_>>,

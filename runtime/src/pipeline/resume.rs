@@ -4,7 +4,7 @@ use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
     FilePosition, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PreparedState,
     RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput,
-    cut_back,
+    truncate_to,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
@@ -154,7 +154,7 @@ pub fn begin(
 
 /// Resumes from the state of an earlier placement, or starts empty. With `shared`, checkpoints are stored there at the
 /// given interval; otherwise state stays in memory.
-pub fn go_on(
+pub fn resume_on_worker(
     state: Option<InitialState>,
     name: &str,
     incarnation: u64,
@@ -198,7 +198,7 @@ pub fn redistribute(
 
 /// Rebases a state from [`prepare_restore`](super::restore::prepare_restore) onto the end of this intake and adds the
 /// undelivered outputs, so that later checkpoints are newer than all that the pipeline has stored.
-pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
+pub fn rebase_restored(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
     if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
@@ -221,9 +221,9 @@ pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[
             end.setup.resume_partitions(positions);
         }
         let client_id = end.setup.session().map(|session| session.client_id);
-        end.markers.begins_behind = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
-        if let Some(marker) = &end.markers.begins_behind {
-            end.setup.begin_behind(marker);
+        end.markers.starts_after = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
+        if let Some(marker) = &end.markers.starts_after {
+            end.setup.start_after(marker);
         }
         let index = saved.clients.iter().position(|client| Some(client) == client_id.as_ref());
         let recognised = index.map(|index| seen.get(index).cloned().unwrap_or_default());
@@ -249,7 +249,7 @@ fn resume(
                 return Err(ResumeError::InputsEnded);
             }
             if let Some((standard, length)) = resumed.standard.as_ref().zip(resumed.output_length(Path::new("")))
-                && let Err(note) = standard.cut_back(length)
+                && let Err(note) = standard.truncate_to(length)
             {
                 reporter.report(&format!("{name}: {note}"));
             }
@@ -299,7 +299,7 @@ fn take_over(
         let Some(path) = end.setup.file() else { continue };
         let to = resumed.output_length(path);
         let Some(Ok(file)) = to.map(|_| File::options().write(true).open(path)) else { continue };
-        if let Some(Err(note)) = to.map(|to| cut_back(&file, &path.display().to_string(), to)) {
+        if let Some(Err(note)) = to.map(|to| truncate_to(&file, &path.display().to_string(), to)) {
             reporter.report(&note.to_string());
         }
     }

@@ -21,13 +21,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 /// Admits input while every sink has capacity, or once the pipeline has given up on delivery.
-pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> intake::OutputRoom {
-    Box::new(move || trouble.has_given_up() || sinks.iter().all(OpenSink::has_room))
+pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
+    Box::new(move || failure.has_given_up() || sinks.iter().all(OpenSink::has_room))
 }
 
 /// Admits the first chunk once no sink [is draining](OpenSink::is_draining).
-pub(super) fn start_gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> intake::OutputRoom {
-    Box::new(move || trouble.has_given_up() || !sinks.iter().any(OpenSink::is_draining))
+pub(super) fn start_gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
+    Box::new(move || failure.has_given_up() || !sinks.iter().any(OpenSink::is_draining))
 }
 
 /// Returns the callback with which outboxes request a checkpoint, if the pipeline is checkpointed.
@@ -54,7 +54,7 @@ pub(super) fn open(
     options: &PipelineOptions,
 ) -> Result<Vec<OpenSink>, PipelineError> {
     let member = options.member.as_deref();
-    let is_periodic = checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end())
+    let is_periodic = checkpoints.is_some_and(|checkpoints| !checkpoints.is_on_demand())
         || member.is_some_and(|member| member.units.has_checkpoints);
     if is_periodic {
         for end in &mut sinks {
@@ -63,7 +63,7 @@ pub(super) fn open(
     }
     let own_sinks = sinks.len();
     let on_change = on_change(checkpoints, options);
-    let left = taken_over(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
+    let left = adopt_outputs(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
     let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, SinkOutputs))| {
         setup.set_connect_timeout(options.connect_timeout);
         let what = format!("{} (out)", setup.describe());
@@ -90,7 +90,7 @@ pub(super) fn open(
 
 /// Returns the sink that delivers the outputs of an earlier run. Matches by client ID and then by connector, because
 /// the program may have changed.
-pub(crate) fn heir(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
+pub(crate) fn successor(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
     let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
     let of_connector = |once: bool| {
         sinks.iter().position(|end| *end.name.connector == *of.connector && end.setup.delivers_once() == once)
@@ -100,7 +100,7 @@ pub(crate) fn heir(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
 
 /// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member that
 /// has left some. Outputs that no sink takes become dead letters.
-fn taken_over(
+fn adopt_outputs(
     sinks: &mut Vec<SinkEndpoint>,
     mut left: Vec<SinkOutputs>,
     member: u32,
@@ -110,9 +110,9 @@ fn taken_over(
     let mut of_sinks = vec![of_member(member); sinks.len()];
     left.retain(|of| of.sink.member == member || !of.outputs.is_empty());
     left.sort_by_key(|of| of.sink.member != member);
-    let heirs: Vec<Option<usize>> = left.iter().map(|of| heir(sinks, &of.sink)).collect();
+    let successors: Vec<Option<usize>> = left.iter().map(|of| successor(sinks, &of.sink)).collect();
     let mut retired = BTreeMap::new();
-    for (SinkOutputs { mut sink, mut outputs }, heir) in left.into_iter().zip(heirs) {
+    for (SinkOutputs { mut sink, mut outputs }, heir) in left.into_iter().zip(successors) {
         let refused = match heir {
             None => outputs,
             Some(mut place) => {
@@ -177,11 +177,11 @@ fn outbox(
 }
 
 /// Releases the outputs that were waiting for the checkpoint after `chunk`.
-pub(super) fn stored(sinks: &[OpenSink], chunk: u64, trouble: &PipelineFailure) {
+pub(super) fn on_checkpoint_stored(sinks: &[OpenSink], chunk: u64, failure: &PipelineFailure) {
     for OpenSink { sink, outbox, .. } in sinks {
         sink.checkpoint_stored(chunk);
         if let Some(Err(error)) = outbox.as_ref().map(|outbox| outbox.stored(chunk, &**sink)) {
-            trouble.fail(PipelineError::Unusable(format!("cannot write outputs: {error}")));
+            failure.fail(PipelineError::Unusable(format!("cannot write outputs: {error}")));
         }
     }
 }
@@ -192,7 +192,7 @@ pub(super) fn reports(
     report: &Arc<RunReport>,
     wakers: &Arc<Wakers>,
     file: DeadFile,
-    trouble: Arc<PipelineFailure>,
+    failure: Arc<PipelineFailure>,
     secrets: Secrets,
 ) -> SinkReports {
     let report = Arc::downgrade(report);
@@ -206,11 +206,11 @@ pub(super) fn reports(
             index: number.fetch_add(1, Ordering::Relaxed),
             position: None,
             stream: None,
-            detail: secrets.hidden(&format!("to {}: {reason}", output.topic)),
+            detail: secrets.redact_text(&format!("to {}: {reason}", output.topic)),
             raw: output.payload.to_vec(),
         };
         report.dead(&record, &RecordOrigin::default());
-        file.flush().map_err(|error| trouble.fail(PipelineError::Unusable(error.to_string()))).is_ok()
+        file.flush().map_err(|error| failure.fail(PipelineError::Unusable(error.to_string()))).is_ok()
     };
     SinkReports { progress: progress.clone(), undeliverable: Arc::new(undeliverable), wakers, outbox: None }
 }

@@ -39,9 +39,9 @@ impl EndpointStatus {
     }
 
     /// Redacts secrets.
-    pub fn without(self, secrets: &Secrets) -> EndpointStatus {
+    pub fn redacted(self, secrets: &Secrets) -> EndpointStatus {
         let state = match self.state {
-            ConnectionState::Disconnected(reason) => ConnectionState::Disconnected(secrets.hidden(&reason)),
+            ConnectionState::Disconnected(reason) => ConnectionState::Disconnected(secrets.redact_text(&reason)),
             other => other,
         };
         EndpointStatus { state, ..self }

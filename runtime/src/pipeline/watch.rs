@@ -96,51 +96,52 @@ pub struct ConnectionWatch {
 
 impl ConnectionWatch {
     /// Logs a line.
-    pub fn say(&self, line: &str) {
+    pub fn log(&self, line: &str) {
         self.reporter.report(&format!("{}{line}", self.label));
     }
 
     /// Returns a log callback.
-    pub fn speaker(&self) -> Box<dyn Fn(&str) + Send + Sync> {
+    pub fn log_hook(&self) -> Box<dyn Fn(&str) + Send + Sync> {
         let label = self.label.clone();
         let reporter = self.reporter.clone();
         Box::new(move |line| reporter.report(&format!("{label}{line}")))
     }
 
     /// Returns a callback that logs features that a server does not provide.
-    pub fn notice_hook(&self, what: String) -> NoticeHook {
+    pub fn notice_hook(&self, endpoint: String) -> NoticeHook {
         let label = self.label.clone();
         let reporter = self.reporter.clone();
-        Arc::new(move |notice| reporter.report(&format!("{label}{what}: {notice}")))
+        Arc::new(move |notice| reporter.report(&format!("{label}{endpoint}: {notice}")))
     }
 
     /// Returns a callback that logs dropped messages.
-    pub fn losses(&self, what: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
+    pub fn losses(&self, endpoint: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
         let label = self.label.clone();
         let reporter = self.reporter.clone();
-        let what = what.to_owned();
+        let endpoint = endpoint.to_owned();
         Box::new(move |lost| {
-            reporter
-                .report(&format!("{label}{what} (in): {lost} lost so far: they arrive faster than they are processed"));
+            reporter.report(&format!(
+                "{label}{endpoint} (in): {lost} lost so far: they arrive faster than they are processed"
+            ));
         })
     }
 
     /// Returns a callback that logs when requests fail and when they recover.
-    pub fn trouble_hook(&self, what: String) -> TroubleHook {
+    pub fn trouble_hook(&self, endpoint: String) -> TroubleHook {
         let label = self.label.clone();
         let reporter = self.reporter.clone();
         let notice = self.notice.clone();
-        let say = move |report: TroubleReport| match report {
+        let log = move |report: TroubleReport| match report {
             TroubleReport::Failing { reason, attempts: 1 } => {
-                reporter.report(&format!("{label}{what}: trying again: {reason}"));
+                reporter.report(&format!("{label}{endpoint}: trying again: {reason}"));
             }
             TroubleReport::Failing { reason, attempts } => {
-                reporter.report(&format!("{label}{what}: trying again, {attempts} more requests failed: {reason}"));
+                reporter.report(&format!("{label}{endpoint}: trying again, {attempts} more requests failed: {reason}"));
             }
-            TroubleReport::Over => reporter.report(&format!("{label}{what}: requests succeed again")),
+            TroubleReport::Over => reporter.report(&format!("{label}{endpoint}: requests succeed again")),
         };
         Box::new(move |report| {
-            say(report);
+            log(report);
             if let Some(notice) = &notice {
                 notice();
             }
@@ -148,25 +149,25 @@ impl ConnectionWatch {
     }
 
     /// Returns a callback that logs connection changes and stops the pipeline on a permanent failure.
-    pub fn state_hook(&self, what: String) -> StateHook {
+    pub fn state_hook(&self, endpoint: String) -> StateHook {
         let label = self.label.clone();
         let reporter = self.reporter.clone();
         let trouble = self.trouble.clone();
         let up = AtomicBool::new(false);
-        let told = AtomicBool::new(false);
+        let reported = AtomicBool::new(false);
         let act = move |state: &ConnectionState| match state {
             ConnectionState::Connected => {
-                told.store(false, Ordering::Release);
+                reported.store(false, Ordering::Release);
                 // A source may have reconnected on purpose, to refetch messages that it had no capacity for.
                 if !up.swap(true, Ordering::AcqRel) {
-                    reporter.report(&format!("{label}{what}: connected"));
+                    reporter.report(&format!("{label}{endpoint}: connected"));
                 }
             }
             ConnectionState::Disconnected(reason) => {
                 // Consecutive failed attempts are logged only once.
-                if up.swap(false, Ordering::AcqRel) || !told.swap(true, Ordering::AcqRel) {
-                    told.store(true, Ordering::Release);
-                    reporter.report(&format!("{label}{what}: not connected, trying again: {reason}"));
+                if up.swap(false, Ordering::AcqRel) || !reported.swap(true, Ordering::AcqRel) {
+                    reported.store(true, Ordering::Release);
+                    reporter.report(&format!("{label}{endpoint}: not connected, trying again: {reason}"));
                 }
             }
             ConnectionState::Failed(error) => trouble.fail(error.clone().into()),

@@ -20,7 +20,7 @@ use rarog_lang::topic::MARKER_TOPICS;
 use serde_json::Value;
 
 /// The default timestamp fields, used if none is declared.
-const TIMES: [&str; 3] = ["@timestamp", "timestamp", "ts"];
+const TIMESTAMP_FIELDS: [&str; 3] = ["@timestamp", "timestamp", "ts"];
 /// The maximum number of characters shown of an invalid record.
 const SHOWN_CHARS: usize = 200;
 
@@ -103,9 +103,10 @@ fn text_line(record: TranslatedRecord) -> Option<String> {
 /// Returns the arrival time prefix for an object, or an empty string if it has its own timestamp.
 fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &Decoder) -> String {
     let fields = object.and_then(|object| object.get("data")).and_then(Value::as_object);
-    let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
-    let tells_time = |of: &serde_json::Map<String, Value>| TIMES.iter().any(|name| of.get(*name).is_some_and(is_time));
-    if object.into_iter().chain(fields).any(tells_time) { String::new() } else { format!("@{} ", now / 1_000_000) }
+    let is_time = |value: &Value| decoder.uses_timestamp(&value.to_string());
+    let has_timestamp =
+        |of: &serde_json::Map<String, Value>| TIMESTAMP_FIELDS.iter().any(|name| of.get(*name).is_some_and(is_time));
+    if object.into_iter().chain(fields).any(has_timestamp) { String::new() } else { format!("@{} ", now / 1_000_000) }
 }
 
 /// Formats a fetched table row.

@@ -111,7 +111,7 @@ impl Recorder {
         }
         if !self.options.is_plain {
             items.extend(self.results(&chunk.outputs, kept_records.unwrap_or(u64::MAX)));
-            items.extend(chunk.dead.into_iter().map(|letter| RecordingItem::Dead(letter.reason)));
+            items.extend(chunk.dead.into_iter().map(|dead_letter| RecordingItem::Dead(dead_letter.reason)));
             items.push(RecordingItem::ChunkEnd);
         }
         Box::new(preamble.into_iter().flatten().chain(items))
@@ -162,7 +162,7 @@ impl Recorder {
         let count = Some(decoded.chunk.clocks.len() as u64).filter(|count| *count > 0)?;
         chunk.lines.truncate(end);
         chunk.header = Some(kept.header);
-        chunk.dead.retain(|letter| letter.record.is_some_and(|record| record < count));
+        chunk.dead.retain(|dead_letter| dead_letter.record.is_some_and(|record| record < count));
         chunk.dead.extend(decoded.dead.iter().map(Into::into));
         Some(count)
     }

@@ -71,7 +71,7 @@ pub fn dependent_streams(plan: &Plan) -> Vec<&str> {
             op => op.has_state(),
         };
         depends.push(has_state || node.inputs.iter().any(|input| depends[*input as usize]));
-        if depends[id as usize] && node.op.gives_results() {
+        if depends[id as usize] && node.op.emits_results() {
             streams.insert(node.stream as usize);
         }
     }

@@ -71,7 +71,7 @@ fn recorded_pattern(own: &Subscription, recorded: &RecordedSubscription) -> Opti
 fn counterparts(plan: &Plan, index: usize, recorded: &[RecordedSubscription]) -> Vec<RecordedSubscription> {
     let subscription = &plan.subscriptions[index];
     let own = RecordedSubscription::unwired(plan, index);
-    let likeness = |other: &RecordedSubscription| {
+    let similarity = |other: &RecordedSubscription| {
         let has_connector = own.connector == other.connector;
         let has_reader = own.event == other.event && own.table == other.table;
         let patterns = subscription.topic.as_ref().zip(recorded_pattern(subscription, other));
@@ -94,6 +94,6 @@ fn counterparts(plan: &Plan, index: usize, recorded: &[RecordedSubscription]) ->
             is_same && other.index == index,
         ]
     };
-    let best = recorded.iter().map(likeness).max().filter(|best| best.contains(&true));
-    recorded.iter().filter(|of| Some(likeness(of)) == best).cloned().collect()
+    let best = recorded.iter().map(similarity).max().filter(|best| best.contains(&true));
+    recorded.iter().filter(|of| Some(similarity(of)) == best).cloned().collect()
 }

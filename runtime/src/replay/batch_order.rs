@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-const NOTHING: &[u8] = b"";
+const EMPTY: &[u8] = b"";
 
 /// A BATCH with the lines below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ struct BatchBlock {
     start: u64,
     end: u64,
     /// The byte position in the reordered stream.
-    place: u64,
+    ordered_start: u64,
 }
 
 /// The blocks of a file in the order of their offsets.
@@ -55,12 +55,12 @@ impl BatchOrder {
         if is_sorted.is_some() {
             return Ok(None);
         }
-        let mut blocks = vec![BatchBlock { offset: 0, start: 0, end: 0, place: 0 }];
+        let mut blocks = vec![BatchBlock { offset: 0, start: 0, end: 0, ordered_start: 0 }];
         let end = each_batch(file, |offset, start| {
             if let Some(before) = blocks.last_mut() {
                 before.end = start;
             }
-            blocks.push(BatchBlock { offset, start, end: start, place: 0 });
+            blocks.push(BatchBlock { offset, start, end: start, ordered_start: 0 });
             ControlFlow::Continue(())
         })?;
         let Some(FileEnd { length, missing }) = end else { return Ok(None) };
@@ -70,7 +70,7 @@ impl BatchOrder {
         blocks.sort_by_key(|block| block.offset);
         let mut place = 0;
         for block in &mut blocks {
-            block.place = place;
+            block.ordered_start = place;
             place += block.end - block.start + if block.end == length { missing.len() as u64 } else { 0 };
         }
         Ok(Some(BatchOrder { blocks, length, missing }))
@@ -83,13 +83,13 @@ impl BatchOrder {
 
     /// Returns the block that contains byte `at` of the reordered stream.
     fn block(&self, at: u64) -> &BatchBlock {
-        &self.blocks[self.blocks.partition_point(|block| block.place <= at).saturating_sub(1)]
+        &self.blocks[self.blocks.partition_point(|block| block.ordered_start <= at).saturating_sub(1)]
     }
 
     /// Maps a position in the reordered stream to a file position.
     pub fn in_file(&self, at: u64) -> u64 {
         let block = self.block(at);
-        (block.start + (at - block.place)).min(block.end)
+        (block.start + (at - block.ordered_start)).min(block.end)
     }
 }
 
@@ -108,7 +108,7 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
     let mut cutter = ChunkCutter::new(Some(TextFormat::Evt), None, 0, None);
     let batch = Finder::new("BATCH");
     let mut spare = None;
-    let mut missing = NOTHING;
+    let mut missing = EMPTY;
     loop {
         let chunk = match cutter.cut(false, || spare.take()) {
             Ok(Some(chunk)) => chunk,
@@ -119,7 +119,7 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
             Err(_) => return Ok(None),
         };
         let text = &chunk.text;
-        let mut places = chunk.places();
+        let mut places = chunk.offset_mapper();
         let mut from = 0;
         while let Some(at) = batch.find(&text[from..]).map(|at| from + at) {
             // A leading byte order mark appears as spaces here, and must stay at the start of the file.
@@ -128,13 +128,13 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
             from = memchr(b'\n', &text[at..]).map_or(text.len(), |length| at + length);
             if let Ok(line) = std::str::from_utf8(&text[start..from])
                 && let Some(LineContent::Batch(offset)) = content(line.trim())
-                && take(offset, places.place(start as u64)).is_break()
+                && take(offset, places.original_offset(start as u64)).is_break()
             {
                 return Ok(None);
             }
         }
         if let Some(last) = text.last() {
-            missing = if *last == b'\n' { NOTHING } else { line_end(cutter.form()) };
+            missing = if *last == b'\n' { EMPTY } else { line_end(cutter.form()) };
         }
         if cutter.is_empty() {
             return Ok(Some(FileEnd { length: file.stream_position()?, missing }));
@@ -173,14 +173,14 @@ impl OrderedFile {
 impl Read for OrderedFile {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let block = self.order.block(self.at);
-        let from = block.start + (self.at - block.place);
+        let from = block.start + (self.at - block.ordered_start);
         let count = if from < block.end {
             let wanted = usize::try_from(block.end - from).unwrap_or(usize::MAX).min(into.len());
             self.file.read_at(&mut into[..wanted], from)?
         } else {
             // Past the last line of the file.
-            let behind = usize::try_from(from - block.end).unwrap_or(usize::MAX);
-            let missing = self.order.missing.get(behind..).filter(|_| block.end == self.order.length);
+            let past_end = usize::try_from(from - block.end).unwrap_or(usize::MAX);
+            let missing = self.order.missing.get(past_end..).filter(|_| block.end == self.order.length);
             missing.unwrap_or_default().read(into)?
         };
         self.at += count as u64;
@@ -212,13 +212,13 @@ mod tests {
     fn preserves_encoding_and_line_endings() {
         let text = "BATCH 700\nÄ { }\nBATCH 0\nB { }\n\nBATCH 50\nC { }";
         let expected = "BATCH 0\nB { }\n\nBATCH 50\nC { }\nBATCH 700\nÄ { }\n";
-        fn marked(text: &str, to: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        fn with_bom(text: &str, to: fn(u16) -> [u8; 2]) -> Vec<u8> {
             format!("\u{feff}{text}").encode_utf16().flat_map(to).collect()
         }
         let forms: [fn(&str) -> Vec<u8>; 3] = [
             |text| text.replace('\n', "\r").into_bytes(),
-            |text| marked(text, u16::to_le_bytes),
-            |text| marked(text, u16::to_be_bytes),
+            |text| with_bom(text, u16::to_le_bytes),
+            |text| with_bom(text, u16::to_be_bytes),
         ];
         for form in forms {
             let file = || file("form", form(text));

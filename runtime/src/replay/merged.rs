@@ -6,7 +6,7 @@ use super::ReplayStart;
 use crate::checkpoint::FileProgress;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
-use rarog_connectors::file::PieceReader;
+use rarog_connectors::file::BlockReader;
 use rarog_dataflow::decode::TimedRecord;
 use rarog_dataflow::text::{TextChunk, TextFormat};
 use rarog_lang::plan::Plan;
@@ -40,7 +40,7 @@ impl MergedInputs {
 }
 
 pub(super) struct MergedReplay {
-    records: OrderedRecords<PieceReader>,
+    records: OrderedRecords<BlockReader>,
     batch_rows: usize,
     /// The number of records consumed.
     pub position: u64,
@@ -65,7 +65,7 @@ impl MergedReplay {
             }),
         );
         for (path, format) in &inputs.files {
-            let reader = PieceReader::open(path, 0).map_err(|error| InputError::file(path, error))?;
+            let reader = BlockReader::open(path, 0).map_err(|error| InputError::file(path, error))?;
             if reader.is_pipe() && from.checkpoints.is_some() {
                 return Err(InputError::NotSeekable(path.clone()));
             }
@@ -87,10 +87,10 @@ impl MergedReplay {
     }
 
     /// Returns the next records and whether they are the last. Adds their size to `read`.
-    pub fn next(&mut self, most: Option<usize>, read: &AtomicU64) -> Result<(TextChunk, bool), InputError> {
-        let records = self.records.next_records(self.batch_rows.min(most.unwrap_or(usize::MAX)).max(1))?;
+    pub fn next(&mut self, limit: Option<usize>, read: &AtomicU64) -> Result<(TextChunk, bool), InputError> {
+        let records = self.records.next_records(self.batch_rows.min(limit.unwrap_or(usize::MAX)).max(1))?;
         let part = TimedRecord::chunk(records, self.position);
-        self.position = part.behind;
+        self.position = part.end_offset;
         read.fetch_add((part.text.len() + part.ends.len()) as u64, Ordering::Relaxed);
         let is_last = part.ends.is_empty();
         Ok((part, is_last))

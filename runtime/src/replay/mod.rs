@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use parts::ChunkParts;
 use pipe::{Pipe, PipeRead};
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_behind};
+use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use rarog_lang::plan::Plan;
@@ -88,9 +88,9 @@ struct ReplayState {
     /// Set if chunks are split into parts.
     parts: Option<ChunkParts>,
     /// Whether any part has been emitted since the last barrier.
-    given: bool,
+    emitted_since_barrier: bool,
     /// Whether the remaining parts are the end of the input.
-    read: bool,
+    at_eof: bool,
 }
 
 /// The initial state of a [`Replay`].
@@ -216,8 +216,8 @@ impl Replay {
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),
             batch: position.batch,
-            given: false,
-            read: false,
+            emitted_since_barrier: false,
+            at_eof: false,
         };
         let inner = ReplayShared {
             keeps_time,
@@ -268,14 +268,14 @@ impl ReplayShared {
                     return part.map_or_else(ReadResult::Failed, |(part, is_last)| ReadResult::Chunk(part, is_last));
                 }
                 // All its chunks have been returned.
-                ReplayInput::Recorded(_) => return ReadResult::Chunk(nothing(state), true),
+                ReplayInput::Recorded(_) => return ReadResult::Chunk(empty_chunk(state), true),
                 ReplayInput::File(_) | ReplayInput::Ordered(_) => false,
                 ReplayInput::Pipe(pipe) => pipe.is_quiet(),
             };
             state.cutter.limit(self.pace.records());
             match state.cutter.cut(quiet, || self.spare.lock().pop()) {
                 Ok(Some(chunk)) => {
-                    self.tell(&mut state.cutter, &chunk);
+                    self.report_format(&mut state.cutter, &chunk);
                     return ReadResult::Chunk(chunk, state.cutter.is_empty());
                 }
                 Ok(None) => {}
@@ -308,7 +308,7 @@ impl ReplayShared {
     }
 
     /// Logs the detected input format once it is known.
-    fn tell(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
+    fn report_format(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
         let mut notes = cutter.notes(&self.name, &self.decoder, None);
         if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
             notes.push(inputs::plain_recording_warning(&self.name));
@@ -329,7 +329,7 @@ impl ReplayShared {
         let loading = !end && matches!(state.source, ReplayInput::Recorded(_));
         let chunk = Chunk { seq: state.seq, end, loading, barrier, ..Chunk::default() };
         state.seq += 1;
-        PullResult::Chunk(Box::new(self.decoded(state, chunk, part, checkpoints)))
+        PullResult::Chunk(Box::new(self.decode_task(state, chunk, part, checkpoints)))
     }
 
     /// Returns the next chunk of table rows, if any remain.
@@ -388,18 +388,18 @@ impl ReplayShared {
                 remark.chunk = state.seq;
             }
             state.seq += 1;
-            state.given = true;
+            state.emitted_since_barrier = true;
             return Some(PullResult::Chunk(Box::new(|| part)));
         }
         let is_due = || self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_due());
-        (state.read || state.given && is_due()).then(|| {
-            (state.given, state.ended) = (false, state.read);
-            self.cut(state, nothing(state), state.read)
+        (state.at_eof || state.emitted_since_barrier && is_due()).then(|| {
+            (state.emitted_since_barrier, state.ended) = (false, state.at_eof);
+            self.cut(state, empty_chunk(state), state.at_eof)
         })
     }
 
     /// Returns a closure that decodes the chunk.
-    fn decoded(
+    fn decode_task(
         self: &Arc<Self>,
         state: &mut ReplayState,
         chunk: Chunk,
@@ -412,7 +412,7 @@ impl ReplayShared {
         let carry = state.carry_chain.carry();
         let batch = state.batch;
         if part.syntax == TextSyntax::Evt {
-            state.batch = batch_offset_behind(&part.text, batch);
+            state.batch = batch_offset_after(&part.text, batch);
         }
         let behind = checkpoints.map(|checkpoints| {
             checkpoints.begin(chunk.seq, false);
@@ -459,7 +459,7 @@ impl ReplayShared {
 }
 
 /// Returns an empty chunk at the current position.
-fn nothing(state: &ReplayState) -> TextChunk {
+fn empty_chunk(state: &ReplayState) -> TextChunk {
     TextChunk::lines(TextSyntax::JsonLines, Vec::new(), state.position())
 }
 
@@ -488,7 +488,7 @@ impl Replay {
             return Some(chunk);
         }
         state.ended = true;
-        let nothing = nothing(&state);
+        let nothing = empty_chunk(&state);
         Some(self.inner.cut(&mut state, nothing, false))
     }
 
@@ -519,8 +519,8 @@ impl Replay {
             return self.inner.cut(&mut state, part, end);
         }
         let chunk = Chunk { seq: state.seq, ..Chunk::default() };
-        let decoded = self.inner.decoded(&mut state, chunk, part, None)();
-        state.read = end;
+        let decoded = self.inner.decode_task(&mut state, chunk, part, None)();
+        state.at_eof = end;
         if let Some(parts) = &mut state.parts {
             parts.put(decoded);
         }

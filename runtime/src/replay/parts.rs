@@ -35,20 +35,20 @@ impl ChunkParts {
     pub fn next(&mut self) -> Option<DecodedChunk> {
         let chunk = self.chunk.as_mut()?;
         let clocks = &chunk.chunk.clocks;
-        let most = self.pace.records().unwrap_or(usize::MAX) as i64;
+        let limit = self.pace.records().unwrap_or(usize::MAX) as i64;
         let mut taken = 0;
         let mut end = self.next;
         let mut clock = self.clock;
         while let Some(&time) = clocks.get(end) {
             let passed = clock.map_or(0, |clock| time.saturating_sub(clock).max(0));
             let ticks = self.pace.interval().map_or(0, |interval| passed / interval);
-            if taken == 0 && ticks > most {
+            if taken == 0 && ticks > limit {
                 let until = clock.zip(self.pace.interval());
-                let until = until.map(|(clock, interval)| clock.saturating_add(interval.saturating_mul(most)));
+                let until = until.map(|(clock, interval)| clock.saturating_add(interval.saturating_mul(limit)));
                 self.clock = until;
                 return Some(DecodedChunk::empty(Chunk { ticks: until, ..Chunk::default() }, chunk.inputs.len()));
             }
-            if taken > 0 && taken + ticks >= most {
+            if taken > 0 && taken + ticks >= limit {
                 break;
             }
             (taken, end, clock) = (taken + ticks + 1, end + 1, clock.max(Some(time)));

@@ -10,7 +10,7 @@ use crate::recording::{RecordedNotes, has_notes};
 use crate::reporter::Reporter;
 use crate::run_report::RunContext;
 use crate::table_text::TableText;
-use crate::wiring::filled_in::filled_in;
+use crate::wiring::filled_in::resolve_secrets;
 use crate::wiring::tables::{RequestEndpoint, poll_setup, request_endpoint};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::batch::Chunk;
@@ -67,13 +67,13 @@ impl SideInputs<'_> {
                 opened.map_err(|error| self.context.secrets.redact(error).labelled(&format!("table {name}: ")))?,
             );
         }
-        let asks = |node: &NodeId| {
+        let needs_client = |node: &NodeId| {
             matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_))
                 && !notes.answers.contains_key(node)
                 && self.program_folder.is_some()
         };
         let ends: Result<Vec<_>, WiringError> =
-            (0..).take(self.plan.nodes.len()).filter(asks).map(|node| self.server(node)).collect();
+            (0..).take(self.plan.nodes.len()).filter(needs_client).map(|node| self.server(node)).collect();
         let enrichment = Enrichment::open(
             self.plan,
             ends.map_err(|error| self.context.secrets.redact(error))?,
@@ -84,12 +84,13 @@ impl SideInputs<'_> {
     }
 
     /// Resolves the variables in a single-endpoint plan, so that those of other endpoints need not be set.
-    fn filled(&self, end: Plan) -> Result<Plan, WiringError> {
-        filled_in(&self.context.secrets, &Plan { connectors: self.plan.connectors.clone(), ..end })
+    fn resolve_variables(&self, end: Plan) -> Result<Plan, WiringError> {
+        resolve_secrets(&self.context.secrets, &Plan { connectors: self.plan.connectors.clone(), ..end })
     }
 
     fn server(&self, node: NodeId) -> Result<RequestEndpoint, WiringError> {
-        let alone = self.filled(Plan { nodes: vec![self.plan.nodes[node as usize].clone()], ..Plan::default() })?;
+        let alone =
+            self.resolve_variables(Plan { nodes: vec![self.plan.nodes[node as usize].clone()], ..Plan::default() })?;
         Ok(RequestEndpoint { node, ..request_endpoint(&alone, 0).expect("it is an enrich")? })
     }
 
@@ -143,7 +144,7 @@ impl SideInputs<'_> {
     fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, WiringError> {
         let is_file = &*self.plan.connectors[of.connector as usize].kind == "file";
         let Some(program_folder) = self.program_folder.filter(|_| is_file) else { return Ok(None) };
-        let alone = self.filled(Plan { subscriptions: vec![of.clone()], ..Plan::default() })?;
+        let alone = self.resolve_variables(Plan { subscriptions: vec![of.clone()], ..Plan::default() })?;
         let setup = poll_setup(&alone, &alone.subscriptions[0])?;
         Ok(setup.as_ref().and_then(|setup| setup.file()).map(|(path, format)| {
             let beside = program_folder.join(path);

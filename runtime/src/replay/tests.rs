@@ -23,7 +23,7 @@ fn plan() -> Arc<Plan> {
 /// Value of `i`, event time and clock of every record, and the reasons of dead letters.
 type Seen = (Vec<(Value, i64, i64)>, Vec<&'static str>);
 
-fn see(replay: &Replay) -> Seen {
+fn read_all(replay: &Replay) -> Seen {
     let mut records = Vec::new();
     let mut dead = Vec::new();
     let mut clock = i64::MIN;
@@ -74,11 +74,11 @@ fn records_are_independent_of_chunk_size() {
         let open =
             |rows| Replay::open(&path, Some(format), plan(), rows, ReplayStart::default()).expect("the read succeeds");
         let replay = open(None);
-        let by_size = see(&replay);
+        let by_size = read_all(&replay);
         assert_eq!(replay.progress(), (content.len() as u64, Some(content.len() as u64)));
         assert!(by_size.0.len() > 6000 && by_size.1.len() > 600);
         for rows in [1, 7, 4096] {
-            assert!(see(&open(Some(rows))) == by_size, "{name} by {rows} rows");
+            assert!(read_all(&open(Some(rows))) == by_size, "{name} by {rows} rows");
         }
         std::fs::remove_file(path).expect("it was written");
     }
@@ -106,11 +106,11 @@ fn unbounded_emit_limits_records_and_ticks_per_chunk() {
         let from = ReplayStart { pace, ..ReplayStart::default() };
         Replay::open(&path, Some(TextFormat::Evt), plan, None, from).expect("the read succeeds")
     };
-    let whole = see(&open(plan(), Arc::default()));
+    let whole = read_all(&open(plan(), Arc::default()));
     assert_eq!(whole.0.len(), 300);
     let plan = emitting_plan();
     let pace = Arc::new(EmissionPace::new(&plan));
-    assert_eq!(see(&open(plan.clone(), pace.clone())), whole);
+    assert_eq!(read_all(&open(plan.clone(), pace.clone())), whole);
     for emitted in [100_000, 4000, 0] {
         for _ in 0..500 {
             pace.emitted(emitted);
@@ -137,7 +137,7 @@ fn memory_does_not_grow_with_a_table() {
     let rows: String = (0..40_000).map(|i| format!("A;{i};{}\n", "p".repeat(40))).collect();
     let path = file("long.csv", &format!("type;i;pad\n{rows}"));
     let replay = Replay::open(&path, None, plan(), None, ReplayStart::default()).expect("the read succeeds");
-    assert_eq!(see(&replay).0.len(), 40_000);
+    assert_eq!(read_all(&replay).0.len(), 40_000);
     assert!(replay.inner.spare.lock().len() < 3, "buffers are used again");
     std::fs::remove_file(path).expect("it was written");
 }
@@ -157,7 +157,7 @@ fn out_of_order_decoding_preserves_times() {
     let open = || {
         Replay::open(&path, Some(TextFormat::Json), plan(), Some(3), ReplayStart::default()).expect("the read succeeds")
     };
-    let expected: Vec<i64> = see(&open()).0.iter().map(|(_, time, _)| *time).collect();
+    let expected: Vec<i64> = read_all(&open()).0.iter().map(|(_, time, _)| *time).collect();
     let replay = open();
     let decodes: Vec<_> = std::iter::from_fn(|| match replay.pull() {
         PullResult::Chunk(decode) => Some(decode),
@@ -203,7 +203,7 @@ fn memory_does_not_grow_with_merged_inputs() {
     let path = file("merged.jsonl", &"{\"type\":\"A\",\"i\":1}\n".repeat(100));
     let inputs = MergedInputs { files: vec![(path.clone(), None); 2], sorts: false, checksum: None };
     let replay = Replay::merged(&inputs, &plan(), Some(10), ReplayStart::default()).expect("the read succeeds");
-    assert_eq!(see(&replay).0.len(), 200);
+    assert_eq!(read_all(&replay).0.len(), 200);
     assert!(replay.inner.spare.lock().len() < 3);
     std::fs::remove_file(path).expect("it was written");
 }

@@ -5,7 +5,7 @@ pub mod content;
 pub mod record_topic;
 
 use crate::delivery::acknowledgements::OutputTag;
-use crate::delivery::outbox::{Outbox, is_of_outbox};
+use crate::delivery::outbox::{Outbox, is_outbox_tag};
 use crate::delivery::progress::DeliveryProgress;
 use crate::intake::Wakers;
 use crate::wiring::EndpointName;
@@ -80,7 +80,7 @@ impl SinkReports {
                 self.wakers.wake_if_full();
             }
             Some(outbox) => {
-                let (held, others): (Vec<u64>, Vec<u64>) = done.partition(|tag| is_of_outbox(*tag));
+                let (held, others): (Vec<u64>, Vec<u64>) = done.partition(|tag| is_outbox_tag(*tag));
                 outbox.confirmed(held);
                 self.progress.confirmed(others.into_iter().map(OutputTag::from_number));
                 // A checkpoint may be due.

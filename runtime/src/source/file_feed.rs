@@ -10,7 +10,7 @@ use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
 use parking_lot::Mutex;
-use rarog_connectors::file::{FileSet, PieceReader};
+use rarog_connectors::file::{BlockReader, FileSet};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::plan::Plan;
@@ -38,7 +38,7 @@ pub(super) enum FeedItem {
 pub(super) struct FileFeed {
     items: Mutex<Receiver<FeedItem>>,
     /// The maximum number of records per chunk.
-    most: Arc<AtomicUsize>,
+    max_records: Arc<AtomicUsize>,
     /// Whether the thread has reached the end of all followed files.
     is_at_end: Arc<AtomicBool>,
     /// Whether the last `take` found no remaining input.
@@ -55,7 +55,7 @@ pub(super) struct FeedStart {
     pub plan: Arc<Plan>,
     pub subscriptions: Vec<u32>,
     pub saved: Vec<FileProgress>,
-    pub say: Arc<dyn Fn(&str) + Send + Sync>,
+    pub log: Arc<dyn Fn(&str) + Send + Sync>,
     pub wake: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -63,21 +63,25 @@ impl FileFeed {
     pub fn start(start: FeedStart) -> io::Result<FileFeed> {
         let (sender, items) = sync_channel(CHUNK_QUEUE);
         // The first chunk is built before the intake has set a size limit.
-        let most = Arc::new(AtomicUsize::new(1));
+        let max_records = Arc::new(AtomicUsize::new(1));
         let is_at_end = Arc::new(AtomicBool::new(false));
-        let out =
-            FeedSender { sender, is_at_end: is_at_end.clone(), most: Arc::downgrade(&most), wake: start.wake.clone() };
+        let out = FeedSender {
+            sender,
+            is_at_end: is_at_end.clone(),
+            max_records: Arc::downgrade(&max_records),
+            wake: start.wake.clone(),
+        };
         let has_times = start.set.is_glob() || start.set.sorts;
         let run = move || {
             let ended = if start.set.sorts { sort(&start, &out) } else { FileTracker::new(&start).run(&out) };
             out.send(ended.map_or_else(FeedItem::Failed, |()| FeedItem::End));
         };
         std::thread::Builder::new().name("files".into()).spawn(run)?;
-        Ok(FileFeed { items: Mutex::new(items), most, is_at_end, is_caught_up: false, has_times })
+        Ok(FileFeed { items: Mutex::new(items), max_records, is_at_end, is_caught_up: false, has_times })
     }
 
-    pub fn take(&mut self, most: Option<usize>) -> Option<FeedItem> {
-        self.most.store(most.unwrap_or(CHUNK_RECORDS).clamp(1, CHUNK_RECORDS), Ordering::Relaxed);
+    pub fn take(&mut self, max_records: Option<usize>) -> Option<FeedItem> {
+        self.max_records.store(max_records.unwrap_or(CHUNK_RECORDS).clamp(1, CHUNK_RECORDS), Ordering::Relaxed);
         let was_at_end = self.is_at_end.load(Ordering::SeqCst);
         let item = self.items.lock().try_recv();
         self.is_caught_up = was_at_end && item.is_err();
@@ -93,15 +97,15 @@ impl FileFeed {
 
 struct FeedSender {
     sender: SyncSender<FeedItem>,
-    most: Weak<AtomicUsize>,
+    max_records: Weak<AtomicUsize>,
     is_at_end: Arc<AtomicBool>,
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl FeedSender {
     /// Returns `None` once the receiver is gone.
-    fn most(&self) -> Option<usize> {
-        Some(self.most.upgrade()?.load(Ordering::Relaxed))
+    fn max_records(&self) -> Option<usize> {
+        Some(self.max_records.upgrade()?.load(Ordering::Relaxed))
     }
 
     fn send(&self, item: FeedItem) {
@@ -113,8 +117,8 @@ impl FeedSender {
 
 impl FeedStart {
     fn merge<S: crate::merge::ByteSource>(&self) -> FileMerge<S> {
-        let say = self.say.clone();
-        FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| say(line)))
+        let log = self.log.clone();
+        FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)))
     }
 
     /// A rotated file has the format of its original name.
@@ -137,12 +141,12 @@ impl FeedStart {
 fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
     let mut merge = start.merge();
     for path in if start.set.is_glob() { start.list()? } else { vec![start.set.path.clone()] } {
-        let reader = PieceReader::open(&path, 0).map_err(|error| InputError::file(&path, error))?;
+        let reader = BlockReader::open(&path, 0).map_err(|error| InputError::file(&path, error))?;
         merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
     }
     let mut sorted = OrderedRecords::new(merge, true)?;
-    while let Some(most) = out.most() {
-        let records = sorted.next_records(most)?;
+    while let Some(max_records) = out.max_records() {
+        let records = sorted.next_records(max_records)?;
         if records.is_empty() {
             break;
         }
@@ -169,15 +173,15 @@ impl<'s> FileTracker<'s> {
         let set = &self.start.set;
         let paths = if set.follows { set.list()? } else { self.start.list()? };
         if paths.is_empty() {
-            self.merge.say(&format!("warning: {}: no such file yet; waiting for it", set.path.display()));
+            self.merge.log(&format!("warning: {}: no such file yet; waiting for it", set.path.display()));
         }
         for saved in &self.start.saved {
             self.resume(saved, &paths)?;
         }
         self.scan(paths)?;
         let mut scanned = Instant::now();
-        while let Some(most) = out.most() {
-            let records = self.merge.next_records(most)?;
+        while let Some(max_records) = out.max_records() {
+            let records = self.merge.next_records(max_records)?;
             if !records.is_empty() {
                 let progress = |file: &MergedFile<TrackedFile>| file.source.identify(file.progress());
                 let positions = self.merge.files.iter().map(progress).collect();
@@ -215,7 +219,7 @@ impl<'s> FileTracker<'s> {
         match candidates.iter().filter(|path| TrackedFile::has(path, saved)).find(is_free) {
             Some(path) => self.add(path, saved.clone()),
             None => {
-                self.merge.say(&format!(
+                self.merge.log(&format!(
                     "warning: {} was replaced or removed since the checkpoint: anything after its byte {} is not read",
                     saved.path, saved.offset
                 ));
@@ -236,7 +240,7 @@ impl<'s> FileTracker<'s> {
             if file.is_truncated {
                 file.continue_in_copy(siblings(set, &file.path, |_| false));
                 if new.contains_key(&file.id) && !is_own(&file.id, &file.path) {
-                    (self.start.say)(&format!(
+                    (self.start.log)(&format!(
                         "warning: {} is a copy that the glob matches too, so another worker reads its lines again; \
                          narrow the glob, or rotate by renaming",
                         file.path.display()
@@ -254,7 +258,7 @@ impl<'s> FileTracker<'s> {
             if !(set.follows && is_compressed) {
                 self.add(path, FileProgress::default())?;
             } else if self.skipped.insert(path.clone()) {
-                self.merge.say(&format!("{}: not read, because it is compressed", path.display()));
+                self.merge.log(&format!("{}: not read, because it is compressed", path.display()));
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use rarog_lang::topic::MARKER_TOPICS;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionMarkers {
     /// The topic of the start marker; `None` if it has arrived or there is none.
-    pub begins_behind: Option<String>,
+    pub starts_after: Option<String>,
     /// The topic of the end marker.
     pub ends_at: Option<String>,
     /// Whether the pipeline stops at its start marker.
@@ -31,11 +31,11 @@ impl SessionMarkers {
     pub fn pass(&mut self, topic: &str) -> MessageUse {
         let is_it = |marker: &Option<String>| marker.as_deref() == Some(topic);
         if !topic.starts_with(MARKER_TOPICS) {
-            if self.begins_behind.is_none() { MessageUse::Taken } else { MessageUse::Skipped }
-        } else if is_it(&self.begins_behind) && self.stands_by {
+            if self.starts_after.is_none() { MessageUse::Taken } else { MessageUse::Skipped }
+        } else if is_it(&self.starts_after) && self.stands_by {
             MessageUse::End
-        } else if is_it(&self.begins_behind) {
-            self.begins_behind = None;
+        } else if is_it(&self.starts_after) {
+            self.starts_after = None;
             MessageUse::Marker
         } else if is_it(&self.ends_at) {
             MessageUse::End
@@ -60,7 +60,7 @@ mod tests {
     fn markers_delimit_session_ownership() {
         use MessageUse::{End, Marker, Skipped, Taken};
         let marker = |incarnation: u64| Some(format!("{MARKER_TOPICS}p/{incarnation}"));
-        let between = SessionMarkers { begins_behind: marker(2), ends_at: marker(3), stands_by: false };
+        let between = SessionMarkers { starts_after: marker(2), ends_at: marker(3), stands_by: false };
         assert_eq!(uses(between.clone())[..4], [Skipped, Marker, Taken, End]);
         assert_eq!(uses(SessionMarkers { stands_by: true, ..between })[..2], [Skipped, End]);
         assert_eq!(

@@ -262,7 +262,7 @@ impl MergedSources {
                     Some(partitions) => self.poll_partitions(index, &mut endpoint, routed, partitions, context),
                     None => self.poll_session(&mut endpoint, routed, context),
                 }
-                routed.has_passed_over = false;
+                routed.skipped_last_batch = false;
                 routed.note_handover();
             }
             OpenSource::Text(text) => {

@@ -39,7 +39,7 @@ pub struct TextStart {
     pub position: SourcePosition,
     pub plan: Arc<Plan>,
     /// Receives the note on the detected format.
-    pub say: Arc<dyn Fn(&str) + Send + Sync>,
+    pub log: Arc<dyn Fn(&str) + Send + Sync>,
     /// Called when the text cannot be read.
     pub failed: Box<dyn Fn(InputError) + Send + Sync>,
 }
@@ -55,7 +55,7 @@ pub struct OpenText {
     /// Whether records without a timestamp get their arrival time.
     is_live: bool,
     /// Whether the input is exhausted.
-    is_over: bool,
+    is_exhausted: bool,
     /// Whether a read has failed, which ends the pipeline.
     has_failed: bool,
     subscriptions: Vec<u32>,
@@ -102,7 +102,7 @@ impl OpenText {
             source,
             reading,
             is_live,
-            is_over: false,
+            is_exhausted: false,
             has_failed: false,
             subscriptions: subscriptions.to_vec(),
             timer: None,
@@ -134,14 +134,14 @@ impl OpenText {
             });
         }
         let plan = start.plan.clone();
-        let say = start.say.clone();
+        let log = start.log.clone();
         let feed = FileFeed::start(FeedStart {
             set,
             share,
             plan,
             subscriptions: subscriptions.to_vec(),
             saved: files,
-            say,
+            log,
             wake,
         })?;
         Ok(OpenText {
@@ -150,7 +150,7 @@ impl OpenText {
             source,
             reading,
             is_live,
-            is_over: false,
+            is_exhausted: false,
             has_failed: false,
             subscriptions: subscriptions.to_vec(),
             timer: None,
@@ -170,7 +170,7 @@ impl OpenText {
 
     /// Returns whether all records have been taken.
     pub fn has_ended(&self) -> bool {
-        self.is_over && self.held.is_empty()
+        self.is_exhausted && self.held.is_empty()
     }
 
     /// Returns whether it reads files, as opposed to a pipe or a generator.
@@ -185,7 +185,7 @@ impl OpenText {
     /// Returns the state of the input after the records taken or offered so far.
     pub fn state(&self) -> UnitState {
         match &self.input {
-            _ if self.is_over => UnitState::Ended,
+            _ if self.is_exhausted => UnitState::Ended,
             TextInput::Files(feed) if feed.is_caught_up => UnitState::CaughtUp,
             _ if self.is_file() => UnitState::Backlog,
             _ => UnitState::CaughtUp,
@@ -193,8 +193,8 @@ impl OpenText {
     }
 
     /// Takes up to `limit` available records without blocking.
-    pub fn take(&mut self, most: Option<usize>) -> Option<TextRecords> {
-        Some(match self.read(most)? {
+    pub fn take(&mut self, limit: Option<usize>) -> Option<TextRecords> {
+        Some(match self.read(limit)? {
             TextPart::Chunk(part, form) => {
                 self.is_live = self.is_live && !has_offsets(&part);
                 self.records(part, form)
@@ -215,7 +215,7 @@ impl OpenText {
                     let file = Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone() });
                     let records = RecordTimer::split(&part, &file, before.time, &mut before.batch);
                     let after =
-                        FileProgress { offset: part.behind, batch: before.batch, form, ..FileProgress::default() };
+                        FileProgress { offset: part.end_offset, batch: before.batch, form, ..FileProgress::default() };
                     FileBatch { records, positions: vec![after], files: vec![Some(file)] }
                 }
             };
@@ -247,7 +247,8 @@ impl OpenText {
     }
 
     fn mixed_records(&self, records: Vec<TimedRecord>, files: Vec<FileProgress>) -> TextRecords {
-        let part = TextChunk { behind: files.last().map_or(0, |last| last.offset), ..TimedRecord::chunk(records, 0) };
+        let part =
+            TextChunk { end_offset: files.last().map_or(0, |last| last.offset), ..TimedRecord::chunk(records, 0) };
         let form = files.last().and_then(|last| last.form.clone());
         TextRecords { files, ..self.records(part, form) }
     }
@@ -265,42 +266,42 @@ impl OpenText {
         }
     }
 
-    fn read(&mut self, most: Option<usize>) -> Option<TextPart> {
-        if self.is_over || self.has_failed {
+    fn read(&mut self, limit: Option<usize>) -> Option<TextPart> {
+        if self.is_exhausted || self.has_failed {
             return None;
         }
-        self.next(most).unwrap_or_else(|error| {
+        self.next(limit).unwrap_or_else(|error| {
             self.has_failed = true;
             (self.start.failed)(error);
             None
         })
     }
 
-    fn next(&mut self, most: Option<usize>) -> Result<Option<TextPart>, InputError> {
+    fn next(&mut self, limit: Option<usize>) -> Result<Option<TextPart>, InputError> {
         match &mut self.input {
             TextInput::Lines(text) => {
                 let block = text.take();
-                self.is_over = text.has_ended();
+                self.is_exhausted = text.has_ended();
                 let lines = |block: TextBlock| TextChunk {
-                    behind: block.behind,
+                    end_offset: block.end,
                     ..TextChunk::lines(TextSyntax::JsonLines, block.bytes, block.offset)
                 };
                 return Ok(block.map(|block| TextPart::Chunk(lines(block), None)));
             }
-            TextInput::Files(feed) => match feed.take(most) {
+            TextInput::Files(feed) => match feed.take(limit) {
                 Some(FeedItem::Records(batch)) => return Ok(Some(TextPart::Files(batch))),
                 Some(FeedItem::Failed(error)) => return Err(error),
-                item => self.is_over = item.is_some(),
+                item => self.is_exhausted = item.is_some(),
             },
             TextInput::Bytes { text, cutter, name, decoder } => {
-                cutter.limit(most);
-                while !self.is_over {
+                cutter.limit(limit);
+                while !self.is_exhausted {
                     let cut =
                         cutter.cut(true, || None).map_err(|error| InputError::Text { name: name.clone(), error })?;
                     for note in &cutter.notes(name, decoder, Some(&self.reading)) {
-                        (self.start.say)(note);
+                        (self.start.log)(note);
                     }
-                    self.is_over = cut.is_some() && cutter.is_empty();
+                    self.is_exhausted = cut.is_some() && cutter.is_empty();
                     match cut {
                         Some(part) if part.text.is_empty() => {}
                         Some(part) => return Ok(Some(TextPart::Chunk(part, cutter.form().cloned()))),

@@ -35,15 +35,15 @@ pub struct PolledTable {
     /// How to decode the rows.
     pub reading: Arc<TopicReading>,
     decoder: Arc<Decoder>,
-    say: Box<dyn Fn(&str) + Send + Sync>,
+    log: Box<dyn Fn(&str) + Send + Sync>,
     /// The text that is being read.
     text: Option<TableText>,
     /// The arrival time of the last text, in ns.
-    came: i64,
+    arrival_time: i64,
     /// The hash of the last text.
-    known: Option<(u64, u64)>,
+    last_hash: Option<(u64, u64)>,
     /// The format notes that were last logged.
-    said: Vec<String>,
+    logged_remarks: Vec<String>,
 }
 
 impl PolledTable {
@@ -52,7 +52,7 @@ impl PolledTable {
         source: u32,
         table: TableRoute,
         decoder: &Arc<Decoder>,
-        say: Box<dyn Fn(&str) + Send + Sync>,
+        log: Box<dyn Fn(&str) + Send + Sync>,
     ) -> PolledTable {
         let reading = Arc::new(decoder.readings().of_table(&table.name, &table.event, &[table.subscription]));
         PolledTable {
@@ -61,11 +61,11 @@ impl PolledTable {
             source,
             reading,
             decoder: decoder.clone(),
-            say,
+            log,
             text: None,
-            came: 0,
-            known: None,
-            said: Vec::new(),
+            arrival_time: 0,
+            last_hash: None,
+            logged_remarks: Vec::new(),
         }
     }
 
@@ -75,13 +75,13 @@ impl PolledTable {
     }
 
     /// Returns whether a text has arrived and no refresh is in progress.
-    pub fn is_through(&self) -> bool {
-        self.known.is_some() && self.text.is_none()
+    pub fn is_loaded(&self) -> bool {
+        self.last_hash.is_some() && self.text.is_none()
     }
 
     /// Returns the arrival time of the last text, in ns.
-    pub fn came(&self) -> i64 {
-        self.came
+    pub fn arrival_time(&self) -> i64 {
+        self.arrival_time
     }
 
     /// Takes the next part; the previous one must be decoded first. `now` is the wall-clock time in ns.
@@ -89,15 +89,15 @@ impl PolledTable {
         let Some(text) = &mut self.text else {
             let text = self.polled.take()?;
             let hash = hash128(&text.bytes);
-            if self.known.replace(hash) == Some(hash) && !self.table.has_ttl {
+            if self.last_hash.replace(hash) == Some(hash) && !self.table.has_ttl {
                 return None;
             }
             if text.bytes.trim_ascii().is_empty() {
-                self.say_incomplete("it is empty (to indicate no rows, use a header alone or [])");
+                self.warn_incomplete("it is empty (to indicate no rows, use a header alone or [])");
                 return None;
             }
             // `.evt` lines, and therefore recordings, have millisecond precision.
-            self.came = now - now % 1_000_000;
+            self.arrival_time = now - now % 1_000_000;
             let decoder = self.decoder.clone();
             let reading = self.reading.clone();
             self.text = Some(TableText::new(
@@ -105,41 +105,41 @@ impl PolledTable {
                 text.format.map(text_format),
                 decoder,
                 reading,
-                self.came,
+                self.arrival_time,
             ));
             return self.command(TableCommand::Begin).or_else(|| self.take(now));
         };
         let part = text.next_part();
         let remarks = text.remarks();
-        if !remarks.is_empty() && remarks != self.said {
+        if !remarks.is_empty() && remarks != self.logged_remarks {
             for remark in &remarks {
-                (self.say)(remark);
+                (self.log)(remark);
             }
-            self.said = remarks;
+            self.logged_remarks = remarks;
         }
         if let Ok(Some(part)) = part {
             return Some(RefreshPart::Rows(part));
         }
-        let why = part
+        let reason = part
             .err()
             .map(|error| error.to_string())
-            .or_else(|| Some(format!("a record is not a valid row: {}", text.complaint()?)));
+            .or_else(|| Some(format!("a record is not a valid row: {}", text.first_error()?)));
         self.text = None;
-        if let Some(why) = &why {
-            self.say_incomplete(why);
+        if let Some(reason) = &reason {
+            self.warn_incomplete(reason);
         }
-        self.command(if why.is_some() { TableCommand::Merge } else { TableCommand::End })
+        self.command(if reason.is_some() { TableCommand::Merge } else { TableCommand::End })
     }
 
-    fn say_incomplete(&self, why: &str) {
-        (self.say)(&format!("warning: {why}; no row of table {} is removed", self.table.name));
+    fn warn_incomplete(&self, reason: &str) {
+        (self.log)(&format!("warning: {reason}; no row of table {} is removed", self.table.name));
     }
 
     /// Returns `None` if the table has other sources, whose rows must be kept.
     fn command(&self, command: TableCommand) -> Option<RefreshPart> {
         let event =
             json!({"event_type": self.table.event, TABLE_MEMBER: self.table.name, CHANGE_MEMBER: command.name()});
-        self.table.is_only_source.then(|| RefreshPart::Command(format!("@{} {event}\n", self.came / 1_000_000)))
+        self.table.is_only_source.then(|| RefreshPart::Command(format!("@{} {event}\n", self.arrival_time / 1_000_000)))
     }
 
     /// Decodes the part that was taken last.
@@ -153,7 +153,7 @@ impl PolledTable {
         if self.table.is_only_source {
             // After the end command, the table is complete up to the text's arrival time, regardless of row timestamps.
             decoded.chunk.clocks.fill(NEVER);
-            decoded.chunk.clocks.extend(self.text.is_none().then_some(self.came));
+            decoded.chunk.clocks.extend(self.text.is_none().then_some(self.arrival_time));
         }
         decoded
     }

@@ -2,7 +2,7 @@
 
 use crate::checkpoint::FileProgress;
 use crate::merge::ByteSource;
-use rarog_connectors::file::{NextPiece, TextPiece};
+use rarog_connectors::file::{ByteBlock, NextBlock};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -87,10 +87,10 @@ impl TrackedFile {
 }
 
 impl ByteSource for TrackedFile {
-    fn next_piece(&mut self) -> io::Result<NextPiece> {
+    fn next_block(&mut self) -> io::Result<NextBlock> {
         let bytes = match &self.file {
-            Some(_) if self.is_truncated => return Ok(NextPiece::Quiet),
-            None if self.is_truncated => return Ok(NextPiece::End),
+            Some(_) if self.is_truncated => return Ok(NextBlock::Idle),
+            None if self.is_truncated => return Ok(NextBlock::End),
             None => read(&File::open(&self.path)?, self.offset, READ_BYTES as u64)?,
             Some(file) => {
                 let available = file.metadata()?.len().saturating_sub(self.offset);
@@ -100,14 +100,14 @@ impl ByteSource for TrackedFile {
                 self.is_truncated =
                     read(file, self.offset - marked, marked)? != self.tail || read(file, 0, marked)? != self.head;
                 if self.is_truncated {
-                    return Ok(NextPiece::Quiet);
+                    return Ok(NextBlock::Idle);
                 }
                 bytes
             }
         };
         if bytes.is_empty() {
             let has_ended = self.file.is_none() || self.rotated.is_some_and(|since| since.elapsed() >= ROTATION_GRACE);
-            return Ok(if has_ended { NextPiece::End } else { NextPiece::Quiet });
+            return Ok(if has_ended { NextBlock::End } else { NextBlock::Idle });
         }
         self.head.extend(bytes.iter().take(MARK_BYTES as usize - self.head.len()));
         self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(MARK_BYTES as usize)..]);
@@ -115,6 +115,6 @@ impl ByteSource for TrackedFile {
         self.rotated = self.rotated.map(|_| Instant::now());
         let offset = self.offset;
         self.offset += bytes.len() as u64;
-        Ok(NextPiece::Piece(TextPiece { offset, bytes }))
+        Ok(NextBlock::Block(ByteBlock { offset, bytes }))
     }
 }

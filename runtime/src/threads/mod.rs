@@ -128,7 +128,7 @@ impl PipelineRun {
 
     /// Aborts the evaluation in progress and discards its results.
     pub fn give_up(&self) {
-        self.end().give_up();
+        self.end().cancel();
     }
 
     /// Drops the pipeline with its state and the chunks in flight, and waits until it is gone.
@@ -137,7 +137,7 @@ impl PipelineRun {
             ThreadUse::Narrow { running, .. } => running.drop_now(),
             // Stopping the intake wakes the peers.
             ThreadUse::Wide { end, stop } => {
-                end.give_up();
+                end.cancel();
                 stop.request();
                 _ = end.wait();
             }

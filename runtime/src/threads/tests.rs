@@ -39,7 +39,7 @@ struct Feed {
 const END: &str = "";
 
 impl Feed {
-    fn give(&self, line: &'static str) {
+    fn push(&self, line: &'static str) {
         self.state.lock().0.push_back(line);
         for wake in self.wakers.lock().iter() {
             wake();
@@ -83,14 +83,14 @@ impl Host for Counting {
     fn log(&self, _: &str, _: String) {}
 }
 
-type Outside = (Arc<Feed>, Receiver<usize>);
+type PipelineIo = (Arc<Feed>, Receiver<usize>);
 
 /// Returns a pipeline with its input and output handles.
-fn open() -> (OpenedPipeline, Outside) {
+fn open() -> (OpenedPipeline, PipelineIo) {
     open_plan(plan())
 }
 
-fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, Outside) {
+fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, PipelineIo) {
     let (send, rows) = channel();
     let feed = Feed { decoder: Decoder::new(&plan), state: Mutex::default(), wakers: Mutex::default() };
     let feed = Arc::new(feed);
@@ -108,8 +108,8 @@ fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, Outside) {
 
 /// Asserts that a record passes through the pipeline.
 #[track_caller]
-fn passes((feed, rows): &Outside) {
-    feed.give("{\"type\":\"A\",\"i\":1}\n");
+fn passes((feed, rows): &PipelineIo) {
+    feed.push("{\"type\":\"A\",\"i\":1}\n");
     assert_eq!(rows.recv_timeout(Duration::from_secs(60)), Ok(1));
 }
 
@@ -135,7 +135,7 @@ fn dropping_pipeline_leaves_others_running() {
             passes(outside);
         }
         for (run, (feed, _)) in &pipelines {
-            feed.give(END);
+            feed.push(END);
             run.wait().expect("it ends");
         }
     }
@@ -160,7 +160,7 @@ fn slow_record_does_not_block_other_pipelines() {
         let busy_run = workers.start(opened, width).expect("it starts");
         // Each record takes seconds, so together they exceed the timeout for the other pipeline.
         for _ in 0..1000 {
-            busy.0.give("{\"type\":\"A\",\"i\":1}\n");
+            busy.0.push("{\"type\":\"A\",\"i\":1}\n");
         }
         let (opened, outside) = open();
         let run = workers.start(opened, 1).expect("it starts");

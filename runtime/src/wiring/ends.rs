@@ -18,7 +18,7 @@ use rarog_lang::value::Value;
 /// The diagnostic code for endpoint errors.
 const CODE: &str = "E0600";
 /// The warning code that a check uses instead for leniently checked connector kinds.
-const CODE_OF_CHECK: &str = "W0600";
+const WARNING_CODE: &str = "W0600";
 
 /// Checks that a worker can use a connector in at least one way.
 pub fn check_connector(connector: &Connector) -> Result<(), PipelineError> {
@@ -40,7 +40,7 @@ fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
     match (kind.requests(&uses[0]), kind.polled(&of_table)) {
         (Ok(_), _) | (_, Some(Ok(_))) if kind.declaration().sink.is_empty() => return Ok(()),
-        (_, Some(Err(why))) if kind.declaration().sink.is_empty() => return Err(why.into()),
+        (_, Some(Err(reason))) if kind.declaration().sink.is_empty() => return Err(reason.into()),
         _ => {}
     }
     if kind.sources(&uses, &client, &mut warnings).is_ok() {
@@ -56,7 +56,7 @@ pub fn problems(plan: &Plan) -> Vec<Diagnostic> {
     let mut problems = problems_of(&Secrets::of_check(false), plan);
     let tolerated = tolerated(plan);
     for problem in problems.iter_mut().filter(|problem| tolerated.contains(problem)) {
-        *problem = Diagnostic::new(CODE_OF_CHECK, problem.span, std::mem::take(&mut problem.message));
+        *problem = Diagnostic::new(WARNING_CODE, problem.span, std::mem::take(&mut problem.message));
     }
     problems
 }
@@ -77,7 +77,7 @@ pub fn tolerated(plan: &Plan) -> Vec<Diagnostic> {
     };
     let secrets = Secrets::of_check(false);
     let problem = |(end, span): (Plan, Span)| Some(Diagnostic::new(CODE, span, refusal(&secrets, &end)?));
-    ends(plan).filter(|(end, _)| is_lenient(end)).filter_map(problem).collect()
+    endpoint_plans(plan).filter(|(end, _)| is_lenient(end)).filter_map(problem).collect()
 }
 
 /// Returns the problems that prevent workers from opening a plan's endpoints.
@@ -90,18 +90,18 @@ fn refusal(secrets: &Secrets, plan: &Plan) -> Option<String> {
 }
 
 fn problems_of(secrets: &Secrets, plan: &Plan) -> Vec<Diagnostic> {
-    let problem = |(end, span): (Plan, Span)| refusal(secrets, &end).map(|why| Diagnostic::new(CODE, span, why));
-    let found: Vec<Diagnostic> = ends(plan).filter_map(problem).collect();
+    let problem = |(end, span): (Plan, Span)| refusal(secrets, &end).map(|reason| Diagnostic::new(CODE, span, reason));
+    let found: Vec<Diagnostic> = endpoint_plans(plan).filter_map(problem).collect();
     if found.is_empty() {
         // Endpoints that are valid individually may still conflict.
-        refusal(secrets, plan).map(|why| Diagnostic::new(CODE, Span::default(), why)).into_iter().collect()
+        refusal(secrets, plan).map(|reason| Diagnostic::new(CODE, Span::default(), reason)).into_iter().collect()
     } else {
         found
     }
 }
 
 /// Returns a single-endpoint plan and the source span for each endpoint.
-fn ends(plan: &Plan) -> impl Iterator<Item = (Plan, Span)> {
+fn endpoint_plans(plan: &Plan) -> impl Iterator<Item = (Plan, Span)> {
     let bare = || Plan { connectors: plan.connectors.clone(), ..Plan::default() };
     let sources = plan.subscriptions.iter().zip(readers(plan));
     let sources =

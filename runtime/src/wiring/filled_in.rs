@@ -7,11 +7,11 @@ use crate::secrets::{SecretError, Secrets};
 use rarog_connectors::connector::Warnings;
 use rarog_lang::plan::{Connector, Enrich, Expr, Op, Payload, Plan, TopicPart};
 use rarog_lang::value::Value;
-use rarog_lang::variables::outside;
+use rarog_lang::variables::strip_variables;
 use std::sync::Arc;
 
 /// Returns a copy of the plan with the variables and secret files of its endpoints resolved.
-pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
+pub fn resolve_secrets(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
     let mut filled = plan.clone();
     let of_subscriptions = plan.subscriptions.iter().map(|subscription| subscription.connector);
     let of_outputs = plan.nodes.iter().filter_map(|node| match node.op {
@@ -30,7 +30,7 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
         subscription.params = params.map_err(in_connector(name))?;
         let topic = subscription.topic.as_ref();
         let fill_in = |text: &str| secrets.text(kind, "topic", text).map_err(|error| error.to_string());
-        let topic = topic.map(|topic| topic.filled_in(fill_in)).transpose();
+        let topic = topic.map(|topic| topic.substitute(fill_in)).transpose();
         subscription.topic = topic.map_err(|reason| WiringError::TopicPattern { connector: name.clone(), reason })?;
     }
     for node in &mut filled.nodes {
@@ -69,10 +69,10 @@ fn fill_in_headers(secrets: &Secrets, payload: &mut Payload) -> Result<(), Secre
 /// text.
 pub fn warn_of_misspelt_variables(plan: &Plan, warnings: &mut Warnings) {
     for Connector { name, params, .. } in &plan.connectors {
-        let is_odd = |value: &Value| matches!(value, Value::Str(text) if outside(text).contains("${"));
+        let is_odd = |value: &Value| matches!(value, Value::Str(text) if strip_variables(text).contains("${"));
         for (param, _) in params.iter().filter(|(_, value)| is_odd(value)) {
-            let why = "contains `${` that is not followed by a variable name and `}`, and is used literally";
-            warnings.add(format!("connector {name}: {param} {why}"));
+            let reason = "contains `${` that is not followed by a variable name and `}`, and is used literally";
+            warnings.add(format!("connector {name}: {param} {reason}"));
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::schemas;
 use crate::secrets::Secrets;
 use crate::settings::{self, Constants};
 use crate::source::SessionMarkers;
-use filled_in::{filled_in, warn_of_misspelt_variables};
+use filled_in::{resolve_secrets, warn_of_misspelt_variables};
 use rarog_connectors::client_identity::{ClientIdentity, MarkerTopics, PayloadFilter, ReplicaShare};
 use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
@@ -43,7 +43,7 @@ pub struct EndpointName {
     pub connector: Arc<str>,
     pub kind: &'static str,
     /// Whether it is a source.
-    pub comes_in: bool,
+    pub is_source: bool,
 }
 
 /// A planned source.
@@ -122,7 +122,7 @@ pub struct Wiring {
 pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<Wiring, PipelineError> {
     let mut warnings = Warnings::default();
     let redact = |error: WiringError| secrets.redact(error);
-    let opened = filled_in(secrets, plan).map_err(redact)?;
+    let opened = resolve_secrets(secrets, plan).map_err(redact)?;
     warn_of_misspelt_variables(plan, &mut warnings);
     let planned = planned_sources(client, &opened, &mut warnings).map_err(redact)?;
     let mut sources = numbered(client, planned, &opened);
@@ -164,7 +164,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         input.subscriptions.sort_unstable();
         input.subscriptions.dedup();
     }
-    let warnings = warnings.into_vec().into_iter().map(|warning| secrets.hidden(&warning)).collect();
+    let warnings = warnings.into_vec().into_iter().map(|warning| secrets.redact_text(&warning)).collect();
     Ok(Wiring { plan: Arc::new(named), sources, sinks, requests, sending, idle, warnings })
 }
 
@@ -178,8 +178,8 @@ fn planned_sources(
     warnings: &mut Warnings,
 ) -> Result<Vec<PlannedConnection>, WiringError> {
     let uses = plan.subscriptions.iter().map(|subscription| (subscription.connector, &subscription.params[..]));
-    let reads = |is_it: fn(&MessageProperty) -> bool| {
-        plan.inputs.iter().flat_map(|input| &input.properties).any(|(_, of)| is_it(of))
+    let reads = |predicate: fn(&MessageProperty) -> bool| {
+        plan.inputs.iter().flat_map(|input| &input.properties).any(|(_, of)| predicate(of))
     };
     let relations = client.splits_input.then(|| tables::subscription_relations(plan));
     let mut planned = Vec::new();
@@ -266,10 +266,10 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
         };
         let routes = routes.into_iter().map(route).collect();
         let payloads = payloads.clone().filter(|_| setup.is_divisible());
-        let name = EndpointName { connector, kind, comes_in: true };
-        let MarkerTopics { begins_behind, ends_at, stands_by, .. } = client.markers.clone();
+        let name = EndpointName { connector, kind, is_source: true };
+        let MarkerTopics { starts_after: begins_behind, ends_at, stands_by, .. } = client.markers.clone();
         // A starting pipeline learns from its checkpoint whether the marker has arrived.
-        let markers = SessionMarkers { begins_behind: begins_behind.filter(|_| stands_by), ends_at, stands_by };
+        let markers = SessionMarkers { starts_after: begins_behind.filter(|_| stands_by), ends_at, stands_by };
         SourceEndpoint { name, setup, routes, payloads, markers, files: None }
     };
     planned.into_iter().map(&mut end).collect()
@@ -307,7 +307,7 @@ fn sinks(
         }
         for PlannedSink { connector, mut setup, destinations } in kind.sinks(&settings, client, warnings)? {
             setup.set_schema_compiler(schemas::compile);
-            let name = EndpointName { connector, kind: kind.declaration().name, comes_in: false };
+            let name = EndpointName { connector, kind: kind.declaration().name, is_source: false };
             let node = |(number, destination): (usize, Destination)| (senders[numbers[number]], destination);
             planned.push((SinkEndpoint { name, setup }, destinations.into_iter().map(node).collect()));
         }
@@ -378,7 +378,7 @@ fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, WiringError> {
         }
     }
     let sink = |(url, nodes): (Arc<str>, Vec<usize>)| {
-        let name = EndpointName { connector: ALERT.into(), kind: "http", comes_in: false };
+        let name = EndpointName { connector: ALERT.into(), kind: "http", is_source: false };
         let destination = Destination::new(url.clone());
         let nodes = nodes.into_iter().map(|node| (node, destination.clone())).collect();
         Ok((SinkEndpoint { name, setup: webhook(&url)? }, nodes))

@@ -54,8 +54,8 @@ pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollS
     let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &of.params)?;
     let setup = kind.polled(&settings).transpose()?;
     let given = of.params.iter().map(|(name, _)| &**name).find(|name| matches!(*name, "query" | "table"));
-    let in_vain = given.filter(|name| kind.declaration().parameter(name).is_none());
-    match in_vain.or(table.refresh.filter(|_| setup.is_none()).map(|_| "refresh")) {
+    let unsupported = given.filter(|name| kind.declaration().parameter(name).is_none());
+    match unsupported.or(table.refresh.filter(|_| setup.is_none()).map(|_| "refresh")) {
         Some(name) => Err(settings.invalid(format_args!("{name}: does not apply to this source; remove it")).into()),
         None => Ok(setup),
     }
@@ -111,7 +111,7 @@ pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpo
     let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { return None };
     Some(settings::of_use(&plan.connectors[enrich.connector as usize], &[]).and_then(|(kind, settings)| {
         let name =
-            EndpointName { connector: settings.connector.clone(), kind: kind.declaration().name, comes_in: false };
+            EndpointName { connector: settings.connector.clone(), kind: kind.declaration().name, is_source: false };
         Ok(RequestEndpoint { name, node, setup: kind.requests(&settings)? })
     }))
 }
@@ -130,6 +130,6 @@ impl Wiring {
                 "each replica gets all messages of table {table}, and a stream reads these, too; use separate topics for the table"
             )
         };
-        self.plan.why_tables_need_one_replica().or_else(|| shared.map(why))
+        self.plan.single_replica_reason().or_else(|| shared.map(why))
     }
 }

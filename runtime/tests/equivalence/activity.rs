@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A run without activity for this much real time is considered hung.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct WorkerActivity {
@@ -63,7 +63,7 @@ impl Activity {
                 return Ok(());
             }
             let mut state = self.state.lock();
-            if self.changed.wait_while_for(&mut state, |state| state.changes == seen, PATIENCE).timed_out() {
+            if self.changed.wait_while_for(&mut state, |state| state.changes == seen, HANG_TIMEOUT).timed_out() {
                 return Err(format!("the pipeline hangs: {:?}", *state));
             }
         }

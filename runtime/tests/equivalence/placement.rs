@@ -1,6 +1,6 @@
 //! One run of a pipeline, from its start to its shutdown, with all its workers in this process.
 
-use crate::activity::{Activity, PATIENCE};
+use crate::activity::{Activity, HANG_TIMEOUT};
 use crate::brokers;
 use crate::case::schedule::Layout;
 use crate::simulation::Simulation;
@@ -108,10 +108,11 @@ impl Placement {
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
         let state = simulation.checkpoint.clone().map(|content| InitialState { content, prepared: None });
         let target = (storage.clone() as _, Duration::from_secs(layout.checkpoint_seconds));
-        let start = match resume::go_on(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
-            Err(ResumeError::InputsEnded) => return Ok(None),
-            other => other.map_err(|error| format!("the pipeline cannot resume: {error}"))?,
-        };
+        let start =
+            match resume::resume_on_worker(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
+                Err(ResumeError::InputsEnded) => return Ok(None),
+                other => other.map_err(|error| format!("the pipeline cannot resume: {error}"))?,
+            };
         simulation.collector.roll_back(start.start.chunk);
         let mut placement = Placement { activity: activity.clone(), storage, workers: Vec::new(), file_sources };
         for (member, wiring, start) in divide(links(layout, &activity), wirings, start) {
@@ -203,7 +204,7 @@ impl Placement {
 
     /// Stops with a final checkpoint.
     pub fn stop(&self) -> Result<(), String> {
-        let deadline = Some(Instant::now() + PATIENCE);
+        let deadline = Some(Instant::now() + HANG_TIMEOUT);
         self.primary().keep_state();
         self.primary().stop.request();
         self.wait_until(|| self.workers.iter().all(|worker| worker.run.ended().is_some()))?;
@@ -229,7 +230,7 @@ impl Drop for Placement {
             member.disconnect();
         }
         for worker in &self.workers {
-            worker.pipeline.cut();
+            worker.pipeline.abort();
             worker.run.drop_now();
         }
     }

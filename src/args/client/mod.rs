@@ -1,18 +1,18 @@
 //! Arguments of the cluster client commands. This file has the options that they share.
 
 mod contexts;
+mod dead_letters;
 mod groups;
 mod history;
-mod letters;
-mod looks;
+mod inspect;
 mod moves;
 mod parts;
 
 pub use contexts::{ContextAction, ContextArgs};
+pub use dead_letters::{DeadLetterTarget, DlqAction, DlqArgs};
 pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, GetArgs, LogsArgs, ResourceKind, StatusArgs};
 pub use history::{AuditArgs, BackupArgs, HistoryArgs, PauseArgs, RollbackArgs};
-pub use letters::{DlqAction, DlqArgs, LettersTarget};
-pub use looks::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
+pub use inspect::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
 pub use moves::{CheckpointArgs, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs, RestoreArgs};
 pub use parts::{
     AddConnectorArgs, ConnectorsAction, ConnectorsArgs, HealthArgs, MembersAction, MembersArgs, TestConnectorArgs,

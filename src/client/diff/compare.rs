@@ -95,7 +95,7 @@ impl GroupDiff {
             }
         }
         pipelines.extend(running.into_iter().map(|old| removed(old, planned)));
-        let connectors = project.connectors.iter().filter_map(|connector| of_connector(connector, of_cluster));
+        let connectors = project.connectors.iter().filter_map(|connector| diff_connector(connector, of_cluster));
         Ok(GroupDiff {
             group: project.group.name.clone(),
             is_new,
@@ -114,7 +114,7 @@ impl GroupDiff {
     }
 
     /// Returns whether there are no differences.
-    pub fn is_none(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.is_new && !self.other_routes && self.connectors.is_empty() && self.pipelines.is_empty()
     }
 }
@@ -177,14 +177,14 @@ fn changed(
     planned: impl Fn(&str) -> Plan,
 ) -> Option<PipelineDiff> {
     let effects = effects(&old, new);
-    let goes_on = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
+    let can_rescale = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
     let is_required = new.settings.state == Some(StateSetting::Required);
     let before = old.spec();
     let new = &new.spec;
     let operators = if before.divides_like(new) && old.runs(&new.source) {
         Vec::new()
     } else {
-        state_changes::of_pipeline(&before, &planned(&old.source), new, plan, goes_on)
+        state_changes::of_pipeline(&before, &planned(&old.source), new, plan, can_rescale)
     };
     (!effects.is_empty()).then(|| PipelineDiff {
         operators,
@@ -203,8 +203,8 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     let settings = settings.settings();
     let mut effects = Vec::new();
     let other_key = wanted.partition_key != new.partition_key;
-    let is_divided_anew = !old.spec().divides_like(new);
-    if is_divided_anew {
+    let is_repartitioned = !old.spec().divides_like(new);
+    if is_repartitioned {
         let key = new.partition_key.as_ref().filter(|_| new.replicas > 1);
         let key = key.map(|key| format!(" partitioned by {key}")).unwrap_or_default();
         let now = counted(new.replicas.into(), "new replica");
@@ -215,14 +215,14 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     } else if other_key {
         effects.push("the partition key takes effect only with several replicas".into());
     }
-    if !is_divided_anew && old.runs(&new.source) && !settings_before.runs_like(&settings) {
+    if !is_repartitioned && old.runs(&new.source) && !settings_before.runs_like(&settings) {
         effects.push(format!("restarts on {on} with its state"));
     }
     if settings_before.parallelism != settings.parallelism {
         effects.push(format!("runs on {} instead of {}", settings.parallelism, settings_before.parallelism));
     }
     if settings_before.state != settings.state {
-        effects.push(of_state(settings.state).into());
+        effects.push(describe_state_setting(settings.state).into());
     }
     if settings_before.checkpoint_interval != settings.checkpoint_interval && !settings.is_in_memory() {
         let interval = settings.checkpoint_interval.map(|it| String::from(CheckpointInterval(it)));
@@ -245,7 +245,7 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     effects
 }
 
-fn of_state(state: StateSetting) -> &'static str {
+fn describe_state_setting(state: StateSetting) -> &'static str {
     match state {
         StateSetting::Checkpointed => "its state is checkpointed on the cluster from now on",
         StateSetting::Memory => "its state is only in its worker's memory from now on, and is lost if the worker fails",
@@ -254,7 +254,7 @@ fn of_state(state: StateSetting) -> &'static str {
 }
 
 /// Clusters redact secrets, so connectors that differ only in secrets compare equal.
-fn of_connector(new: &ConnectorSpec, of_cluster: &[ConnectorView]) -> Option<ConnectorDiff> {
+fn diff_connector(new: &ConnectorSpec, of_cluster: &[ConnectorView]) -> Option<ConnectorDiff> {
     let connector = new.name.clone();
     let Some(old) = of_cluster.iter().find(|old| old.name == new.name) else {
         return Some(ConnectorDiff { connector, change: PipelineChange::New });
@@ -297,7 +297,7 @@ mod tests {
     #[test]
     fn spec_changes_describe_their_effects() {
         assert_eq!(effects(&running(1, None), &new(1, None, "a", None)), Vec::<String>::new());
-        for (old, new, said) in [
+        for (old, new, expected) in [
             (running(1, None), new(1, None, "b", None), "restarts on w with the new program"),
             (running(1, None), new(2, Some("k"), "a", None), "2 new replicas partitioned by k instead of 1 on w"),
             (running(2, Some("k")), new(2, Some("l"), "a", None), "2 new replicas partitioned by l instead of 2 on w"),
@@ -306,7 +306,7 @@ mod tests {
             (running(1, None), new(1, None, "a", Some("v")), "prefers v from its next placement on"),
         ] {
             let effects = effects(&old, &new);
-            assert!(effects.len() == 1 && effects[0].contains(said), "{said}: {effects:?}");
+            assert!(effects.len() == 1 && effects[0].contains(expected), "{expected}: {effects:?}");
         }
     }
 
@@ -323,7 +323,7 @@ mod tests {
         for (new, expected) in [
             (given(Some(StateSetting::Checkpointed), None), vec![]),
             (given(Some(StateSetting::Required), None), vec!["no deployment may discard its state from now on"]),
-            (given(Some(StateSetting::Memory), None), vec![restarts, of_state(StateSetting::Memory)]),
+            (given(Some(StateSetting::Memory), None), vec![restarts, describe_state_setting(StateSetting::Memory)]),
             (given(None, Some(5)), vec![restarts, "its state is checkpointed every 5s"]),
             (bounded, vec![restarts, "its state is limited to 5GiB"]),
         ] {

@@ -29,7 +29,7 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     });
     let diff = Diff { groups: groups.collect::<Result<Vec<_>, _>>()? };
     print(&diff, args.json);
-    Ok(diff.groups.iter().all(GroupDiff::is_none))
+    Ok(diff.groups.iter().all(GroupDiff::is_empty))
 }
 
 /// Returns the operators that lose their state when `new` replaces `old`.
@@ -51,10 +51,10 @@ impl Document for Diff {
         let mut text = String::new();
         for group in &self.groups {
             let name = style.strong(&group.group);
-            text += &match (group.is_none(), group.is_new) {
+            text += &match (group.is_empty(), group.is_new) {
                 (true, _) => format!("{name}: no difference\n"),
                 (_, true) => format!("{name}: {}\n", style.good("new")),
-                _ => format!("{name}: {}\n", style.uneasy("changed")),
+                _ => format!("{name}: {}\n", style.warning("changed")),
             };
             if group.other_routes {
                 text += "  routes of injected events: changed\n";
@@ -63,7 +63,7 @@ impl Document for Diff {
                 let users = if *change == PipelineChange::Changed { "; pipelines that use it reconnect" } else { "" };
                 text += &format!("  connector {connector}: {}{users}\n", word(*change, style));
             }
-            text += &group.pipelines.iter().map(|pipeline| of_pipeline(pipeline, style)).collect::<String>();
+            text += &group.pipelines.iter().map(|pipeline| format_pipeline(pipeline, style)).collect::<String>();
         }
         text
     }
@@ -72,12 +72,12 @@ impl Document for Diff {
 fn word(change: PipelineChange, style: Style) -> String {
     match change {
         PipelineChange::New => style.good("new"),
-        PipelineChange::Changed => style.uneasy("changed"),
+        PipelineChange::Changed => style.warning("changed"),
         PipelineChange::Removed => style.bad("removed"),
     }
 }
 
-fn of_operator(operator: &StatefulOperator, style: Style) -> String {
+fn format_operator(operator: &StatefulOperator, style: Style) -> String {
     let state = match operator.state {
         StateChange::Kept => style.good("keeps its state"),
         StateChange::Lost => style.bad("is removed, and its state is lost"),
@@ -89,13 +89,13 @@ fn of_operator(operator: &StatefulOperator, style: Style) -> String {
     [&[format!("{} {state}", operator.name())], &operator.notes[..]].concat().join("; ")
 }
 
-fn of_pipeline(pipeline: &PipelineDiff, style: Style) -> String {
+fn format_pipeline(pipeline: &PipelineDiff, style: Style) -> String {
     let mut text = format!("  pipeline {}: {}\n", pipeline.pipeline, word(pipeline.change, style));
     text += &pipeline.effects.iter().map(|effect| format!("    {effect}\n")).collect::<String>();
     text += &pipeline
         .operators
         .iter()
-        .map(|operator| format!("    {}\n", of_operator(operator, style)))
+        .map(|operator| format!("    {}\n", format_operator(operator, style)))
         .collect::<String>();
     if pipeline.change == PipelineChange::Changed {
         text += &style.diff(&pipeline.program);

@@ -64,10 +64,10 @@ pub fn read_with<'p>(
         }
         if path.is_dir() {
             projects.extend(
-                folders(path)?.iter().map(|folder| of_folder(folder, variable)).collect::<Result<Vec<_>, _>>()?,
+                folders(path)?.iter().map(|folder| load_folder(folder, variable)).collect::<Result<Vec<_>, _>>()?,
             );
         } else {
-            projects.push(of_programs(
+            projects.push(build_group(
                 &name_of(path),
                 vec![(path.clone(), sources::flat(path)?)],
                 ProjectFile::default(),
@@ -122,13 +122,13 @@ fn programs(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
 pub fn programs_in(folder: &Path) -> Result<Vec<(PathBuf, Vec<plan::Connector>)>, Failure> {
     let mut found = Vec::new();
     for folder in folders(folder)? {
-        let connectors = known_connectors(&[], &ProjectFile::of(&folder)?.connectors(&environment)?)?;
+        let connectors = known_connectors(&[], &ProjectFile::load(&folder)?.connectors(&environment)?)?;
         found.extend(programs(&folder)?.into_iter().map(|path| (path, connectors.clone())));
     }
     Ok(found)
 }
 
-fn of_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Failure> {
+fn load_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Failure> {
     let programs = programs(folder)?;
     let flat = programs.into_iter().map(|path| Ok((path.clone(), sources::flat(&path)?)));
     let mut programs = flat.collect::<Result<Vec<(PathBuf, FlatProgram)>, Failure>>()?;
@@ -138,10 +138,10 @@ fn of_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Fai
     // `.` has a name only when it is resolved.
     let resolved = folder.canonicalize().unwrap_or_else(|_| folder.into());
     let name = resolved.file_name().map_or_else(|| "group".into(), |name| name.to_string_lossy().into_owned());
-    of_programs(&name, programs, ProjectFile::of(folder)?, variable)
+    build_group(&name, programs, ProjectFile::load(folder)?, variable)
 }
 
-fn of_programs(
+fn build_group(
     name: &str,
     programs: Vec<(PathBuf, FlatProgram)>,
     mut settings: ProjectFile,
@@ -172,7 +172,7 @@ fn of_programs(
             .settings()
             .parallelism
             .check(spec.replicas)
-            .map_err(|why| Failure::usage(format!("{file}: pipeline {name}: {why}")))?;
+            .map_err(|reason| Failure::usage(format!("{file}: pipeline {name}: {reason}")))?;
         pipelines.push(PipelineRequest { spec, settings });
         files.insert(name, path);
     }
@@ -190,19 +190,19 @@ impl DeployGroup {
     pub fn compile(&self, of_cluster: &[ConnectorView]) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
         let known = known_connectors(of_cluster, &self.connectors)?;
         let mut plans = BTreeMap::new();
-        let mut wrong = 0;
+        let mut invalid = 0;
         for (name, path) in &self.files {
             let compiled = program::compile_with(path, &known, &[]).map_err(Failure::usage)?;
-            say!("{}", program::shown_diagnostics(&compiled.diagnostics, &compiled.sources));
+            say!("{}", program::render_diagnostics(&compiled.diagnostics, &compiled.sources));
             match compiled.plan {
                 Some(plan) => _ = plans.insert(name.clone(), plan),
-                None => wrong += 1,
+                None => invalid += 1,
             }
         }
-        match wrong {
+        match invalid {
             0 => Ok(plans),
             1 => Err(Failure::failed(format!("a program of {} cannot run", self.group.name))),
-            wrong => Err(Failure::failed(format!("{wrong} programs of {} cannot run", self.group.name))),
+            invalid => Err(Failure::failed(format!("{invalid} programs of {} cannot run", self.group.name))),
         }
     }
 }
@@ -219,8 +219,8 @@ pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> 
         known.extend(registered(connector_kinds::all(), &spec).ok().map(|connector| (spec.name, connector)));
     }
     for spec in own {
-        let wrong = |why: Vec<String>| Failure::usage(format!("connector {}: {}", spec.name, why.join("; ")));
-        known.insert(spec.name.clone(), registered(connector_kinds::all(), spec).map_err(wrong)?);
+        let invalid = |reason: Vec<String>| Failure::usage(format!("connector {}: {}", spec.name, reason.join("; ")));
+        known.insert(spec.name.clone(), registered(connector_kinds::all(), spec).map_err(invalid)?);
     }
     Ok(known.into_values().collect())
 }

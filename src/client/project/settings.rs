@@ -68,11 +68,11 @@ enum ProjectParameter {
 
 impl ProjectFile {
     /// Loads a directory's settings, or the defaults if it has no settings file.
-    pub fn of(folder: &Path) -> Result<ProjectFile, Failure> {
+    pub fn load(folder: &Path) -> Result<ProjectFile, Failure> {
         let files = ["group.toml", "group.json"].map(|name| folder.join(name));
-        let mut there = files.into_iter().filter(|file| file.exists());
-        let Some(file) = there.next() else { return Ok(ProjectFile::default()) };
-        if there.next().is_some() {
+        let mut existing = files.into_iter().filter(|file| file.exists());
+        let Some(file) = existing.next() else { return Ok(ProjectFile::default()) };
+        if existing.next().is_some() {
             let message = format!("{} has a group.toml and a group.json: remove one", folder.display());
             return Err(Failure::usage(message));
         }
@@ -83,7 +83,7 @@ impl ProjectFile {
             toml::from_str(&text).map_err(|error| error.to_string())
         };
         let settings: ProjectFile =
-            settings.map_err(|why| Failure::usage(format!("{}: {}", file.display(), why.trim_end())))?;
+            settings.map_err(|message| Failure::usage(format!("{}: {}", file.display(), message.trim_end())))?;
         Ok(ProjectFile { file, ..settings })
     }
 
@@ -152,13 +152,16 @@ mod tests {
     #[test]
     fn invalid_settings_report_line_and_alternatives() {
         let text = "[pipelines.hot]\nreplica = 2\n";
-        let why = toml::from_str::<ProjectFile>(text).expect_err("there is no such setting").to_string();
-        assert!(why.contains("line 2") && why.contains("`replica`") && why.contains("`replicas`"), "{why}");
+        let message = toml::from_str::<ProjectFile>(text).expect_err("there is no such setting").to_string();
+        assert!(
+            message.contains("line 2") && message.contains("`replica`") && message.contains("`replicas`"),
+            "{message}"
+        );
         let text = "[pipelines.hot]\nstate = \"ram\"\n";
-        let why = toml::from_str::<ProjectFile>(text).expect_err("there is no such state").to_string();
-        assert!(why.contains("line 2") && why.contains("`checkpointed`, `memory`, `required`"), "{why}");
+        let message = toml::from_str::<ProjectFile>(text).expect_err("there is no such state").to_string();
+        assert!(message.contains("line 2") && message.contains("`checkpointed`, `memory`, `required`"), "{message}");
         let text = "[pipelines.hot]\ncheckpoint_interval = \"1h\"\n";
-        let why = toml::from_str::<ProjectFile>(text).expect_err("that is too long").to_string();
-        assert!(why.contains("line 2") && why.contains("from 100ms to 10m"), "{why}");
+        let message = toml::from_str::<ProjectFile>(text).expect_err("that is too long").to_string();
+        assert!(message.contains("line 2") && message.contains("from 100ms to 10m"), "{message}");
     }
 }

@@ -25,16 +25,16 @@ pub fn source(path: &Path) -> Result<String, Failure> {
 /// Reads a program and inlines its imports.
 pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
     let text = files::read_program(path).map_err(Failure::usage)?;
-    let name = program::shown(path);
+    let name = program::display_name(path);
     let imports = Imports::of(&name);
     let mut seen = BTreeSet::from([name.clone()]);
-    let text = in_one_piece(&name, text, &imports, &mut seen)?;
+    let text = inline_imports(&name, text, &imports, &mut seen)?;
     seen.remove(&name);
     Ok(FlatProgram { text, parts: seen.iter().filter_map(|part| Path::new(part).canonicalize().ok()).collect() })
 }
 
 /// Inlines each file at its first import. Invalid text is left unchanged for the compiler to report.
-fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
+fn inline_imports(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
     let text = with_files(name, text)?;
     let (tree, _) = parse(&text, 0);
     let mut whole = String::new();
@@ -44,12 +44,12 @@ fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet
         let before = text[at..import.span.start as usize].trim_end();
         // The span covers only the path, so strip the preceding keyword.
         let Some(before) = before.strip_suffix("import") else { continue };
-        let (part, of_part) = imports
-            .read(name, &import.path)
-            .map_err(|why| Failure::usage(format!("{name} imports {}, which cannot be read: {why}", import.path)))?;
+        let (part, of_part) = imports.read(name, &import.path).map_err(|reason| {
+            Failure::usage(format!("{name} imports {}, which cannot be read: {reason}", import.path))
+        })?;
         whole += before;
         if seen.insert(part.clone()) {
-            whole += &in_one_piece(&part, of_part, imports, seen)?;
+            whole += &inline_imports(&part, of_part, imports, seen)?;
         }
         at = import.span.end as usize;
     }
@@ -64,7 +64,7 @@ fn with_files(name: &str, mut text: String) -> Result<String, Failure> {
         embedded::paths(&mut tree).map(|(kind, path, span)| ((span.start as usize, span.end as usize), (kind, path)));
     for ((start, end), (kind, path)) in paths.collect::<BTreeMap<_, _>>().into_iter().rev() {
         let what = kind.parameter();
-        let failed = |why| Failure::usage(format!("{name} needs the {what} {path}, which cannot be read: {why}"));
+        let failed = |reason| Failure::usage(format!("{name} needs the {what} {path}, which cannot be read: {reason}"));
         if text[start..end].contains('{') && !path.contains('{') {
             return Err(failed(format!("a for template cannot vary a {what}")));
         }

@@ -53,19 +53,22 @@ struct TopRow {
 /// Shows the matching pipelines once, or until Ctrl-C.
 pub fn top(args: &TopArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let path = if client.is_of_worker() { "/api/v1/flows" } else { "/api/v1/cluster/flows" };
-    let looks = RateSampler::new(args.every);
+    let path = if client.targets_worker() { "/api/v1/flows" } else { "/api/v1/cluster/flows" };
+    let sampler = RateSampler::new(args.every);
     let is_once = args.once || args.json;
     let only = args.only.clone().unwrap_or_default();
-    let view = RefCell::new(View::new(args.sort, only, !is_once && KeyInput::are_there()));
+    let view = RefCell::new(View::new(args.sort, only, !is_once && KeyInput::is_available()));
     let read = || {
-        let (before, now) = looks.next(|| client.get::<FlowList>(path))?;
-        let topology =
-            if client.is_of_worker() { ClusterTopology::default() } else { client.get("/api/v1/cluster/topology")? };
+        let (before, now) = sampler.next(|| client.get::<FlowList>(path))?;
+        let topology = if client.targets_worker() {
+            ClusterTopology::default()
+        } else {
+            client.get("/api/v1/cluster/topology")?
+        };
         let all = now.pipelines.iter().map(|now| line(&before.pipelines, now, checkpoint(&topology, now))).collect();
         let silent_workers = now.silent_workers.unwrap_or_default();
         let mut top = Top { all, silent_workers, pipelines: Vec::new(), keys: String::new() };
-        top.choose(&view.borrow());
+        top.apply_view(&view.borrow());
         Ok(top)
     };
     if is_once {
@@ -74,7 +77,7 @@ pub fn top(args: &TopArgs) -> Result<(), Failure> {
     }
     let press = |key, top: &mut Top| {
         let is_known = view.borrow_mut().press(key);
-        top.choose(&view.borrow());
+        top.apply_view(&view.borrow());
         is_known
     };
     watch_with_keys(false, args.every, read, press).map(drop)
@@ -140,7 +143,7 @@ impl Top {
         format!("\n{}{}", table(["PIPELINE", "TOPIC", "PARTITION", "OFFSET", "LAG"], &rows), more.unwrap_or_default())
     }
 
-    fn choose(&mut self, view: &View) {
+    fn apply_view(&mut self, view: &View) {
         self.pipelines = self.all.iter().filter(|it| it.pipeline.contains(&view.only)).cloned().collect();
         let rank = |line: &TopRow| line.rank(view.order);
         self.pipelines.sort_by(|a, b| rank(b).total_cmp(&rank(a)).then(a.pipeline.cmp(&b.pipeline)));
@@ -153,16 +156,16 @@ impl Document for Top {
 
     fn text(&self, style: Style) -> String {
         let row = |it: &TopRow| {
-            let dead = if it.dead_letters > 0 { style.uneasy(&it.dead_letters.to_string()) } else { "0".into() };
+            let dead = if it.dead_letters > 0 { style.warning(&it.dead_letters.to_string()) } else { "0".into() };
             let worker = it.worker.clone().unwrap_or_else(|| "-".into());
-            let taken = short(it.events_in_per_second);
-            let given = short(it.events_out_per_second);
+            let rate_in = short(it.events_in_per_second);
+            let rate_out = short(it.events_out_per_second);
             let state = size(it.state_bytes);
             let lag = span(it.watermark_lag_ms);
             let (saved, restore) = it.checkpoint.as_ref().map_or((None, None), |of| (Some(of.age_ms), of.restore));
             let saved = span(saved.and_then(|ms| i64::try_from(ms).ok()));
             let restore = span(restore.map(|restore| (restore.seconds * 1e3).round() as i64));
-            [it.pipeline.clone(), worker, taken, given, percent(it.cpu), state, saved, restore, lag, dead]
+            [it.pipeline.clone(), worker, rate_in, rate_out, percent(it.cpu), state, saved, restore, lag, dead]
         };
         let rows: Vec<_> = self.pipelines.iter().map(row).collect();
         let silent = self

@@ -80,7 +80,7 @@ impl CheckpointStorage for PlacementCheckpoints {
         threads.spawn(async move {
             match keeping.await {
                 CheckpointOutcome::Committed => stored(Ok(())),
-                CheckpointOutcome::Failed(why) => stored(Err(StorageError::Unavailable(why))),
+                CheckpointOutcome::Failed(reason) => stored(Err(StorageError::Unavailable(reason))),
                 CheckpointOutcome::Overruled => {
                     // Unacknowledged input is redelivered to the new owner.
                     if let Some(supervisor) = supervisor.upgrade() {

@@ -5,13 +5,13 @@ use crate::inspection::inject;
 use rarog_control::agent::engine::Refused;
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::seams::Pending;
-use rarog_control::worker::letters::{Letter, LetterPage, Letters, Selection};
+use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use std::io;
 
-impl Letters for LiveEngine {
-    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage> {
+impl DeadLetterAccess for LiveEngine {
+    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<DeadLetterPage> {
         let folders = self.0.settings.dead_letters.as_ref();
-        folders.map_or_else(|| Ok(LetterPage::default()), |folders| folders.of(pipeline).find(selection))
+        folders.map_or_else(|| Ok(DeadLetterPage::default()), |folders| folders.of(pipeline).find(selection))
     }
 
     fn stored(&self) -> Vec<Uuid> {
@@ -23,13 +23,13 @@ impl Letters for LiveEngine {
         folders.map_or(Ok(0), |folders| folders.of(pipeline).clear(selection))
     }
 
-    fn send_again(
+    fn replay(
         &self,
         pipeline: &PipelineKey,
         letters: Vec<Letter>,
         is_routed: bool,
     ) -> Pending<'static, Result<u64, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
-        inject::dead_again(supervisor.and_then(|supervisor| supervisor.send_again(letters, is_routed)))
+        inject::count_new_dead_letters(supervisor.and_then(|supervisor| supervisor.replay(letters, is_routed)))
     }
 }

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 /// The fraction of the memory limit above which state sizes are measured.
-pub const WEIGHING_SHARE: f64 = 0.6;
+pub const MEASURE_THRESHOLD: f64 = 0.6;
 /// The fraction of the memory limit below which paused pipelines resume.
-pub const RELIEF_SHARE: f64 = 0.8;
+pub const RESUME_THRESHOLD: f64 = 0.8;
 /// The fraction of the memory limit at which a pipeline is stopped.
-const ENDING_SHARE: f64 = 0.85;
+const STOP_THRESHOLD: f64 = 0.85;
 /// Freed memory shows up with a delay, so another pipeline is stopped only if usage grows by this fraction.
 const GROWTH: f64 = 0.03;
 
@@ -44,9 +44,9 @@ impl MemoryUse {
 impl MemoryLimit {
     /// Returns the configured limit, or the lowest of the host's memory, the cgroup limits and `ulimit -v`.
     pub fn of_process(configured: Option<u64>) -> MemoryLimit {
-        let machine = number_of("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
+        let host = number_of("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let least = groups.lines().filter_map(of_group).chain(machine).min();
+        let least = groups.lines().filter_map(cgroup_limit).chain(host).min();
         MemoryLimit {
             resident: configured.or(least),
             address_space: number_of("/proc/self/limits", "Max address space"),
@@ -81,7 +81,7 @@ fn number_in(text: &str, name: &str) -> Option<u64> {
 }
 
 /// Returns the lowest limit of a cgroup and its ancestors, given its line in `/proc/self/cgroup`.
-fn of_group(line: &str) -> Option<u64> {
+fn cgroup_limit(line: &str) -> Option<u64> {
     let (root, file, path) = match line.split(':').collect::<Vec<_>>()[..] {
         ["0", "", path] => ("/sys/fs/cgroup", "memory.max", path),
         [_, "memory", path] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", path),
@@ -108,8 +108,8 @@ impl MemoryWatch {
     }
 
     /// Returns the index of the pipeline to stop, given all state sizes.
-    pub fn judge(&mut self, used: f64, states: &[u64]) -> Option<usize> {
-        if used < ENDING_SHARE {
+    pub fn select_victim(&mut self, used: f64, states: &[u64]) -> Option<usize> {
+        if used < STOP_THRESHOLD {
             self.ended_at = None;
             return None;
         }
@@ -130,20 +130,20 @@ mod tests {
     #[test]
     fn stops_largest_state_then_waits_for_growth() {
         let mut watch = MemoryWatch::default();
-        assert_eq!(watch.judge(0.8, &[5, 9]), None);
-        assert_eq!(watch.judge(0.86, &[0, 0]), None, "nothing is known of them");
-        assert_eq!(watch.judge(0.86, &[5, 9, 0]), Some(1));
-        assert_eq!(watch.judge(0.88, &[5]), None);
-        assert_eq!(watch.judge(0.9, &[5]), Some(0));
-        assert_eq!(watch.judge(0.5, &[5]), None);
-        assert_eq!(watch.judge(0.86, &[5]), Some(0));
+        assert_eq!(watch.select_victim(0.8, &[5, 9]), None);
+        assert_eq!(watch.select_victim(0.86, &[0, 0]), None, "nothing is known of them");
+        assert_eq!(watch.select_victim(0.86, &[5, 9, 0]), Some(1));
+        assert_eq!(watch.select_victim(0.88, &[5]), None);
+        assert_eq!(watch.select_victim(0.9, &[5]), Some(0));
+        assert_eq!(watch.select_victim(0.5, &[5]), None);
+        assert_eq!(watch.select_victim(0.86, &[5]), Some(0));
     }
 
     #[test]
     fn failed_pipeline_memory_does_not_stop_others() {
         let mut watch = MemoryWatch::default();
         watch.note_failure(0.95);
-        assert_eq!(watch.judge(0.95, &[5, 0]), None);
+        assert_eq!(watch.select_victim(0.95, &[5, 0]), None);
     }
 
     #[test]

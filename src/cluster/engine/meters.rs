@@ -28,7 +28,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
 fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor) -> PipelineMetrics {
     match supervisor.open() {
         Some(open) => {
-            let silence = |connector: &str, received| open.silence(connector, received).as_secs();
+            let silence = |connector: &str, received| open.idle_time(connector, received).as_secs();
             let metrics =
                 pipeline_metrics::read(&open.pipeline, supervisor.pipeline.clone(), supervisor.epoch, &silence);
             PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }

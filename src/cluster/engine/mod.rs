@@ -12,8 +12,8 @@
 mod aborts;
 mod checkpoints;
 mod dead_letters;
+mod inspect;
 mod letters;
-mod looks;
 mod members;
 mod memory;
 mod meters;
@@ -165,7 +165,7 @@ impl EngineShared {
     }
 
     /// Reports an event to the hook.
-    fn tell(&self, event: EngineEvent) {
+    fn emit(&self, event: EngineEvent) {
         if let Some(hook) = self.hook.get() {
             hook(event);
         }
@@ -210,7 +210,7 @@ impl LiveEngine {
             alert: Arc::default(),
             disk_problem: Mutex::default(),
         });
-        supervisor::begin_watching(monitor::watch(Arc::downgrade(&shared), shared.alert.clone()));
+        supervisor::spawn_task(monitor::watch(Arc::downgrade(&shared), shared.alert.clone()));
         LiveEngine(shared)
     }
 
@@ -233,7 +233,7 @@ impl LiveEngine {
 
     /// Stops all pipelines immediately and waits for them until `deadline`. Any that are still busy are logged and left
     /// to exit with the process.
-    pub fn end(&self, deadline: Instant) {
+    pub fn shutdown(&self, deadline: Instant) {
         let supervisors = self.0.held().all();
         for supervisor in &supervisors {
             supervisor.order(SupervisorCommand::Stop(StopMode::Now));
@@ -289,7 +289,7 @@ impl Engine for LiveEngine {
         let shared = self.0.clone();
         Box::pin(async move {
             // Prepare one state at a time, so that running pipelines have priority.
-            let _turn = shared.preparing.lock().await;
+            let _guard = shared.preparing.lock().await;
             let of_task = shared.clone();
             let prepared = tokio::task::spawn_blocking(move || open::prepare(&of_task, order, state)).await;
             let broken = |_| Err("internal error while reading it".into());
@@ -382,7 +382,7 @@ impl Engine for LiveEngine {
 
 impl Drop for LiveEngine {
     fn drop(&mut self) {
-        self.end(Instant::now() + DROP_LIMIT);
+        self.shutdown(Instant::now() + DROP_LIMIT);
     }
 }
 
@@ -398,7 +398,7 @@ mod tests {
         // This supervisor is never started, so it never finishes.
         let busy = Arc::new(PipelineSupervisor::new(pipeline.clone(), 1, None));
         engine.0.held().supervisors.insert(pipeline, busy);
-        engine.end(Instant::now());
+        engine.shutdown(Instant::now());
         assert!(engine.0.held().supervisors.is_empty(), "it is not waited for again");
     }
 }

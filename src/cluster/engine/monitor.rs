@@ -1,6 +1,6 @@
 //! Periodically checks a worker's pipelines for long-running steps, failing checkpoints and excessive memory use.
 
-use super::memory::{MemoryUse, MemoryWatch, RELIEF_SHARE, WEIGHING_SHARE};
+use super::memory::{MEASURE_THRESHOLD, MemoryUse, MemoryWatch, RESUME_THRESHOLD};
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, aborts};
 use rarog_control::model::ids::PipelineKey;
@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval used while memory could run out between two regular checks.
-const QUICK_LOOK: Duration = Duration::from_millis(10);
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long checks stay fast after a pipeline opens, because input that killed its previous worker is redelivered
 /// first.
 const ALERT: Duration = Duration::from_secs(3);
@@ -24,20 +24,20 @@ const SUSPICIOUS_SHARE: f64 = 0.02;
 const RUNAWAY_SHARE: f64 = 0.25;
 /// Above this share of the memory limit, retained input is dropped.
 const RETENTION_SHARE: f64 = 0.7;
-const WAY_OUT: &str = "give the worker more memory (--max-memory sets its limit)";
+const MEMORY_ADVICE: &str = "give the worker more memory (--max-memory sets its limit)";
 /// An operator step that takes longer than this is reported.
-pub const LONG_TURN: Duration = Duration::from_secs(3);
+pub const SLOW_STEP: Duration = Duration::from_secs(3);
 /// A checkpoint that cannot be stored for this long is reported.
 pub const OVERDUE: Duration = Duration::from_secs(5);
 
 /// Runs the checks until the engine is dropped. `alert` is notified when a pipeline starts to open.
 pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
     let mut memory = MemoryMonitor::default();
-    let mut looked = Instant::now();
+    let mut last_check = Instant::now();
     let mut alert_until = Instant::now();
     loop {
         let is_quick = Instant::now() < alert_until || memory.runaway(SUSPICIOUS_SHARE).is_some();
-        if timeout(if is_quick { QUICK_LOOK } else { LOOK }, alert.notified()).await.is_ok() {
+        if timeout(if is_quick { FAST_CHECK_INTERVAL } else { CHECK_INTERVAL }, alert.notified()).await.is_ok() {
             alert_until = Instant::now() + ALERT;
         }
         let Some(shared) = shared.upgrade() else { return };
@@ -49,17 +49,17 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
         }
         if let Some(used) = shared.memory.used() {
             memory.follow_steps(&supervisors, used);
-            memory.judge(&shared, &supervisors, used);
+            memory.enforce_limit(&shared, &supervisors, used);
         }
-        if looked.elapsed() >= LOOK {
+        if last_check.elapsed() >= CHECK_INTERVAL {
             for supervisor in &supervisors {
-                supervisor.look_for_trouble();
+                supervisor.check_health();
             }
             let is_short = memory.last.is_some_and(|(_, used)| used.share() > RETENTION_SHARE);
             if let Some(retention) = &shared.retention {
                 retention.expire(is_short);
             }
-            looked = Instant::now();
+            last_check = Instant::now();
         }
     }
 }
@@ -103,7 +103,7 @@ impl MemoryMonitor {
     }
 
     /// Pauses or ends the pipeline that uses the most memory, if the worker is short of it.
-    fn judge(&mut self, shared: &EngineShared, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
+    fn enforce_limit(&mut self, shared: &EngineShared, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
         for supervisor in supervisors {
             supervisor.limit_views(used.view_step_bytes());
         }
@@ -112,29 +112,31 @@ impl MemoryMonitor {
         if failed > std::mem::replace(&mut self.failed, failed) {
             self.watch.note_failure(used);
         }
-        if used < RELIEF_SHARE {
+        if used < RESUME_THRESHOLD {
             for supervisor in supervisors {
                 supervisor.unbound_state();
             }
         }
-        if used < WEIGHING_SHARE {
-            self.watch.judge(used, &[]);
+        if used < MEASURE_THRESHOLD {
+            self.watch.select_victim(used, &[]);
             return;
         }
         let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
         let sizes: Vec<u64> = supervisors.iter().zip(&states).map(|(of, state)| state + self.growth_of(of)).collect();
-        let Some(largest) = self.watch.judge(used, &sizes) else { return };
+        let Some(largest) = self.watch.select_victim(used, &sizes) else { return };
         let supervisor = &supervisors[largest];
         let state = states[largest];
         let used = format!("the worker uses {} % of its memory limit", (used * 100.0).round());
-        let why = format!("{used}, and this pipeline has the largest state");
+        let cause = format!("{used}, and this pipeline has the largest state");
         let reason = if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {
             let step = self.growth_of(supervisor) >> 20;
-            format!("{used}, and one step of this pipeline has taken {step} MiB; {WAY_OUT} or compute less per event")
-        } else if supervisor.bound_state(state, why.clone()) {
+            format!(
+                "{used}, and one step of this pipeline has taken {step} MiB; {MEMORY_ADVICE} or compute less per event"
+            )
+        } else if supervisor.bound_state(state, cause.clone()) {
             return;
         } else {
-            format!("{why}, {} MiB; {WAY_OUT} or use shorter windows", state >> 20)
+            format!("{cause}, {} MiB; {MEMORY_ADVICE} or use shorter windows", state >> 20)
         };
         supervisor.fail_for_worker(shared, format!("it ran out of memory: {reason}"));
     }
@@ -149,7 +151,7 @@ impl MemoryMonitor {
             |of: &&Arc<PipelineSupervisor>| runaway.map_or_else(|| of.is(owner), |key| *key == of.pipeline);
         if let Some(supervisor) = supervisors.iter().find(is_culprit) {
             let reason = format!(
-                "it aborted the process, probably by running out of memory (see the worker's log); {WAY_OUT} or compute \
+                "it aborted the process, probably by running out of memory (see the worker's log); {MEMORY_ADVICE} or compute \
                  less per event"
             );
             supervisor.fail_for_worker(shared, reason);

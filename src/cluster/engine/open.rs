@@ -105,7 +105,7 @@ impl OpenPipeline {
     }
 
     /// Returns how long a connector's message count has stayed at `received`.
-    pub fn silence(&self, connector: &str, received: u64) -> Duration {
+    pub fn idle_time(&self, connector: &str, received: u64) -> Duration {
         let mut arrivals = self.arrivals.lock();
         let arrival = arrivals.entry(connector.to_owned()).or_insert_with(|| (received, Instant::now()));
         if arrival.0 != received {
@@ -154,11 +154,17 @@ pub(super) fn open(
         context(order, secrets, letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())));
     let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, Arc::downgrade(supervisor));
     let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
-    let mut beginning =
-        resume::go_on(state, &shown(order), order.incarnation, &mut wiring, to_cluster, &context.reporter)
-            .map_err(failed)?;
+    let mut beginning = resume::resume_on_worker(
+        state,
+        &display_name(order),
+        order.incarnation,
+        &mut wiring,
+        to_cluster,
+        &context.reporter,
+    )
+    .map_err(failed)?;
     if let Some(note) = beginning.changes.clone() {
-        shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
+        shared.emit(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
@@ -186,7 +192,13 @@ pub(super) fn open_secondary(
 }
 
 fn context(order: &InstallOrder, secrets: Secrets, dead: DeadFile) -> RunContext {
-    RunContext { output: ResultFormat::None, dead, reporter: reporter(&shown(order)), stop: Arc::default(), secrets }
+    RunContext {
+        output: ResultFormat::None,
+        dead,
+        reporter: reporter(&display_name(order)),
+        stop: Arc::default(),
+        secrets,
+    }
 }
 
 fn connecting_wiring(
@@ -233,7 +245,8 @@ fn start(
         retention: shared.retention.clone(),
         ..PipelineOptions::default()
     };
-    let (pipeline, job) = LivePipeline::open(&shown(order), wiring, beginning, context, &options).map_err(failed)?;
+    let (pipeline, job) =
+        LivePipeline::open(&display_name(order), wiring, beginning, context, &options).map_err(failed)?;
     tap.observe(&pipeline);
     pipeline.gauges().view_limits.set(supervisor.max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
@@ -242,9 +255,9 @@ fn start(
         Some(mesh) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), mesh, end)),
         None => shared.workers.start(opened, threads),
     };
-    let run = run.inspect_err(|_| pipeline.cut()).map_err(failed)?;
+    let run = run.inspect_err(|_| pipeline.abort()).map_err(failed)?;
     run.on_end(move || notice());
-    ticker::look_after(&pipeline.intake());
+    ticker::register(&pipeline.intake());
     Ok(OpenPipeline {
         order: order.clone(),
         pipeline,
@@ -278,7 +291,7 @@ pub(super) fn wiring(
 ) -> Result<Wiring, String> {
     let wiring = order::wiring(order, &order::plan(order)?, &shared.settings, secrets, connecting);
     let mut wiring = wiring.map_err(|refused| refused.to_string())?;
-    divisible(order, &wiring)?;
+    check_divisible(order, &wiring)?;
     if wiring.idle.len() == wiring.plan.table_sources.len() && !has_timer(&wiring.plan) {
         // The pipeline has no event source, but events can be injected.
         wiring.idle.push(DEFAULT_IDLE);
@@ -328,9 +341,9 @@ pub(super) fn redistribute(
 }
 
 /// Checks that the input can be partitioned among the order's replicas.
-fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
-    if let Some(why) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
-        return Err(why);
+fn check_divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
+    if let Some(reason) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
+        return Err(reason);
     }
     match wiring.sources.iter().find(|end| !end.setup.is_divisible()) {
         Some(end) if order.replicas > 1 => Err(format!(
@@ -342,7 +355,7 @@ fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
 }
 
 /// Formats a pipeline as `group/name`, with the replica number if there are several.
-fn shown(order: &InstallOrder) -> String {
+fn display_name(order: &InstallOrder) -> String {
     let replica = if order.replicas > 1 { format!("#{}", order.pipeline.replica) } else { String::new() };
     format!("{}/{}{replica}", order.group_name, order.pipeline.name)
 }
@@ -356,13 +369,13 @@ fn reporter(name: &str) -> Reporter {
         Some("debug") => tracing::debug!(pipeline = %name, "{line}"),
         Some("trace") => tracing::trace!(pipeline = %name, "{line}"),
         _ if line.contains(" (in): warning: ") => tracing::warn!(pipeline = %name, "{}", without_url_secrets(line)),
-        _ if is_of_connection(line) => tracing::info!(pipeline = %name, "{}", without_url_secrets(line)),
+        _ if is_connection_message(line) => tracing::info!(pipeline = %name, "{}", without_url_secrets(line)),
         _ => tracing::info!(pipeline = %name, "{line}"),
     })
 }
 
 /// Returns whether a line is a connection message, which contains a URL. All other lines are program output.
-fn is_of_connection(line: &str) -> bool {
+fn is_connection_message(line: &str) -> bool {
     [" (in): ", " (out): "].iter().any(|end| line.contains(end))
 }
 
@@ -373,12 +386,12 @@ mod tests {
 
     #[test]
     fn log_redacts_webhook_paths() {
-        let said = logged(|| {
+        let log = logged(|| {
             let reporter = reporter("g/p");
             reporter.report("http://hooks.example/T0/SECRET?key=SECRET (out): trying again: refused");
             reporter.report("printed by a program: http://plant.example/a");
         });
-        assert!(said.contains("http://hooks.example/*** (out): trying again") && !said.contains("SECRET"), "{said}");
-        assert!(said.contains("http://plant.example/a"), "{said}");
+        assert!(log.contains("http://hooks.example/*** (out): trying again") && !log.contains("SECRET"), "{log}");
+        assert!(log.contains("http://plant.example/a"), "{log}");
     }
 }

@@ -45,7 +45,7 @@ pub fn plan(order: &InstallOrder) -> Result<Plan, String> {
 pub fn connector(spec: &ConnectorSpec) -> Result<Connector, String> {
     let params = spec.params.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let read = registered_connector(connector_kinds::all(), &spec.name, &spec.connector_type, params);
-    read.map_err(|wrong| format!("connector {}: {}", spec.name, wrong.join("; ")))
+    read.map_err(|errors| format!("connector {}: {}", spec.name, errors.join("; ")))
 }
 
 /// The worker that opens the connections of a pipeline.
@@ -66,7 +66,7 @@ pub fn wiring(
     let filter_folder = settings.filter_folder.clone().filter(|_| order.is_standalone());
     let client = ClientIdentity { filter_folder, ..client_identity(order, secrets, connecting) };
     let mut wiring = wire(&client, secrets, plan).map_err(|error| Refused::Cannot(error.to_string()))?;
-    wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.hidden(&error.to_string())))?;
+    wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.redact_text(&error.to_string())))?;
     Ok(wiring)
 }
 
@@ -174,7 +174,7 @@ fn wanted_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> C
     let sinks = wiring.sinks.iter().map(|end| (&end.name, end.setup.sessions()));
     let client = |(name, session): (&EndpointName, BrokerSession)| {
         let BrokerSession { client_id, filters, .. } = session;
-        let filters = filters.iter().map(|filter| secrets.hidden(&escaped(filter))).collect();
+        let filters = filters.iter().map(|filter| secrets.redact_text(&escaped(filter))).collect();
         Some((client_id, ClientSession { connector: connector(&name.connector)?, filters }))
     };
     let sessions = sources.chain(sinks).flat_map(|(name, sessions)| sessions.into_iter().map(move |of| (name, of)));

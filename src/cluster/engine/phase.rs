@@ -14,10 +14,10 @@ pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Returns a pipeline's next phase, given its previous phase and its age.
 pub fn phase(ends: &[EndpointStatus], before: &Phase, age: Duration) -> Phase {
     let reason = |of: fn(&ConnectionState) -> Option<String>| {
-        ends.iter().find_map(|end| of(&end.state).map(|why| format!("{}: {why}", shown(&end.name))))
+        ends.iter().find_map(|end| of(&end.state).map(|cause| format!("{}: {cause}", display_name(&end.name))))
     };
     let broken = reason(|state| match state {
-        ConnectionState::Disconnected(why) => Some(why.clone()),
+        ConnectionState::Disconnected(cause) => Some(cause.clone()),
         ConnectionState::Closed => Some("it is closed".into()),
         ConnectionState::Failed(ConnectionError::Superseded(_)) => Some("it belongs to a newer placement".into()),
         ConnectionState::Failed(error) => Some(error.to_string()),
@@ -32,13 +32,13 @@ pub fn phase(ends: &[EndpointStatus], before: &Phase, age: Duration) -> Phase {
 }
 
 /// Formats an endpoint as `mqtt_1 (in)`.
-fn shown(name: &EndpointName) -> String {
-    format!("{} ({})", name.connector, if name.comes_in { "in" } else { "out" })
+fn display_name(name: &EndpointName) -> String {
+    format!("{} ({})", name.connector, if name.is_source { "in" } else { "out" })
 }
 
 /// Returns whether any source is connected.
-pub fn take_in(ends: &[EndpointStatus]) -> bool {
-    ends.iter().any(|end| end.name.comes_in && end.state == ConnectionState::Connected)
+pub fn has_connected_source(ends: &[EndpointStatus]) -> bool {
+    ends.iter().any(|end| end.name.is_source && end.state == ConnectionState::Connected)
 }
 
 /// Returns whether a newer placement has taken over any connection.
@@ -52,7 +52,7 @@ mod tests {
 
     fn ends(states: &[ConnectionState]) -> Vec<EndpointStatus> {
         let end = |state: &ConnectionState| EndpointStatus {
-            name: EndpointName { connector: "c".into(), kind: "mqtt", comes_in: true },
+            name: EndpointName { connector: "c".into(), kind: "mqtt", is_source: true },
             state: state.clone(),
             received: 0,
             sent: 0,

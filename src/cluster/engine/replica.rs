@@ -37,11 +37,11 @@ pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
         let key = RecordKey::of_plan(&order.plan, &field);
         let of_topic = key.clone();
         let payloads = PayloadFilter::new(move |payload| replica_of_key(key.of_message(payload), replicas) == replica);
-        let is_its = move |value: &str| replica_of_key(of_topic.of_topic(value), replicas) == replica;
-        return Some(ReplicaShare::Payloads(payloads.with_topics(&field, is_its)));
+        let is_owned = move |value: &str| replica_of_key(of_topic.of_topic(value), replicas) == replica;
+        return Some(ReplicaShare::Payloads(payloads.with_topics(&field, is_owned)));
     }
-    let is_its = move |payload: &[u8]| replica_of(&key_of(payload, &field), replicas) == replica;
-    Some(ReplicaShare::Payloads(PayloadFilter::new(is_its)))
+    let is_owned = move |payload: &[u8]| replica_of(&key_of(payload, &field), replicas) == replica;
+    Some(ReplicaShare::Payloads(PayloadFilter::new(is_owned)))
 }
 
 /// See [`rarog_control::compile::ConnectorRules::replica`].
@@ -60,7 +60,7 @@ pub fn replica_of_record(
 pub fn markers(order: &InstallOrder) -> MarkerTopics {
     let takeover = order.takes_over.as_ref();
     MarkerTopics {
-        begins_behind: takeover.map(|takeover| takeover.marker.clone()),
+        starts_after: takeover.map(|takeover| takeover.marker.clone()),
         ends_at: order.ends_at.clone(),
         stands_by: order.stands_by(),
         marks: order.stands_by() && takeover.is_some_and(|takeover| takeover.marks),

@@ -26,7 +26,7 @@ const QUEUE_LIMIT: usize = 10_000;
 /// Maximum number of threads. An unreachable broker blocks a thread for each of its sessions.
 const THREADS_LIMIT: usize = 4;
 /// Timeout for one broker.
-const PATIENCE: Duration = Duration::from_secs(5);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct SessionRemover(Mutex<RemovalQueue>);
@@ -66,7 +66,7 @@ pub(super) fn remove(shared: &Arc<EngineShared>, session: &str, tombstone: &Tomb
         }
     };
     if let Some(reason) = refused {
-        shared.tell(EngineEvent::SessionRemoved { session: session.to_owned(), result: Err(reason) });
+        shared.emit(EngineEvent::SessionRemoved { session: session.to_owned(), result: Err(reason) });
     }
 }
 
@@ -80,9 +80,9 @@ fn start(shared: &Arc<EngineShared>, sessions: &mut RemovalQueue) {
         while let Some((session, tombstone)) = shared.session_remover.next() {
             let secrets = shared.settings.secrets();
             let result = remove_session(&session, &tombstone, &shared.settings, &secrets)
-                .map_err(|error| secrets.hidden(&error.to_string()));
+                .map_err(|error| secrets.redact_text(&error.to_string()));
             shared.session_remover.0.lock().known.remove(&session);
-            shared.tell(EngineEvent::SessionRemoved { session, result });
+            shared.emit(EngineEvent::SessionRemoved { session, result });
         }
     };
     sessions.threads += usize::from(thread::Builder::new().name("session-removal".into()).spawn(body).is_ok());
@@ -100,7 +100,7 @@ fn remove_session(
         client_id: names::client_of(name),
         moved: &order::filters(secrets, &tombstone.moved),
         expiry: order::SESSION_EXPIRY,
-        patience: PATIENCE,
+        timeout: BROKER_TIMEOUT,
         policy: &settings.policy,
     };
     if !kind.remove_session(&connector, &session)? {

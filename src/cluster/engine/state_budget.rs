@@ -14,7 +14,7 @@ use rarog_lang::plan::{Op, Plan};
 use std::time::{Duration, Instant};
 
 /// A paused pipeline resumes below this fraction of the limit.
-const LOW: f64 = 0.9;
+const RESUME_THRESHOLD: f64 = 0.9;
 /// The grace period before failing: in-flight work may free some state, and the size is an estimate until it is
 /// measured again.
 const SETTLING: Duration = Duration::from_secs(3);
@@ -32,11 +32,11 @@ pub enum LimitSource {
 #[derive(Clone, Debug, PartialEq)]
 pub enum BudgetVerdict {
     /// Keep running.
-    GoesOn,
+    Continue,
     /// Pause the input, for the given reason.
-    Rests(String),
+    Pause(String),
     /// Fail the pipeline, for the given reason.
-    Ends(String),
+    Fail(String),
 }
 
 /// A pipeline's serialized state size, plus the memory of its views.
@@ -61,7 +61,7 @@ impl StateSizes {
             let has_past = || plan.nodes.iter().any(|of| matches!(of.op, Op::Lookup(_)) && of.inputs[1] == id);
             let is_kept = match node.op {
                 Op::Table(_) | Op::View(_) => !has_ttl && !has_past(),
-                _ => is_endless || !node.op.goes_by_watermark(),
+                _ => is_endless || !node.op.uses_watermark(),
             };
             sizes.all += bytes;
             sizes.kept += if is_kept { bytes } else { 0 };
@@ -86,13 +86,13 @@ impl StateSizes {
 pub struct StateBudget {
     limit: Option<(u64, LimitSource)>,
     /// When the input was paused.
-    rests_since: Option<Instant>,
+    paused_since: Option<Instant>,
 }
 
 impl StateBudget {
     /// Creates a budget with an optional limit.
     pub fn new(max_state: Option<u64>) -> StateBudget {
-        StateBudget { limit: max_state.map(|bytes| (bytes, LimitSource::Setting)), rests_since: None }
+        StateBudget { limit: max_state.map(|bytes| (bytes, LimitSource::Setting)), paused_since: None }
     }
 
     pub fn is_limited(&self) -> bool {
@@ -100,8 +100,8 @@ impl StateBudget {
     }
 
     /// Returns whether the input is paused.
-    pub fn is_resting(&self) -> bool {
-        self.rests_since.is_some()
+    pub fn is_paused(&self) -> bool {
+        self.paused_since.is_some()
     }
 
     /// Returns whether the limit comes from the worker's memory pressure.
@@ -111,43 +111,43 @@ impl StateBudget {
 
     /// Sets or clears the worker's limit. When it is cleared, `max_state` applies again.
     pub fn bound(&mut self, by_worker: Option<(u64, String)>, max_state: Option<u64>) {
-        let by_worker = by_worker.map(|(bytes, why)| (bytes, LimitSource::Worker(why)));
+        let by_worker = by_worker.map(|(bytes, reason)| (bytes, LimitSource::Worker(reason)));
         self.limit = by_worker.or(max_state.map(|bytes| (bytes, LimitSource::Setting)));
     }
 
     /// Checks the state against the limit. `is_by_arrival` is whether the pipeline's clocks advance without events, or
     /// `None` before the first event.
-    pub fn judge(&mut self, sizes: &StateSizes, is_by_arrival: Option<bool>, now: Instant) -> BudgetVerdict {
+    pub fn check(&mut self, sizes: &StateSizes, is_by_arrival: Option<bool>, now: Instant) -> BudgetVerdict {
         let Some((limit, source)) = self.limit.clone() else {
-            self.rests_since = None;
-            return BudgetVerdict::GoesOn;
+            self.paused_since = None;
+            return BudgetVerdict::Continue;
         };
-        let least = if self.rests_since.is_some() { (limit as f64 * LOW) as u64 } else { limit };
+        let least = if self.paused_since.is_some() { (limit as f64 * RESUME_THRESHOLD) as u64 } else { limit };
         let is_kept = sizes.kept > least;
         if sizes.all <= least || (is_by_arrival.is_none() && !is_kept) {
-            self.rests_since = None;
-            return BudgetVerdict::GoesOn;
+            self.paused_since = None;
+            return BudgetVerdict::Continue;
         }
-        let rests_since = *self.rests_since.get_or_insert(now);
+        let paused_since = *self.paused_since.get_or_insert(now);
         let taken = match &source {
             LimitSource::Setting => {
                 format!("its state uses {} and is limited to {} (max_state)", megabytes(sizes.all), megabytes(limit))
             }
-            LimitSource::Worker(why) => format!("{why}; its state uses {}", megabytes(sizes.all)),
+            LimitSource::Worker(reason) => format!("{reason}; its state uses {}", megabytes(sizes.all)),
         };
-        let is_settled = now.saturating_duration_since(rests_since) >= SETTLING;
+        let is_settled = now.saturating_duration_since(paused_since) >= SETTLING;
         if is_settled && (is_kept || is_by_arrival != Some(true)) {
-            let why = if is_kept { ", which does not expire" } else { "" };
-            let way_out = match source {
+            let reason = if is_kept { ", which does not expire" } else { "" };
+            let hint = match source {
                 LimitSource::Setting => "raise its limit (max_state)",
                 LimitSource::Worker(_) => "give the worker more memory (--max-memory sets its limit)",
             };
-            return BudgetVerdict::Ends(format!(
-                "it ran out of memory: {taken}; {}{why}; {way_out}, or use shorter windows or fewer keys",
+            return BudgetVerdict::Fail(format!(
+                "it ran out of memory: {taken}; {}{reason}; {hint}, or use shorter windows or fewer keys",
                 sizes.largest(is_kept)
             ));
         }
-        BudgetVerdict::Rests(format!(
+        BudgetVerdict::Pause(format!(
             "its input is paused until some of its state expires: {taken}; {}",
             sizes.largest(false)
         ))
@@ -183,18 +183,20 @@ mod tests {
     fn pauses_until_state_expires() {
         let mut budget = StateBudget::new(Some(100 << 20));
         let start = Instant::now();
-        let mut judge = |window, running, after| {
-            budget.judge(&sizes(window, running), Some(true), start + Duration::from_secs(after))
+        let mut check = |window, running, after| {
+            budget.check(&sizes(window, running), Some(true), start + Duration::from_secs(after))
         };
-        assert_eq!(judge(60, 40, 0), BudgetVerdict::GoesOn);
-        let BudgetVerdict::Rests(why) = judge(70, 40, 1) else { panic!("it is too large") };
+        assert_eq!(check(60, 40, 0), BudgetVerdict::Continue);
+        let BudgetVerdict::Pause(reason) = check(70, 40, 1) else { panic!("it is too large") };
         assert!(
-            why.contains("uses 110.0 MiB and is limited to 100.0 MiB (max_state); the window of stream W has 70.0 MiB"),
-            "{why}"
+            reason.contains(
+                "uses 110.0 MiB and is limited to 100.0 MiB (max_state); the window of stream W has 70.0 MiB"
+            ),
+            "{reason}"
         );
-        assert!(matches!(judge(55, 40, 100), BudgetVerdict::Rests(_)), "it would soon be too large again");
-        assert_eq!(judge(20, 40, 101), BudgetVerdict::GoesOn);
-        assert_eq!(judge(55, 40, 102), BudgetVerdict::GoesOn);
+        assert!(matches!(check(55, 40, 100), BudgetVerdict::Pause(_)), "it would soon be too large again");
+        assert_eq!(check(20, 40, 101), BudgetVerdict::Continue);
+        assert_eq!(check(55, 40, 102), BudgetVerdict::Continue);
     }
 
     #[test]
@@ -202,23 +204,27 @@ mod tests {
         let mut budget = StateBudget::new(Some(100 << 20));
         let start = Instant::now();
         assert!(
-            matches!(budget.judge(&sizes(1, 110), Some(true), start), BudgetVerdict::Rests(_)),
+            matches!(budget.check(&sizes(1, 110), Some(true), start), BudgetVerdict::Pause(_)),
             "some may be under way"
         );
-        let BudgetVerdict::Ends(why) = budget.judge(&sizes(1, 110), Some(true), start + SETTLING) else {
+        let BudgetVerdict::Fail(reason) = budget.check(&sizes(1, 110), Some(true), start + SETTLING) else {
             panic!("it stays")
         };
-        assert!(why.contains("the aggregate of stream C has 110.0 MiB, which does not expire"), "{why}");
+        assert!(reason.contains("the aggregate of stream C has 110.0 MiB, which does not expire"), "{reason}");
         // Events with their own timestamps would be late if the window closed without them.
         let mut budget = StateBudget::new(Some(100 << 20));
-        assert!(matches!(budget.judge(&sizes(110, 1), Some(false), start), BudgetVerdict::Rests(_)));
-        let BudgetVerdict::Ends(why) = budget.judge(&sizes(110, 1), Some(false), start + SETTLING) else {
+        assert!(matches!(budget.check(&sizes(110, 1), Some(false), start), BudgetVerdict::Pause(_)));
+        let BudgetVerdict::Fail(reason) = budget.check(&sizes(110, 1), Some(false), start + SETTLING) else {
             panic!("it stays")
         };
-        assert!(why.contains("the window of stream W has 110.0 MiB; raise its limit (max_state)"), "{why}");
-        assert_eq!(budget.judge(&sizes(110, 1), None, start), BudgetVerdict::GoesOn, "nothing is known of its events");
+        assert!(reason.contains("the window of stream W has 110.0 MiB; raise its limit (max_state)"), "{reason}");
+        assert_eq!(
+            budget.check(&sizes(110, 1), None, start),
+            BudgetVerdict::Continue,
+            "nothing is known of its events"
+        );
         assert!(
-            matches!(budget.judge(&sizes(1, 110), None, start), BudgetVerdict::Rests(_)),
+            matches!(budget.check(&sizes(1, 110), None, start), BudgetVerdict::Pause(_)),
             "whatever its events are"
         );
     }
@@ -227,14 +233,14 @@ mod tests {
     fn worker_limit_applies_until_cleared() {
         let mut budget = StateBudget::new(None);
         let start = Instant::now();
-        assert_eq!(budget.judge(&sizes(900, 1), Some(true), start), BudgetVerdict::GoesOn);
+        assert_eq!(budget.check(&sizes(900, 1), Some(true), start), BudgetVerdict::Continue);
         budget.bound(Some((800 << 20, "the worker uses 86 % of what it may".into())), None);
-        let BudgetVerdict::Rests(why) = budget.judge(&sizes(900, 1), Some(true), start) else {
+        let BudgetVerdict::Pause(reason) = budget.check(&sizes(900, 1), Some(true), start) else {
             panic!("it is the largest")
         };
-        assert!(why.contains("the worker uses 86 % of what it may; its state uses 901.0 MiB"), "{why}");
+        assert!(reason.contains("the worker uses 86 % of what it may; its state uses 901.0 MiB"), "{reason}");
         budget.bound(None, None);
         assert!(!budget.is_limited());
-        assert_eq!(budget.judge(&sizes(900, 1), Some(true), start), BudgetVerdict::GoesOn);
+        assert_eq!(budget.check(&sizes(900, 1), Some(true), start), BudgetVerdict::Continue);
     }
 }

@@ -1,6 +1,6 @@
 //! Exports the state of running pipelines, and restores backups into pipelines that run or wait for their state.
 
-use super::supervisor::{LOOK, PipelineSupervisor, until_stored};
+use super::supervisor::{POLL_INTERVAL, PipelineSupervisor, until_stored};
 use super::{EngineShared, LiveEngine, open};
 use rarog_control::agent::Agent;
 use rarog_control::agent::engine::Refused;
@@ -11,7 +11,7 @@ use rarog_control::wire::InstallOrder;
 use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
 use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
 use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit};
-use rarog_runtime::pipeline::restore::{LostState, put_back};
+use rarog_runtime::pipeline::restore::{LostState, prepare_restore};
 use std::sync::{Arc, Weak};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -64,7 +64,7 @@ impl WorkerStates {
 }
 
 impl PipelineStates for WorkerStates {
-    fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
+    fn export(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
         let found = self.find(pipeline);
         Box::pin(async move {
             let (recipient, order) = found?;
@@ -72,7 +72,7 @@ impl PipelineStates for WorkerStates {
         })
     }
 
-    fn put(
+    fn restore(
         &self,
         pipeline: &PipelineKey,
         backup: Vec<u8>,
@@ -146,10 +146,11 @@ fn prepare(
     let share =
         backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
     let BackupShare { checkpoint, fit, warnings } = share.map_err(|error| error.to_string())?;
-    let state = checkpoint.map(|checkpoint| put_back(checkpoint, &wiring, is_waiting.then(|| lost_state(order))));
+    let state =
+        checkpoint.map(|checkpoint| prepare_restore(checkpoint, &wiring, is_waiting.then(|| lost_state(order))));
     let state = state.transpose().map_err(|error| error.to_string())?;
     if !force {
-        useful(&fit)?;
+        check_fit(&fit)?;
     }
     let StateFit { kept, new, dropped } = fit;
     Ok((state, RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings }))
@@ -180,7 +181,7 @@ async fn until_started(engine: &EngineShared, pipeline: &PipelineKey) -> Result<
             (_, Some(open)) => break open,
             (_, None) => {}
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     };
     until_stored(open).await;
     Ok(())
@@ -191,7 +192,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
 }
 
 /// Rejects a checkpoint from a different pipeline, which would discard all of this one's state.
-fn useful(fit: &StateFit) -> Result<(), String> {
+fn check_fit(fit: &StateFit) -> Result<(), String> {
     let StateFit { kept, new, dropped } = fit;
     if !kept.is_empty() || (new.is_empty() && dropped.is_empty()) {
         return Ok(());

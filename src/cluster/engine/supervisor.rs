@@ -10,7 +10,7 @@
 //! connections are gone.
 
 use super::members;
-use super::monitor::{LONG_TURN, OVERDUE};
+use super::monitor::{OVERDUE, SLOW_STEP};
 use super::open::{GatheredMembers, OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
 use super::state_budget::{BudgetVerdict, StateBudget, StateSizes};
@@ -28,7 +28,7 @@ use rarog_dataflow::rt::{RunError, ThreadOwner};
 use rarog_runtime::checkpoint::FinalCheckpoint;
 use rarog_runtime::distributed::MemberError;
 use rarog_runtime::pipeline::LivePipeline;
-use rarog_runtime::pipeline::resume::go_on_behind;
+use rarog_runtime::pipeline::resume::rebase_restored;
 use rarog_runtime::pipeline::status::EndpointStatus;
 use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -47,7 +47,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(6);
 /// The shortest time between two starts of a pipeline that keeps losing its workers.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 /// The poll interval for conditions that send no notification, such as an awaited state that will never arrive.
-pub(super) const LOOK: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The runtime for all supervisors: one worker thread and a blocking pool.
 pub(super) static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
@@ -98,7 +98,7 @@ struct SupervisorState {
 }
 
 /// Spawns a background task on the supervisors' runtime.
-pub(super) fn begin_watching(watch: impl Future<Output = ()> + Send + 'static) {
+pub(super) fn spawn_task(watch: impl Future<Output = ()> + Send + 'static) {
     // Without the runtime no pipeline can start either, and the error is reported there.
     if let Ok(threads) = THREADS.as_ref() {
         threads.spawn(watch);
@@ -128,7 +128,7 @@ pub(super) fn start(
 }
 
 /// Runs blocking or slow work on the blocking pool.
-pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
         Ok(result) => result,
         Err(Ok(panic)) => resume_unwind(panic),
@@ -138,7 +138,7 @@ pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
 }
 
 /// Awaits a future, returning `None` if it panics.
-pub(super) async fn guarded<T>(work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn catch_panic<T>(work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let poll = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
         Ok(poll) => poll.map(Some),
@@ -203,7 +203,7 @@ impl PipelineSupervisor {
     pub(super) fn fail_for_worker(&self, shared: &EngineShared, reason: String) {
         if !matches!(self.phase(), Phase::Failed { .. }) {
             tracing::warn!(pipeline = %self.pipeline, reason, "stopping a pipeline to protect the worker");
-            self.say(shared, Phase::endangering(&reason));
+            self.report_phase(shared, Phase::endangering(&reason));
             self.fail(reason);
         }
     }
@@ -228,11 +228,11 @@ impl PipelineSupervisor {
 
     /// Caps the state at its current size because the worker is short of memory. Returns `false` if the pipeline is
     /// already paused for that reason, so pausing has not helped.
-    pub fn bound_state(&self, bytes: u64, why: String) -> bool {
+    pub fn bound_state(&self, bytes: u64, reason: String) -> bool {
         let mut budget = self.budget();
-        let is_new = !budget.is_resting() || !budget.is_bounded_by_worker();
+        let is_new = !budget.is_paused() || !budget.is_bounded_by_worker();
         if is_new {
-            budget.bound(Some((bytes / 10 * 9, why)), self.max_state);
+            budget.bound(Some((bytes / 10 * 9, reason)), self.max_state);
         }
         is_new
     }
@@ -250,38 +250,38 @@ impl PipelineSupervisor {
     }
 
     /// Enforces the state size limit. Returns the reason if the input is paused.
-    fn judge_state(&self, pipeline: &LivePipeline) -> Option<String> {
+    fn enforce_state_limit(&self, pipeline: &LivePipeline) -> Option<String> {
         let mut budget = self.budget();
         let intake = pipeline.intake();
         // The state stops growing once the input has ended.
-        if intake.is_over() || (!budget.is_limited() && !budget.is_resting()) {
+        if intake.has_ended() || (!budget.is_limited() && !budget.is_paused()) {
             return None;
         }
         let sizes = StateSizes::new(pipeline.plan(), &pipeline.gauges().read());
-        let verdict = budget.judge(&sizes, intake.is_by_arrival(), Instant::now());
+        let verdict = budget.check(&sizes, intake.is_by_arrival(), Instant::now());
         drop(budget);
-        intake.rest(verdict != BudgetVerdict::GoesOn);
+        intake.set_paused(verdict != BudgetVerdict::Continue);
         match verdict {
-            BudgetVerdict::GoesOn => None,
-            BudgetVerdict::Rests(why) => Some(why),
-            BudgetVerdict::Ends(why) => {
-                self.fail(why);
+            BudgetVerdict::Continue => None,
+            BudgetVerdict::Pause(reason) => Some(reason),
+            BudgetVerdict::Fail(reason) => {
+                self.fail(reason);
                 None
             }
         }
     }
 
     /// Checks for a long-running operator step, an oversized state and overdue checkpoints.
-    pub fn look_for_trouble(&self) {
+    pub fn check_health(&self) {
         let open = self.open();
-        let stands = |end: &EndpointStatus| end.state == ConnectionState::Connected;
+        let is_connected = |end: &EndpointStatus| end.state == ConnectionState::Connected;
         let trouble = open.as_ref().and_then(|open| {
             let overdue =
-                || open.pipeline.overdue_checkpoint(OVERDUE).filter(|_| open.pipeline.ends().iter().all(stands));
-            let of_state = self.judge_state(&open.pipeline);
+                || open.pipeline.overdue_checkpoint(OVERDUE).filter(|_| open.pipeline.ends().iter().all(is_connected));
+            let of_state = self.enforce_state_limit(&open.pipeline);
             let of_others = || open.pipeline.trouble_of_secondaries();
-            let holdup = || open.pipeline.holdup(LONG_TURN);
-            open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(of_others).or_else(overdue).or_else(holdup)
+            let holdup = || open.pipeline.holdup(SLOW_STEP);
+            open.pipeline.long_turn(SLOW_STEP).or(of_state).or_else(of_others).or_else(overdue).or_else(holdup)
         });
         let mut state = self.state.lock();
         if state.trouble != trouble {
@@ -341,32 +341,32 @@ impl PipelineSupervisor {
     }
 
     /// Replays dead letters into the pipeline.
-    pub fn send_again(&self, letters: Vec<Letter>, is_routed: bool) -> Result<CausedAnswer, Refused> {
+    pub fn replay(&self, letters: Vec<Letter>, is_routed: bool) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
             return Err(Refused::Cannot("it has not started yet".into()));
         };
-        inject::send_again(&open.pipeline, &open.tap, letters, is_routed)
+        inject::replay(&open.pipeline, &open.tap, letters, is_routed)
     }
 
     async fn supervise(self: &Arc<Self>, shared: &Arc<EngineShared>, assignment: Assignment) {
         let began = Instant::now();
-        let failure = guarded(self.run(shared, assignment)).await;
+        let failure = catch_panic(self.run(shared, assignment)).await;
         let failure = failure.unwrap_or_else(|| Some(MemberError::Failed("internal error in rarog".into())));
         if let Some(error) = failure {
             if let Some(pipeline) = self.pipeline() {
                 // Abort whatever is in progress. Further errors are consequences of the first.
                 let release = move || {
-                    pipeline.cut();
+                    pipeline.abort();
                     if let Some(member) = pipeline.member() {
                         member.disconnect();
                     }
                     pipeline.tables().clear();
                 };
-                _ = guarded(aside(release)).await;
+                _ = catch_panic(run_blocking(release)).await;
             }
             self.state.lock().opening = None;
             match error {
-                MemberError::Failed(reason) => self.say(shared, Phase::Failed { reason }),
+                MemberError::Failed(reason) => self.report_phase(shared, Phase::Failed { reason }),
                 MemberError::Interrupted(reason) => {
                     sleep(RESTART_INTERVAL.saturating_sub(began.elapsed())).await;
                     self.request_restart(shared, reason);
@@ -377,13 +377,13 @@ impl PipelineSupervisor {
             }
         }
         self.leave(shared);
-        shared.tell(EngineEvent::Stopped { pipeline: self.pipeline.clone(), epoch: self.epoch });
+        shared.emit(EngineEvent::Stopped { pipeline: self.pipeline.clone(), epoch: self.epoch });
     }
 
     /// Asks the coordinators for a new placement, which selects its workers again.
     fn request_restart(&self, shared: &EngineShared, reason: String) {
         tracing::warn!(pipeline = %self.pipeline, epoch = self.epoch, reason, "restarting a pipeline on other workers");
-        self.say(shared, Phase::Restarting { reason });
+        self.report_phase(shared, Phase::Restarting { reason });
     }
 
     /// Removes this supervisor from the engine.
@@ -454,13 +454,14 @@ impl PipelineSupervisor {
     ) -> Result<OpenPipeline, MemberError> {
         let members = self.gather(shared, &assignment.order).await;
         // Fails only for a closed semaphore.
-        let _turn = shared.opening.acquire().await;
+        let _permit = shared.opening.acquire().await;
         self.state.lock().opening = Some(Instant::now());
         shared.alert.notify_one();
         let this = self.clone();
         let shared = shared.clone();
         let assignment = assignment.clone();
-        let opened = aside(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this, members))).await;
+        let opened =
+            run_blocking(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this, members))).await;
         self.state.lock().opening = None;
         opened
     }
@@ -496,10 +497,10 @@ impl PipelineSupervisor {
             // Confirmation of the last output sends no notification, so poll.
             let limit = connects_until
                 .into_iter()
-                .chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(LOOK))
+                .chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(POLL_INTERVAL))
                 .min();
             match self.wait(limit, None).await {
-                Some(SupervisorCommand::Stop(StopMode::Now)) => break end(open).await,
+                Some(SupervisorCommand::Stop(StopMode::Now)) => break abort(open).await,
                 Some(SupervisorCommand::Stop(StopMode::Graceful)) => break self.finish(open).await,
                 Some(SupervisorCommand::Release) => {
                     if let ReleaseEnd::Closed(failure) = self.release(shared, open, ended).await {
@@ -513,15 +514,15 @@ impl PipelineSupervisor {
                 _ = self.finish(open).await;
                 let intake = open.pipeline.intake();
                 let outputs = open.pipeline.left_outputs();
-                match aside(move || go_on_behind(&state, &intake, outputs)).await {
+                match run_blocking(move || rebase_restored(&state, &intake, outputs)).await {
                     Ok(state) => return WatchEnd::Restores(PendingRestore { state, done }),
                     Err(error) => break Some(MemberError::Failed(error.to_string())),
                 }
             }
-            let told = self.take_failure().map(MemberError::Failed);
-            if told.is_some() {
-                _ = end(open).await;
-                break told;
+            let requested = self.take_failure().map(MemberError::Failed);
+            if requested.is_some() {
+                _ = abort(open).await;
+                break requested;
             }
             // The pipeline counts as started even if a table's server is unreachable, which is reported after the
             // connect timeout.
@@ -529,10 +530,10 @@ impl PipelineSupervisor {
             let ends = if began.elapsed() < CONNECT_LIMIT { open.pipeline.needed_ends() } else { all.clone() };
             has_left_out = ends.len() < all.len();
             if phase::are_superseded(&ends) {
-                break end(open).await;
+                break abort(open).await;
             }
             if !ended && open.ends_at_marker && open.pipeline.is_at_markers() {
-                shared.tell(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
+                shared.emit(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
             }
             if let Some(result) = open.run.ended().filter(|_| !ended) {
                 // A pipeline that has read all its input must not restart when one of its workers leaves.
@@ -540,7 +541,7 @@ impl PipelineSupervisor {
                     membership.stop_watching();
                 }
                 if let Some(failure) = failure(open, result.err()).await {
-                    _ = end(open).await;
+                    _ = abort(open).await;
                     break Some(failure);
                 }
                 // All inputs have ended, so the pipeline idles until it is stopped.
@@ -568,9 +569,9 @@ impl PipelineSupervisor {
             Phase::Running if is_draining && age < CONNECT_LIMIT => Phase::Deploying,
             phase => phase,
         };
-        self.say(shared, phase);
+        self.report_phase(shared, phase);
         if let Some(event) = subscribed {
-            shared.tell(event);
+            shared.emit(event);
         }
     }
 
@@ -583,7 +584,7 @@ impl PipelineSupervisor {
             let left = deadline.saturating_duration_since(Instant::now());
             let is_urgent = command == Some(SupervisorCommand::Stop(StopMode::Now));
             if is_urgent || left.is_zero() || phase::are_superseded(&open.pipeline.ends()) {
-                return end(open).await;
+                return abort(open).await;
             }
             self.wait(Some(left), command).await;
         }
@@ -596,22 +597,22 @@ impl PipelineSupervisor {
     ///
     /// Once it has begun, it waits as long as it takes: giving up would lose the state.
     async fn release(&self, shared: &EngineShared, open: &Arc<OpenPipeline>, ended: bool) -> ReleaseEnd {
-        if let Some(reason) = unfit(open, ended) {
+        if let Some(reason) = release_blocker(open, ended) {
             // A stop command may have arrived in the meantime.
             self.state.lock().command.take_if(|command| *command == SupervisorCommand::Release);
-            self.tell_released(shared, Err(reason));
-            return ReleaseEnd::GoesOn;
+            self.report_released(shared, Err(reason));
+            return ReleaseEnd::StillRunning;
         }
         open.pipeline.keep_state();
         open.pipeline.stop.request();
         let mut last = None;
         let state = loop {
-            let told = self.wait(Some(LOOK), Some(SupervisorCommand::Release)).await;
+            let requested = self.wait(Some(POLL_INTERVAL), Some(SupervisorCommand::Release)).await;
             let ends = open.pipeline.needed_ends();
-            if matches!(told, Some(SupervisorCommand::Stop(_))) || phase::are_superseded(&ends) {
-                return ReleaseEnd::Closed(end(open).await);
+            if matches!(requested, Some(SupervisorCommand::Stop(_))) || phase::are_superseded(&ends) {
+                return ReleaseEnd::Closed(abort(open).await);
             }
-            self.say(shared, phase::phase(&ends, &Phase::Running, Duration::ZERO));
+            self.report_phase(shared, phase::phase(&ends, &Phase::Running, Duration::ZERO));
             if let Some(state) = open.pipeline.state() {
                 break Ok(match state {
                     FinalCheckpoint::Kept(state) => ReleasedState::Carried(state),
@@ -630,16 +631,16 @@ impl PipelineSupervisor {
             }
         };
         match state {
-            Err(MemberError::Interrupted(_)) => _ = end(open).await,
+            Err(MemberError::Interrupted(_)) => _ = abort(open).await,
             _ => close(open, Instant::now() + GRACE).await,
         }
         let failure = state.as_ref().err().cloned();
-        self.tell_released(shared, state.map_err(|error| error.to_string()));
+        self.report_released(shared, state.map_err(|error| error.to_string()));
         ReleaseEnd::Closed(failure)
     }
 
-    fn tell_released(&self, shared: &EngineShared, state: Result<ReleasedState, String>) {
-        shared.tell(EngineEvent::Released { pipeline: self.pipeline.clone(), epoch: self.epoch, state });
+    fn report_released(&self, shared: &EngineShared, state: Result<ReleasedState, String>) {
+        shared.emit(EngineEvent::Released { pipeline: self.pipeline.clone(), epoch: self.epoch, state });
     }
 
     /// Waits for a notification or a command other than `known`, with an optional timeout.
@@ -666,7 +667,7 @@ impl PipelineSupervisor {
     }
 
     /// Reports the phase if it has changed.
-    fn say(&self, shared: &EngineShared, phase: Phase) {
+    fn report_phase(&self, shared: &EngineShared, phase: Phase) {
         let phase = match phase {
             Phase::Failed { reason } => Phase::Failed { reason: without_url_secrets(&reason) },
             Phase::Degraded { reason } => Phase::Degraded { reason: without_url_secrets(&reason) },
@@ -683,7 +684,7 @@ impl PipelineSupervisor {
             }
             state.phase = phase.clone();
         }
-        shared.tell(EngineEvent::Phase { pipeline: self.pipeline.clone(), epoch: self.epoch, phase });
+        shared.emit(EngineEvent::Phase { pipeline: self.pipeline.clone(), epoch: self.epoch, phase });
     }
 }
 
@@ -692,17 +693,17 @@ pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
     let began = Instant::now();
     let is_stored = || open.upgrade().is_none_or(|open| open.pipeline.is_state_stored());
     while !is_stored() && began.elapsed() < GRACE {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Stops a pipeline immediately. This does not count as a failure.
-pub(super) async fn end(open: &Arc<OpenPipeline>) -> Option<MemberError> {
+pub(super) async fn abort(open: &Arc<OpenPipeline>) -> Option<MemberError> {
     let open = open.clone();
-    aside(move || {
+    run_blocking(move || {
         // A slow record may hold resources that the connections are waiting for.
         open.run.give_up();
-        open.pipeline.cut();
+        open.pipeline.abort();
         open.run.drop_now();
     })
     .await;
@@ -712,7 +713,7 @@ pub(super) async fn end(open: &Arc<OpenPipeline>) -> Option<MemberError> {
 /// Closes a pipeline whose dataflow has ended.
 pub(super) async fn close(open: &Arc<OpenPipeline>, deadline: Instant) {
     let pipeline = open.pipeline.clone();
-    aside(move || pipeline.close(Some(deadline))).await;
+    run_blocking(move || pipeline.close(Some(deadline))).await;
 }
 
 /// Why supervision of an open pipeline ended.
@@ -726,15 +727,15 @@ enum WatchEnd {
 /// The outcome of a release.
 enum ReleaseEnd {
     /// The pipeline runs as before.
-    GoesOn,
+    StillRunning,
     /// The pipeline closed, with its failure if any.
     Closed(Option<MemberError>),
 }
 
 /// Returns why a pipeline cannot be released now. `ended` means that all its inputs have ended.
-fn unfit(open: &OpenPipeline, ended: bool) -> Option<String> {
+fn release_blocker(open: &OpenPipeline, ended: bool) -> Option<String> {
     let ends = open.pipeline.needed_ends();
-    let is_busy = open.pipeline.unconfirmed() > 0 || phase::take_in(&ends);
+    let is_busy = open.pipeline.unconfirmed() > 0 || phase::has_connected_source(&ends);
     match phase::phase(&ends, &Phase::Running, Duration::ZERO) {
         Phase::Degraded { reason } if is_busy => Some(reason),
         _ if ended => Some("all its inputs have ended".into()),
@@ -748,7 +749,7 @@ pub(super) async fn failure(open: &OpenPipeline, of_run: Option<RunError>) -> Op
         return Some(MemberError::Failed(error.to_string()));
     }
     Some(match (of_run?, open.pipeline.member().cloned()) {
-        (error, Some(member)) => aside(move || member.explain(&error)).await,
+        (error, Some(member)) => run_blocking(move || member.explain(&error)).await,
         (error, None) => MemberError::Failed(error.to_string()),
     })
 }

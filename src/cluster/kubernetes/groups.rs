@@ -178,8 +178,8 @@ impl<'a> GroupReconciler<'a> {
     async fn with_secrets(&self, connector: &ManifestConnector) -> Result<ConnectorSpec, ApplyRefusal> {
         let mut spec = connector.without_secrets();
         for (param, from) in &connector.secret_params {
-            let unavailable = |why: String| {
-                let message = format!("{param} of connector {}: Secret {}: {why}", spec.name, from.name);
+            let unavailable = |reason: String| {
+                let message = format!("{param} of connector {}: Secret {}: {reason}", spec.name, from.name);
                 ApplyRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", message)
             };
             let secret = self.api.get::<KubernetesSecret>(KubernetesKind::Secrets, &from.name).await;

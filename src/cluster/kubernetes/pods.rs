@@ -46,8 +46,8 @@ fn verdict(pod: Option<&Pod>) -> PodVerdict {
 /// Returns the entries for the timeline, each with a key that identifies it while the pod shows it.
 fn faults(pod: &Pod) -> Vec<(&str, String)> {
     let name = &pod.metadata.name;
-    if let PodVerdict::Terminating(why) | PodVerdict::Gone(why) = verdict(Some(pod)) {
-        return vec![(&pod.metadata.uid, format!("worker {name}: {why}"))];
+    if let PodVerdict::Terminating(reason) | PodVerdict::Gone(reason) = verdict(Some(pod)) {
+        return vec![(&pod.metadata.uid, format!("worker {name}: {reason}"))];
     }
     let exits = pod.status.container_statuses.iter().filter_map(|of| {
         let exit = of.state.terminated.as_ref().or(of.last_state.terminated.as_ref())?;
@@ -64,7 +64,7 @@ fn faults(pod: &Pod) -> Vec<(&str, String)> {
 pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinator) {
     let (pod_cache, mut pods) = watch::channel(None);
     let (set_cache, sets) = watch::channel(None);
-    let judge = async {
+    let reconcile = async {
         let mut seen: Option<BTreeSet<String>> = None;
         loop {
             _ = timeout(RETRY / 2, pods.changed()).await;
@@ -77,18 +77,18 @@ pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinato
             seen = Some(faults.into_keys().map(String::from).collect());
             let sets = sets.borrow().clone().unwrap_or_default();
             if coordinator.consensus().leadership().is_self {
-                judge_workers(api, coordinator, &pods, &sets).await;
+                reconcile_workers(api, coordinator, &pods, &sets).await;
             }
         }
     };
     tokio::join!(
         api.mirror(KubernetesKind::Pods, selector, &pod_cache),
         api.mirror(KubernetesKind::StatefulSets, selector, &set_cache),
-        judge
+        reconcile
     );
 }
 
-async fn judge_workers(
+async fn reconcile_workers(
     api: &KubernetesApi,
     coordinator: &Coordinator,
     pods: &BTreeMap<String, Pod>,
@@ -109,7 +109,7 @@ async fn judge_workers(
         }
         let Ok(pod) = api.get::<Pod>(KubernetesKind::Pods, &name).await else { return };
         match action(pod.as_ref()) {
-            Some(PodAction::FailOver(why)) => coordinator.declare_gone(id.clone(), record.instance, why),
+            Some(PodAction::FailOver(reason)) => coordinator.declare_gone(id.clone(), record.instance, reason),
             Some(PodAction::Submit(change)) => {
                 if let Err(error) = coordinator.consensus().submit(*change, Duration::ZERO).await {
                     tracing::info!(%error, "cannot record what happened to the pod {name}");
@@ -132,16 +132,16 @@ fn action(id: &WorkerId, record: &WorkerRecord, verdict: PodVerdict, is_obsolete
     let status = record.status;
     let change = match (status, verdict) {
         (WorkerStatus::Unhealthy, _) if is_obsolete => Change::Deregister { worker },
-        (WorkerStatus::Unhealthy, Gone(why) | Restarting(why) | Terminating(why))
-            if record.reason.as_ref() != Some(&why) =>
+        (WorkerStatus::Unhealthy, Gone(reason) | Restarting(reason) | Terminating(reason))
+            if record.reason.as_ref() != Some(&reason) =>
         {
-            Change::WorkerStatus { worker, instance, status, reason: Some(why), moves: Vec::new() }
+            Change::WorkerStatus { worker, instance, status, reason: Some(reason), moves: Vec::new() }
         }
         (WorkerStatus::Unhealthy, _) | (_, Fine | Restarting(_)) | (WorkerStatus::Draining, Terminating(_)) => {
             return None;
         }
         (_, Terminating(_)) => Change::Leave { worker, instance },
-        (_, Gone(why)) => return Some(PodAction::FailOver(why)),
+        (_, Gone(reason)) => return Some(PodAction::FailOver(reason)),
     };
     Some(PodAction::Submit(Box::new(change)))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub const PIPELINES: usize = 4;
 
 /// The width of the time buckets in which outputs are counted.
-pub const BEAT: Duration = Duration::from_millis(20);
+pub const BUCKET: Duration = Duration::from_millis(20);
 
 /// Delivery counts for one pipeline.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,17 +16,17 @@ pub struct AccountRow {
     /// Expected outputs.
     pub due: u64,
     /// Expected outputs that were received.
-    pub came: u64,
+    pub received: u64,
     /// Duplicate outputs.
     pub repeated: u64,
     /// Received outputs per [`BUCKET`].
-    pub beats: Vec<u32>,
+    pub buckets: Vec<u32>,
     last: Duration,
 }
 
 struct PublishedReading {
     at: Duration,
-    has_come: bool,
+    is_received: bool,
 }
 
 /// A period in which an output was due but none arrived.
@@ -42,7 +42,7 @@ pub struct DeliveryAccount {
     /// Indexed by pipeline.
     pub rows: [AccountRow; PIPELINES],
     /// Outputs that match no reading.
-    pub invented: u64,
+    pub spurious: u64,
     /// The longest gap after each fault.
     pub pauses: Vec<OutputGap>,
 }
@@ -51,7 +51,7 @@ impl DeliveryAccount {
     /// Records a published reading and returns its number.
     pub fn publish(&mut self, at: Duration) -> u64 {
         let number = self.readings.len() as u64;
-        self.readings.push(PublishedReading { at, has_come: false });
+        self.readings.push(PublishedReading { at, is_received: false });
         self.rows[pipeline(number)].due += u64::from(is_hot(number));
         number
     }
@@ -59,22 +59,22 @@ impl DeliveryAccount {
     /// Records a received output.
     pub fn arrive(&mut self, number: Option<u64>, at: Duration) {
         let Some(number) = number.filter(|number| is_hot(*number)) else {
-            self.invented += 1;
+            self.spurious += 1;
             return;
         };
         let Some(reading) = self.readings.get_mut(number as usize) else {
-            self.invented += 1;
+            self.spurious += 1;
             return;
         };
         let row = &mut self.rows[pipeline(number)];
-        if std::mem::replace(&mut reading.has_come, true) {
+        if std::mem::replace(&mut reading.is_received, true) {
             row.repeated += 1;
             return;
         }
-        row.came += 1;
-        let beat = beat(at);
-        row.beats.resize(row.beats.len().max(beat + 1), 0);
-        row.beats[beat] += 1;
+        row.received += 1;
+        let bucket = bucket(at);
+        row.buckets.resize(row.buckets.len().max(bucket + 1), 0);
+        row.buckets[bucket] += 1;
         let length = at.saturating_sub(row.last.max(reading.at));
         row.last = at;
         if let Some(longest) = self.pauses.last_mut().filter(|longest| longest.length < length) {
@@ -83,13 +83,13 @@ impl DeliveryAccount {
     }
 
     /// Records a fault. Subsequent gaps are attributed to it.
-    pub fn strike(&mut self) {
+    pub fn record_fault(&mut self) {
         self.pauses.push(OutputGap::default());
     }
 
     /// The number of expected outputs not yet received.
-    pub fn under_way(&self) -> u64 {
-        self.rows.iter().map(|row| row.due - row.came).sum()
+    pub fn in_flight(&self) -> u64 {
+        self.rows.iter().map(|row| row.due - row.received).sum()
     }
 
     pub fn published(&self) -> u64 {
@@ -98,8 +98,8 @@ impl DeliveryAccount {
 }
 
 /// Returns the index of the bucket that contains `at`.
-pub fn beat(at: Duration) -> usize {
-    (at.as_nanos() / BEAT.as_nanos()) as usize
+pub fn bucket(at: Duration) -> usize {
+    (at.as_nanos() / BUCKET.as_nanos()) as usize
 }
 
 /// The pipeline that a reading goes to.
@@ -133,25 +133,28 @@ mod tests {
     #[test]
     fn counts_missing_duplicate_and_spurious_outputs() {
         let mut account = account();
-        assert_eq!(account.under_way(), 4);
+        assert_eq!(account.in_flight(), 4);
         for (number, at) in
             [(Some(0), 10), (Some(5), 120), (Some(5), 130), (Some(1), 140), (Some(77), 150), (None, 160)]
         {
             account.arrive(number, ms(at));
         }
-        assert_eq!((account.under_way(), account.invented, account.published()), (2, 3, 8));
+        assert_eq!((account.in_flight(), account.spurious, account.published()), (2, 3, 8));
         let row = &account.rows[1];
-        assert_eq!((row.due, row.came, row.repeated, row.beats.as_slice()), (1, 1, 1, &[0, 0, 0, 0, 0, 0, 1][..]));
+        assert_eq!(
+            (row.due, row.received, row.repeated, row.buckets.as_slice()),
+            (1, 1, 1, &[0, 0, 0, 0, 0, 0, 1][..])
+        );
     }
 
     #[test]
     fn gap_starts_when_output_is_due() {
         let mut account = account();
         account.arrive(Some(0), ms(50));
-        account.strike();
+        account.record_fault();
         account.arrive(Some(3), ms(203));
         account.arrive(Some(5), ms(25));
-        account.strike();
+        account.record_fault();
         assert_eq!(account.pauses, [OutputGap { length: ms(200), pipeline: 3 }, OutputGap::default()]);
     }
 

@@ -12,11 +12,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Timeout for the broker to start listening.
-const PATIENCE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between connection attempts.
 const POLL: Duration = Duration::from_millis(5);
 /// Extra search paths: Debian and Homebrew install mosquitto in `sbin` directories that may not be in a user's PATH.
-const PLACES: &str = "/usr/sbin:/usr/local/sbin:/opt/homebrew/sbin";
+const EXTRA_PATH: &str = "/usr/sbin:/usr/local/sbin:/opt/homebrew/sbin";
 
 const MISSING: &str = "this needs mosquitto, an MQTT broker with persistent sessions: `apt-get install mosquitto` \
     or `brew install mosquitto`; plain `rarog demo` does not need it";
@@ -31,12 +31,12 @@ pub fn start(folder: &Path, port: u16) -> Result<ChildProcess, Failure> {
     std::fs::write(&file, settings).map_err(|error| Failure::failed(format!("{}: {error}", file.display())))?;
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("mosquitto");
-    command.arg("-c").arg(&file).env("PATH", format!("{path}:{PLACES}"));
+    command.arg("-c").arg(&file).env("PATH", format!("{path}:{EXTRA_PATH}"));
     let mut broker = ChildProcess::start(folder, "mosquitto", command).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure { code: exit::UNREACHABLE, message: MISSING.into() },
         _ => Failure::failed(format!("cannot start mosquitto: {error}")),
     })?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + START_TIMEOUT;
     while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
         broker.check()?;
         if Instant::now() > deadline {

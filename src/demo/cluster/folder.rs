@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::{env, fs, io, process};
 
 /// The helper's script. It sleeps because the child processes that write to the directory exit slightly later.
-const CLEAR_UP: &str = r#"read -r gone; sleep 1; rm -rf "$0""#;
+const CLEANUP_SCRIPT: &str = r#"read -r gone; sleep 1; rm -rf "$0""#;
 
 pub struct Folder {
     path: PathBuf,
@@ -21,7 +21,7 @@ impl Folder {
         let path = env::temp_dir().join(format!("rarog-demo-{}", process::id()));
         fs::create_dir_all(&path)?;
         let mut shell = Command::new("sh");
-        shell.args(["-c", CLEAR_UP]).arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        shell.args(["-c", CLEANUP_SCRIPT]).arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Folder { shell: shell.process_group(0).spawn()?, path })
     }
 

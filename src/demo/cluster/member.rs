@@ -43,13 +43,13 @@ impl ChildProcess {
     pub fn check(&mut self) -> Result<(), Failure> {
         match self.child.try_wait() {
             Ok(Some(status)) => {
-                Err(Failure::failed(format!("{} has ended ({status}): {}", self.name, self.last_words())))
+                Err(Failure::failed(format!("{} has ended ({status}): {}", self.name, self.last_log_line())))
             }
             _ => Ok(()),
         }
     }
 
-    fn last_words(&self) -> String {
+    fn last_log_line(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         log.lines().last().unwrap_or("no output").into()
     }

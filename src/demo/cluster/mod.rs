@@ -21,7 +21,7 @@ mod timeline;
 mod traffic;
 
 use crate::args::DemoArgs;
-use crate::client::{Document, Style, judged, print};
+use crate::client::{Document, Style, check_exit_code, print};
 use crate::failure::Failure;
 use parking_lot::Mutex;
 use report::{DemoReport, Fault};
@@ -44,7 +44,7 @@ const RATE: u64 = 2000;
 /// Interval between screen updates.
 const FRAME: Duration = Duration::from_millis(100);
 /// Timeout for outstanding outputs after the last reading.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The output is considered complete after this much idle time.
 const QUIET: Duration = Duration::from_millis(500);
 /// The exit code of a process that a second signal ended.
@@ -52,7 +52,7 @@ const ENDED_BY_SIGNAL: i32 = 130;
 
 /// Runs the demonstration.
 pub fn main(args: &DemoArgs) -> ExitCode {
-    judged("demo", run(args))
+    check_exit_code("demo", run(args))
 }
 
 fn run(args: &DemoArgs) -> Result<bool, Failure> {
@@ -65,9 +65,9 @@ fn run(args: &DemoArgs) -> Result<bool, Failure> {
     say_line!("watch it in a browser, at any coordinator: {}/", stage.urls.join("/ "));
     let time = Duration::from_secs(args.seconds.unwrap_or(SECONDS));
     let traffic = Traffic::connect(stage.port).map_err(Failure::failed)?;
-    let show = DemoRun { traffic, time, faults: Mutex::default(), places: Mutex::default() };
+    let demo = DemoRun { traffic, time, faults: Mutex::default(), placements: Mutex::default() };
     let mut screen = DemoScreen::new(args.json);
-    let report = perform(&mut stage, &show, &mut screen, args.rate.unwrap_or(RATE), &stop)?;
+    let report = run_scenario(&mut stage, &demo, &mut screen, args.rate.unwrap_or(RATE), &stop)?;
     if !screen.is_terminal() {
         print(&report, args.json);
     }
@@ -75,7 +75,7 @@ fn run(args: &DemoArgs) -> Result<bool, Failure> {
         let drawn = picture::svg("rarog demo --cluster", &report.text(Style::coloured()));
         std::fs::write(file, drawn).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     }
-    Ok(report.is_well())
+    Ok(report.is_healthy())
 }
 
 /// The first signal stops the traffic. A second exits immediately, which also kills the child processes.
@@ -95,78 +95,78 @@ struct DemoRun {
     /// Duration of the traffic.
     time: Duration,
     faults: Mutex<Vec<Fault>>,
-    places: Mutex<BTreeMap<String, String>>,
+    placements: Mutex<BTreeMap<String, String>>,
 }
 
 impl DemoRun {
-    fn report(&self, elapsed: Duration, is_over: bool) -> DemoReport {
+    fn report(&self, elapsed: Duration, is_finished: bool) -> DemoReport {
         let faults = self.faults.lock().clone();
-        let places = self.places.lock().clone();
-        DemoReport::new(&self.traffic.account(), &faults, &places, elapsed, self.time, is_over)
+        let placements = self.placements.lock().clone();
+        DemoReport::new(&self.traffic.account(), &faults, &placements, elapsed, self.time, is_finished)
     }
 }
 
 /// Sets a completion flag on drop, including during a panic.
-struct OverFlag<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for OverFlag<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-fn perform(
+fn run_scenario(
     stage: &mut DemoCluster,
-    show: &DemoRun,
+    demo: &DemoRun,
     screen: &mut DemoScreen,
     rate: u64,
     stop: &AtomicBool,
 ) -> Result<DemoReport, Failure> {
     let calls = stage.calls(None)?;
     let is_played = AtomicBool::new(false);
-    let is_over = AtomicBool::new(false);
-    let look = || {
-        while !is_over.load(Ordering::Acquire) {
-            let places = calls.places();
-            show.places.lock().extend(places);
+    let is_finished = AtomicBool::new(false);
+    let poll_placements = || {
+        while !is_finished.load(Ordering::Acquire) {
+            let placements = calls.placements();
+            demo.placements.lock().extend(placements);
             thread::sleep(FRAME);
         }
     };
     thread::scope(|scope| {
-        let _ending = OverFlag(&is_over);
-        scope.spawn(look);
-        let collecting = scope.spawn(|| show.traffic.collect(&is_over).map_err(Failure::failed));
-        let generating = scope.spawn(|| show.traffic.generate(rate, &is_played).map_err(Failure::failed));
+        let _ending = SetOnDrop(&is_finished);
+        scope.spawn(poll_placements);
+        let collecting = scope.spawn(|| demo.traffic.collect(&is_finished).map_err(Failure::failed));
+        let generating = scope.spawn(|| demo.traffic.generate(rate, &is_played).map_err(Failure::failed));
         let playing = scope.spawn(|| {
-            let _ending = OverFlag(&is_played);
-            script::play(stage, &show.traffic, &show.faults, show.time, stop)
+            let _ending = SetOnDrop(&is_played);
+            script::play(stage, &demo.traffic, &demo.faults, demo.time, stop)
         });
         while !(playing.is_finished() && generating.is_finished()) {
-            screen.draw(&show.report(show.traffic.elapsed(), false));
+            screen.draw(&demo.report(demo.traffic.elapsed(), false));
             thread::sleep(FRAME);
         }
-        let elapsed = show.traffic.elapsed();
+        let elapsed = demo.traffic.elapsed();
         joined(playing)?;
         joined(generating)?;
-        wait_for_the_last(&show.traffic);
-        is_over.store(true, Ordering::Release);
+        drain_outputs(&demo.traffic);
+        is_finished.store(true, Ordering::Release);
         joined(collecting)?;
-        let report = show.report(elapsed, true);
+        let report = demo.report(elapsed, true);
         screen.draw(&report);
         Ok(report)
     })
 }
 
 /// Waits until all outputs have arrived and the stream is idle, for at most [`DRAIN_TIMEOUT`].
-fn wait_for_the_last(traffic: &Traffic) {
+fn drain_outputs(traffic: &Traffic) {
     let began = Instant::now();
     let mut since = Instant::now();
     let mut before = None;
-    while since.elapsed() < QUIET && began.elapsed() < PATIENCE {
+    while since.elapsed() < QUIET && began.elapsed() < DRAIN_TIMEOUT {
         let account = traffic.account();
-        let now = Some((account.under_way(), account.rows.iter().map(|row| row.repeated).sum::<u64>()));
+        let now = Some((account.in_flight(), account.rows.iter().map(|row| row.repeated).sum::<u64>()));
         drop(account);
-        if now != before || now.is_some_and(|(under_way, _)| under_way > 0) {
+        if now != before || now.is_some_and(|(in_flight, _)| in_flight > 0) {
             (since, before) = (Instant::now(), now);
         }
         thread::sleep(FRAME / 10);

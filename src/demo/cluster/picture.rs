@@ -9,7 +9,7 @@ use std::fmt::Write;
 const WIDTH: f64 = 8.4;
 const HEIGHT: f64 = 18.0;
 /// The baseline's offset from the top of a line.
-const FOOT: f64 = 13.5;
+const BASELINE: f64 = 13.5;
 /// The margin around the text.
 const EDGE: f64 = 14.0;
 
@@ -30,7 +30,7 @@ struct ColouredText<'t> {
 /// Renders `text` as SVG. `title` is for screen readers.
 pub fn svg(title: &str, text: &str) -> String {
     let text = text.trim_end();
-    let columns = text.lines().map(|line| pieces(line).iter().map(|it| it.column + it.text.chars().count()).max());
+    let columns = text.lines().map(|line| spans(line).iter().map(|it| it.column + it.text.chars().count()).max());
     let columns = columns.flatten().max().unwrap_or(0);
     let width = columns as f64 * WIDTH + 2.0 * EDGE;
     let height = text.lines().count() as f64 * HEIGHT + 2.0 * EDGE;
@@ -44,16 +44,16 @@ pub fn svg(title: &str, text: &str) -> String {
     );
     for (index, line) in text.lines().enumerate() {
         let top = EDGE + index as f64 * HEIGHT;
-        for piece in &pieces(line) {
-            draw(piece, top, &mut svg);
+        for span in &spans(line) {
+            draw(span, top, &mut svg);
         }
     }
     svg + "</svg>\n"
 }
 
 /// Splits a line into spans at colour codes and at runs of two or more spaces.
-fn pieces(line: &str) -> Vec<ColouredText<'_>> {
-    let mut pieces = Vec::new();
+fn spans(line: &str) -> Vec<ColouredText<'_>> {
+    let mut spans = Vec::new();
     let mut column = 0;
     let mut colour = "0";
     for (index, part) in line.split("\x1b[").enumerate() {
@@ -71,35 +71,35 @@ fn pieces(line: &str) -> Vec<ColouredText<'_>> {
             let end = word.find("  ").unwrap_or(word.len());
             column += gap;
             if end > 0 {
-                pieces.push(ColouredText { colour, column, text: &word[..end] });
+                spans.push(ColouredText { colour, column, text: &word[..end] });
                 column += word[..end].chars().count();
             }
             rest = &word[end..];
         }
     }
-    pieces
+    spans
 }
 
-fn draw(piece: &ColouredText, top: f64, svg: &mut String) {
+fn draw(span: &ColouredText, top: f64, svg: &mut String) {
     let x = |column: usize| EDGE + column as f64 * WIDTH;
-    let is_graph = piece.text.chars().all(|c| level(c).is_some());
+    let is_graph = span.text.chars().all(|c| level(c).is_some());
     // Writing to a string cannot fail.
     if !is_graph {
-        let length = piece.text.chars().count() as f64 * WIDTH;
+        let length = span.text.chars().count() as f64 * WIDTH;
         _ = writeln!(
             svg,
             "<text class=\"c{}\" x=\"{:.1}\" y=\"{:.1}\" textLength=\"{length:.1}\">{}</text>",
-            piece.colour,
-            x(piece.column),
-            top + FOOT,
-            escaped(piece.text)
+            span.colour,
+            x(span.column),
+            top + BASELINE,
+            escaped(span.text)
         );
         return;
     }
-    _ = write!(svg, "<path class=\"c{}\" d=\"", piece.colour);
-    for (index, level) in piece.text.chars().filter_map(level).enumerate() {
+    _ = write!(svg, "<path class=\"c{}\" d=\"", span.colour);
+    for (index, level) in span.text.chars().filter_map(level).enumerate() {
         let height = (HEIGHT - 2.0) * f64::from(level) / 8.0;
-        let left = x(piece.column + index);
+        let left = x(span.column + index);
         let width = WIDTH - 1.0;
         _ = write!(svg, "M{left:.1} {:.0}v-{height:.0}h{width:.1}v{height:.0}z", top + HEIGHT - 2.0);
     }

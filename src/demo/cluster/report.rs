@@ -1,6 +1,6 @@
 //! The demo's live and final report, as text or JSON.
 
-use super::account::{BEAT, DeliveryAccount, PIPELINES, beat};
+use super::account::{BUCKET, DeliveryAccount, PIPELINES, bucket};
 use super::stage::name;
 use super::timeline::{COLUMNS, Timeline};
 use crate::client::{Document, Style, table};
@@ -42,7 +42,7 @@ impl Fault {
     }
 
     /// Describes the fault in one sentence.
-    pub fn told(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{}, {}, is killed at {}", self.victim, self.role, seconds(self.at_ms))
     }
 }
@@ -94,10 +94,10 @@ impl DemoReport {
             name: name(index),
             worker: places.get(&name(index)).cloned(),
             outputs_due: row.due,
-            outputs: row.came,
-            lost: if is_over { row.due - row.came } else { 0 },
+            outputs: row.received,
+            lost: if is_over { row.due - row.received } else { 0 },
             repeated: row.repeated,
-            beats: row.beats.clone(),
+            beats: row.buckets.clone(),
         });
         let pipelines: Vec<PipelineAccount> = rows.collect();
         let sum = |of: fn(&PipelineAccount) -> u64| pipelines.iter().map(of).sum();
@@ -114,27 +114,33 @@ impl DemoReport {
             outputs: sum(|it| it.outputs),
             lost: sum(|it| it.lost),
             repeated: sum(|it| it.repeated),
-            invented: account.invented,
+            invented: account.spurious,
             faults: faults.collect(),
             pipelines,
-            per_column: beat(time).div_ceil(COLUMNS).max(1),
+            per_column: bucket(time).div_ceil(COLUMNS).max(1),
             is_over,
         }
     }
 
     fn strip<'b>(&self, beats: &'b [u32]) -> Timeline<'b> {
-        let over = beat(Duration::from_millis(self.ms));
+        let over = bucket(Duration::from_millis(self.ms));
         let usual = self.readings as f64 / 2.0 / PIPELINES as f64 / over.max(1) as f64;
         let from = over.saturating_sub(COLUMNS * self.per_column);
         // Align to column boundaries, so that columns stay stable as the chart scrolls.
-        Timeline { beats, usual, over, from: from - from % self.per_column, per_column: self.per_column }
+        Timeline {
+            buckets: beats,
+            usual,
+            completed: over,
+            from: from - from % self.per_column,
+            per_column: self.per_column,
+        }
     }
 
     /// The numbers of the faults, below the columns in which they happened.
     fn marks(&self, style: Style) -> String {
         let from = self.strip(&[]).from;
         let column = |fault: &Fault| {
-            let beat = beat(Duration::from_millis(fault.at_ms));
+            let beat = bucket(Duration::from_millis(fault.at_ms));
             beat.checked_sub(from).map(|since| since / self.per_column)
         };
         let columns: Vec<_> = self.faults.iter().map(column).collect();
@@ -144,10 +150,10 @@ impl DemoReport {
     }
 
     /// Draws the output of the pipeline that a fault delayed most, around the time of the fault.
-    fn closely(&self, fault: &Fault, style: Style) -> String {
+    fn fault_detail(&self, fault: &Fault, style: Style) -> String {
         let pipeline = self.pipelines.iter().find(|pipeline| pipeline.name == fault.pipeline);
         let strip = self.strip(pipeline.map_or(&[], |pipeline| &pipeline.beats));
-        let from = beat(Duration::from_millis(fault.at_ms)).saturating_sub(BEFORE);
+        let from = bucket(Duration::from_millis(fault.at_ms)).saturating_sub(BEFORE);
         Timeline { from, per_column: 1, ..strip }.draw(style)
     }
 
@@ -159,7 +165,7 @@ impl DemoReport {
         };
         let mut rows: Vec<_> = self.pipelines.iter().map(row).collect();
         rows.push([String::new(), self.marks(style), String::new(), String::new(), String::new()]);
-        let outputs = format!("OUTPUTS, EVERY {} ms", self.per_column * BEAT.as_millis() as usize);
+        let outputs = format!("OUTPUTS, EVERY {} ms", self.per_column * BUCKET.as_millis() as usize);
         table(["PIPELINE", &outputs, "WORKER", "OUTPUTS", "REPEATED"], &rows)
     }
 
@@ -173,10 +179,10 @@ impl DemoReport {
             // Pad to the width of the pipeline names, so that the charts line up.
             let victim = format!("{} {:2$}", style.bad(&(index + 1).to_string()), it.victim, name(0).len() - 2);
             let pause = after(Some(it.longest_pause_ms));
-            [victim, self.closely(it, style), after(it.seen_after_ms), after(it.healed_after_ms), pause]
+            [victim, self.fault_detail(it, style), after(it.seen_after_ms), after(it.healed_after_ms), pause]
         };
         let rows: Vec<_> = self.faults.iter().enumerate().map(row).collect();
-        let around = format!("OUTPUTS AROUND THAT TIME, EVERY {} ms", BEAT.as_millis());
+        let around = format!("OUTPUTS AROUND THAT TIME, EVERY {} ms", BUCKET.as_millis());
         table(["KILLED", &around, "SEEN IN", "HEALED IN", "PAUSE"], &rows) + "\n"
     }
 
@@ -211,7 +217,7 @@ impl Document for DemoReport {
         format!("{head}  {}\n\n{tables}{}", seconds(self.ms), self.verdict(style))
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.lost + self.invented == 0
     }
 }
@@ -231,7 +237,7 @@ mod tests {
         // Pipeline 1 emits nothing for 200 ms, and readings 3996 and 3999 never arrive.
         for number in (0..3996).filter(|number| is_hot(*number)) {
             if number == 1000 {
-                account.strike();
+                account.record_fault();
             }
             let is_held = number % 4 == 0 && (1000..1200).contains(&number);
             account.arrive(Some(number), ms(if is_held { 1200 } else { number }));
@@ -259,9 +265,9 @@ mod tests {
 
     #[test]
     fn missing_outputs_count_as_lost_at_end() {
-        assert!(report(false).is_well());
+        assert!(report(false).is_healthy());
         let over = report(true);
-        assert!(!over.is_well() && over.text(Style::default()).contains("2 lost"));
+        assert!(!over.is_healthy() && over.text(Style::default()).contains("2 lost"));
         let over = over.json();
         assert_eq!((&over["lost"], &over["schema"]), (&json!(2), &json!("rarog.demo-cluster/1")), "{over}");
     }

@@ -5,7 +5,7 @@ use crate::client::{self, Document, Style};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-const BEAT: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub enum DemoScreen {
     Terminal {
@@ -42,11 +42,11 @@ impl DemoScreen {
             DemoScreen::Terminal { style, screen } => _ = screen.draw(&report.text(*style)),
             DemoScreen::Lines { faults, outputs, at } => {
                 for fault in report.faults.iter().skip(*faults) {
-                    say_line!("{}", fault.told());
+                    say_line!("{}", fault.describe());
                 }
                 *faults = report.faults.len();
                 let passed = at.elapsed();
-                if passed >= BEAT {
+                if passed >= REPORT_INTERVAL {
                     let rate = report.outputs.saturating_sub(*outputs) as f64 / passed.as_secs_f64();
                     say_line!("{rate:.0} outputs/s");
                     (*outputs, *at) = (report.outputs, Instant::now());

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 /// When the worker and the leader are killed, as fractions of the total duration.
 const DEATHS: [f64; 2] = [0.3, 0.65];
 /// Timeout for detecting a failure and recovering from it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The poll interval while waiting for recovery.
 const POLL: Duration = Duration::from_millis(1);
 /// The poll interval while waiting for the next fault.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The pipeline whose worker dies.
-const STRUCK: usize = 1;
+const VICTIM_PIPELINE: usize = 1;
 
 /// Runs the script until `time` has elapsed or `stop` is set.
 pub fn play(
@@ -53,19 +53,27 @@ struct FaultScript<'a> {
 impl FaultScript<'_> {
     fn kill_worker(&self, stage: &mut DemoCluster) -> Result<(), Failure> {
         let calls = stage.calls(None)?;
-        let victim = calls.places().remove(&name(STRUCK)).unwrap_or_else(|| stage.workers[STRUCK].name.clone());
+        let victim = calls
+            .placements()
+            .remove(&name(VICTIM_PIPELINE))
+            .unwrap_or_else(|| stage.workers[VICTIM_PIPELINE].name.clone());
         let runs = |(pipeline, worker): (String, String)| (worker == victim).then_some(pipeline);
-        let orphans: Vec<String> = calls.places().into_iter().filter_map(runs).collect();
+        let orphans: Vec<String> = calls.placements().into_iter().filter_map(runs).collect();
         let member = stage.workers.iter_mut().find(|worker| worker.name == victim);
         let member = member.ok_or_else(|| Failure::failed(format!("{victim} is not a worker of this cluster")))?;
-        let struck = self.strike(&victim, "a worker");
+        let killed_at = self.record_kill(&victim, "a worker");
         member.kill();
-        self.note(struck, |calls| !calls.is_ready(&victim), &calls, |fault, ms| fault.seen_after_ms = Some(ms))?;
+        self.measure_until(
+            killed_at,
+            |calls| !calls.is_ready(&victim),
+            &calls,
+            |fault, ms| fault.seen_after_ms = Some(ms),
+        )?;
         let is_healed = |calls: &CoordinatorCalls| {
-            let places = calls.places();
+            let places = calls.placements();
             orphans.iter().all(|orphan| places.get(orphan).is_some_and(|worker| *worker != victim))
         };
-        self.note(struck, is_healed, &calls, |fault, ms| fault.healed_after_ms = Some(ms))
+        self.measure_until(killed_at, is_healed, &calls, |fault, ms| fault.healed_after_ms = Some(ms))
     }
 
     fn kill_leader(&self, stage: &mut DemoCluster) -> Result<(), Failure> {
@@ -74,17 +82,17 @@ impl FaultScript<'_> {
         let leader = loop {
             match calls.leader() {
                 Some(leader) => break leader,
-                None if began.elapsed() > PATIENCE => return Err(Failure::failed("the cluster has no leader")),
+                None if began.elapsed() > RECOVERY_TIMEOUT => return Err(Failure::failed("the cluster has no leader")),
                 // An election is in progress.
                 None => thread::sleep(POLL),
             }
         };
         let others = stage.calls(Some(leader))?;
         let victim = &mut stage.coordinators[leader];
-        let struck = self.strike(&victim.name, "the leader");
+        let killed_at = self.record_kill(&victim.name, "the leader");
         victim.kill();
-        self.note(
-            struck,
+        self.measure_until(
+            killed_at,
             |calls| calls.leader().is_some(),
             &others,
             |fault, ms| {
@@ -94,28 +102,31 @@ impl FaultScript<'_> {
     }
 
     /// Records a kill and returns its time.
-    fn strike(&self, victim: &str, role: &'static str) -> Instant {
+    fn record_kill(&self, victim: &str, role: &'static str) -> Instant {
         let at_ms = self.traffic.elapsed().as_millis() as u64;
-        self.traffic.account().strike();
+        self.traffic.account().record_fault();
         self.faults.lock().push(Fault::new(victim, role, at_ms));
         Instant::now()
     }
 
     /// Waits for a condition and records the time elapsed since the last kill.
-    fn note(
+    fn measure_until(
         &self,
-        struck: Instant,
+        killed_at: Instant,
         holds: impl Fn(&CoordinatorCalls) -> bool,
         calls: &CoordinatorCalls,
         write: impl Fn(&mut Fault, u64),
     ) -> Result<(), Failure> {
         while !holds(calls) {
-            if struck.elapsed() > PATIENCE {
-                return Err(Failure::failed(format!("the cluster did not recover within {} s", PATIENCE.as_secs())));
+            if killed_at.elapsed() > RECOVERY_TIMEOUT {
+                return Err(Failure::failed(format!(
+                    "the cluster did not recover within {} s",
+                    RECOVERY_TIMEOUT.as_secs()
+                )));
             }
             thread::sleep(POLL);
         }
-        let ms = struck.elapsed().as_millis() as u64;
+        let ms = killed_at.elapsed().as_millis() as u64;
         let mut faults = self.faults.lock();
         if let Some(fault) = faults.last_mut() {
             write(fault, ms);

@@ -21,8 +21,8 @@ use std::{env, io, thread};
 pub const COORDINATORS: usize = 3;
 pub const WORKERS_STARTED: usize = 4;
 /// Timeout for each startup step.
-const PATIENCE: Duration = Duration::from_secs(30);
-const ANSWER: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval during startup.
 const POLL: Duration = Duration::from_millis(2);
 /// The program template. `N` is replaced with the pipeline's number.
@@ -92,7 +92,7 @@ impl DemoCluster {
             |number: usize| json!({"name": name(number - 1), "source": PROGRAM.replace('N', &number.to_string())});
         let group = json!({"name": "demo", "pipelines": (1..=PIPELINES).map(pipeline).collect::<Vec<_>>()});
         calls.client.ensure::<Value>(Method::POST, GROUPS, Some(&group))?;
-        self.wait("the pipelines to run", stop, || calls.places().len() == PIPELINES)
+        self.wait("the pipelines to run", stop, || calls.placements().len() == PIPELINES)
     }
 
     /// Returns clients for all coordinators except `without`.
@@ -104,7 +104,7 @@ impl DemoCluster {
     }
 
     fn wait(&mut self, what: &str, stop: &AtomicBool, done: impl Fn() -> bool) -> Result<bool, Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         while !done() {
             let all = self.coordinators.iter_mut().chain(&mut self.workers).chain([&mut self.broker]);
             for process in all {
@@ -114,7 +114,7 @@ impl DemoCluster {
                 return Ok(false);
             }
             if Instant::now() > deadline {
-                return Err(Failure::failed(format!("waited {} s for {what}", PATIENCE.as_secs())));
+                return Err(Failure::failed(format!("waited {} s for {what}", START_TIMEOUT.as_secs())));
             }
             thread::sleep(POLL);
         }
@@ -139,7 +139,7 @@ impl CoordinatorCalls {
     }
 
     /// Returns the worker of each running pipeline.
-    pub fn places(&self) -> BTreeMap<String, String> {
+    pub fn placements(&self) -> BTreeMap<String, String> {
         let Some(topology) = self.get("/api/v1/cluster/topology") else { return BTreeMap::new() };
         let groups = topology["groups"].as_array().into_iter().flatten();
         let pipelines = groups.filter_map(|group| group["pipelines"].as_array()).flatten();
@@ -164,7 +164,7 @@ pub fn name(pipeline: usize) -> String {
 }
 
 fn client(urls: &[String]) -> Result<ClusterClient, Failure> {
-    ClusterClient::to(Target::new(urls, None), &TrustArgs::default(), ANSWER)
+    ClusterClient::to(Target::new(urls, None), &TrustArgs::default(), REQUEST_TIMEOUT)
 }
 
 /// Starts the current executable as a server.

@@ -12,17 +12,17 @@ use std::process::Command;
 pub fn tie(command: &mut Command) {
     use std::io::{Error, ErrorKind};
     let parent = std::process::id();
-    let ask_for_the_signal = move || {
+    let set_death_signal = move || {
         // SAFETY: both calls are async-signal-safe, and neither reads nor writes memory of this process.
-        let (asked, now) = unsafe { (libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL), libc::getppid()) };
-        match asked {
+        let (status, now) = unsafe { (libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL), libc::getppid()) };
+        match status {
             0 if now.unsigned_abs() == parent => Ok(()),
             0 => Err(Error::from(ErrorKind::NotConnected)),
             _ => Err(Error::last_os_error()),
         }
     };
     // SAFETY: between fork and exec the closure allocates nothing and takes no lock.
-    unsafe { command.pre_exec(ask_for_the_signal) };
+    unsafe { command.pre_exec(set_death_signal) };
     command.process_group(0);
 }
 

@@ -13,11 +13,11 @@ const LOW: f64 = 0.25;
 /// The data and range of a sparkline.
 pub struct Timeline<'b> {
     /// Outputs per time bucket. Missing trailing buckets are zero.
-    pub beats: &'b [u32],
+    pub buckets: &'b [u32],
     /// The normal number of outputs per bucket.
     pub usual: f64,
     /// The number of completed buckets.
-    pub over: usize,
+    pub completed: usize,
     /// The first bucket to draw.
     pub from: usize,
     /// Buckets per column.
@@ -30,11 +30,11 @@ impl Timeline<'_> {
         let mut text = String::new();
         let mut run = String::new();
         let mut is_run_low = false;
-        let columns = COLUMNS.min(self.over.saturating_sub(self.from) / self.per_column);
+        let columns = COLUMNS.min(self.completed.saturating_sub(self.from) / self.per_column);
         for column in 0..columns {
             let first = self.from + column * self.per_column;
-            let came: u32 = self.beats.iter().skip(first).take(self.per_column).sum();
-            let share = f64::from(came) / (self.usual * self.per_column as f64).max(f64::MIN_POSITIVE);
+            let received: u32 = self.buckets.iter().skip(first).take(self.per_column).sum();
+            let share = f64::from(received) / (self.usual * self.per_column as f64).max(f64::MIN_POSITIVE);
             let level = (share * USUAL_LEVEL).round().clamp(1.0, LEVELS.len() as f64) as usize;
             if (share < LOW) != is_run_low {
                 text += &coloured(style, &std::mem::take(&mut run), is_run_low);
@@ -60,15 +60,16 @@ mod tests {
 
     #[test]
     fn shows_pause_and_catch_up() {
-        let strip = Timeline { beats: &[9, 4, 4, 4, 0, 0, 8, 12, 4], usual: 4.0, over: 10, from: 1, per_column: 1 };
+        let strip =
+            Timeline { buckets: &[9, 4, 4, 4, 0, 0, 8, 12, 4], usual: 4.0, completed: 10, from: 1, per_column: 1 };
         assert_eq!(strip.draw(Style::default()).trim_end(), "▄▄▄▁▁██▄▁");
         let coarse = Timeline { per_column: 2, ..strip };
         assert_eq!(coarse.draw(Style::default()).trim_end(), "▄▂▄█");
         assert_eq!(coarse.draw(Style::default()).chars().count(), COLUMNS);
-        assert!(strip_of_nothing().starts_with("\x1b[31m▁\x1b[0m "));
+        assert!(empty_strip().starts_with("\x1b[31m▁\x1b[0m "));
     }
 
-    fn strip_of_nothing() -> String {
-        Timeline { beats: &[], usual: 0.0, over: 1, from: 0, per_column: 1 }.draw(Style::coloured())
+    fn empty_strip() -> String {
+        Timeline { buckets: &[], usual: 0.0, completed: 1, from: 0, per_column: 1 }.draw(Style::coloured())
     }
 }

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between batches of published readings.
-const BEAT: Duration = Duration::from_millis(2);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// Maximum messages per receive call.
-const TAKE: usize = 1024;
-const WAIT: Duration = Duration::from_millis(50);
+const BATCH_SIZE: usize = 1024;
+const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The connected generator and collector.
 pub struct Traffic {
@@ -32,8 +32,8 @@ impl Traffic {
             let collector = SourceConfig::new(mqtt("collector"), ["e2e/output".to_owned()]);
             let collector = MqttSource::start(collector, || {}, None)?;
             let generator = MqttSink::start(SinkConfig::new(mqtt("generator")), |_| {}, None)?;
-            collector.wait_connected(PATIENCE)?;
-            generator.wait_connected(PATIENCE)?;
+            collector.wait_connected(BROKER_TIMEOUT)?;
+            generator.wait_connected(BROKER_TIMEOUT)?;
             Ok((generator, collector))
         };
         let (generator, collector) = open().map_err(|error: rarog_connectors::mqtt::MqttError| error.to_string())?;
@@ -59,9 +59,9 @@ impl Traffic {
                 self.generator.send(&reading(number)).map_err(|error| error.to_string())?;
                 sent = number + 1;
             }
-            thread::sleep(BEAT);
+            thread::sleep(PUBLISH_INTERVAL);
         }
-        if self.generator.flush(PATIENCE) {
+        if self.generator.flush(BROKER_TIMEOUT) {
             Ok(())
         } else {
             Err("the broker does not confirm what was published".into())
@@ -71,7 +71,7 @@ impl Traffic {
     /// Receives and counts outputs until `stop` is set.
     pub fn collect(&self, stop: &AtomicBool) -> Result<(), String> {
         while !stop.load(Ordering::Acquire) {
-            let messages = self.collector.receive(TAKE, WAIT).map_err(|error| error.to_string())?;
+            let messages = self.collector.receive(BATCH_SIZE, RECEIVE_TIMEOUT).map_err(|error| error.to_string())?;
             let at = self.elapsed();
             let mut account = self.account();
             for message in &messages {

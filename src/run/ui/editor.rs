@@ -19,14 +19,17 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let [program] = programs else { return Err(Failure::usage("--ui with --input edits one program; name only one")) };
     check_options(args)?;
     let input: Vec<String> = args.files.input.iter().map(|file| file.display().to_string()).collect();
-    let draft =
-        ProgramDraft { name: program::shown(program), source: client::flat_source(program)?, input: input.join(", ") };
+    let draft = ProgramDraft {
+        name: program::display_name(program),
+        source: client::flat_source(program)?,
+        input: input.join(", "),
+    };
     let listener = UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref())?;
     let reporter = on_stderr();
     let stop = Arc::<Stop>::default();
     let (stopping, stopped) = mpsc::channel();
     stop.on_request(move || _ = stopping.send(()));
-    signals::stop_by(&stop, &reporter)?;
+    signals::stop_on_signal(&stop, &reporter)?;
     reporter.report(&format!("edit it in a browser: http://{}/ui/editor (Ctrl-C stops)", listener.listener.address));
     let _server = listener.serve(Vec::new(), TrialProcess { files: args.files.clone() }, Some(draft), &reporter)?;
     stopped.recv().map_err(|error| Failure::failed(error.to_string()))

@@ -46,7 +46,7 @@ impl UiListener {
     }
 
     /// Starts serving the UI for these pipelines.
-    pub fn offer(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
+    pub fn start(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
         reporter.report(&self.invitation());
         self.serve(pipelines, TrialProcess::default(), None, reporter)
     }
@@ -66,7 +66,7 @@ impl UiListener {
         let pipelines = Arc::new(RunPipelines { name, has_key: !keys.is_open(), pipelines });
         let overview = Overview::new(pipelines.clone(), Arc::new(SystemClock));
         let rest = inspection_routes(pipelines, overview.routes().and(trials.routes()), keys.clone());
-        listener.spawn(overview.keep_observing());
+        listener.spawn(overview.run());
         listener.serve(rarog_ui::beside(rest, UiSettings { keys, draft, ..UiSettings::default() }))
     }
 }

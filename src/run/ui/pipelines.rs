@@ -1,6 +1,6 @@
 //! Exposes a run's pipelines to the REST API and the overview, in the same way as a worker's.
 
-use super::recent_letters::RecentLetters;
+use super::recent_letters::RecentDeadLetters;
 use crate::inspection::logs::LogSender;
 use crate::inspection::tap::Tap;
 use crate::inspection::{flow, inject, logs};
@@ -16,7 +16,7 @@ use rarog_control::overview::{Moment, Observation, ObservedPipeline, OverviewSou
 use rarog_control::seams::real::SystemClock;
 use rarog_control::seams::{Clock, Pending};
 use rarog_control::worker::ExplanationTask;
-use rarog_control::worker::letters::{Letter, LetterPage, Letters, Selection};
+use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use rarog_control::worker::{
     FlowObserver, FoundRows, LatestResults, LocalPipelines, OutputLogs, OutputWatch, PipelineFlow, RecordFilter,
     RowRequest,
@@ -32,7 +32,7 @@ use std::time::Duration;
 const CONNECT_MS: u64 = 2_000;
 
 /// An operator step or an unstored checkpoint is reported after this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// A pipeline and the data retained for inspecting it.
 pub struct WatchedPipeline {
@@ -41,7 +41,7 @@ pub struct WatchedPipeline {
     began: Moment,
     tap: Arc<Tap>,
     log: LogSender,
-    letters: Arc<RecentLetters>,
+    letters: Arc<RecentDeadLetters>,
     /// Set when the pipeline ends, with its failure if any.
     end: OnceLock<Option<String>>,
 }
@@ -50,7 +50,7 @@ impl WatchedPipeline {
     /// Attaches to a pipeline. Must be called before its dataflow starts.
     pub fn new(live: Arc<LivePipeline>, source: Arc<str>) -> WatchedPipeline {
         let log = LogSender::default();
-        let letters = Arc::<RecentLetters>::default();
+        let letters = Arc::<RecentDeadLetters>::default();
         let tap = Arc::new(Tap::new(live.plan(), log.clone()));
         tap.observe(&live);
         live.copy_dead_letters(letters.clone());
@@ -69,16 +69,17 @@ impl WatchedPipeline {
             // Keep the counters, so that the final dead letters still show.
             (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
         }
-        let away = metrics.connectors.iter().find(|connector| !connector.connected).map(pipeline_metrics::why_away);
-        let trouble = || self.live.long_turn(PATIENCE).or_else(|| self.live.overdue_checkpoint(PATIENCE));
-        let (status, reason) = match (self.end.get(), away) {
+        let disconnected =
+            metrics.connectors.iter().find(|connector| !connector.connected).map(pipeline_metrics::disconnect_reason);
+        let trouble = || self.live.long_turn(SLOW_THRESHOLD).or_else(|| self.live.overdue_checkpoint(SLOW_THRESHOLD));
+        let (status, reason) = match (self.end.get(), disconnected) {
             (Some(Some(failure)), _) => (PipelineStatus::Failed, Some(failure.clone())),
             (Some(None), _) => (PipelineStatus::Ended, None),
             (None, Some(_)) if SystemClock.now_ms() < self.began.0 + CONNECT_MS => (PipelineStatus::Deploying, None),
-            (None, away) => self
+            (None, disconnected) => self
                 .live
-                .holdup(PATIENCE)
-                .or(away)
+                .holdup(SLOW_THRESHOLD)
+                .or(disconnected)
                 .or_else(trouble)
                 .map_or((PipelineStatus::Running, None), |why| (PipelineStatus::Degraded, Some(why))),
         };
@@ -106,8 +107,8 @@ pub struct RunPipelines {
 
 impl RunPipelines {
     fn get(&self, id: Uuid) -> Option<&WatchedPipeline> {
-        let place = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
-        self.pipelines.get(place).map(|pipeline| &**pipeline)
+        let index = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
+        self.pipelines.get(index).map(|pipeline| &**pipeline)
     }
 
     fn find(&self, id: &str) -> Result<(Uuid, &WatchedPipeline), ApiError> {
@@ -151,11 +152,11 @@ impl LocalPipelines for RunPipelines {
         self
     }
 
-    fn insight(&self) -> &dyn FlowObserver {
+    fn observer(&self) -> &dyn FlowObserver {
         self
     }
 
-    fn letters(&self) -> &dyn Letters {
+    fn dead_letters(&self) -> &dyn DeadLetterAccess {
         self
     }
 }
@@ -177,8 +178,8 @@ impl FlowObserver for RunPipelines {
         Some(why::of_pipeline(&self.get(pipeline.group)?.live, query))
     }
 
-    fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
-        Some(flow::look(self.live(pipeline)?, glance))
+    fn tap(&self, pipeline: &PipelineKey, filter: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+        Some(flow::open_tap(self.live(pipeline)?, filter))
     }
 }
 
@@ -192,8 +193,8 @@ impl OutputLogs for RunPipelines {
     }
 }
 
-impl Letters for RunPipelines {
-    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage> {
+impl DeadLetterAccess for RunPipelines {
+    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<DeadLetterPage> {
         Ok(self.get(pipeline).map(|pipeline| pipeline.letters.find(selection)).unwrap_or_default())
     }
 
@@ -201,15 +202,15 @@ impl Letters for RunPipelines {
         Ok(self.get(pipeline).map_or(0, |pipeline| pipeline.letters.clear(selection)))
     }
 
-    fn send_again(
+    fn replay(
         &self,
         key: &PipelineKey,
         letters: Vec<Letter>,
         is_routed: bool,
     ) -> Pending<'static, Result<u64, Refused>> {
         let pipeline = self.get(key.group).ok_or_else(|| Refused::Unknown(key.clone()));
-        inject::dead_again(
-            pipeline.and_then(|pipeline| inject::send_again(&pipeline.live, &pipeline.tap, letters, is_routed)),
+        inject::count_new_dead_letters(
+            pipeline.and_then(|pipeline| inject::replay(&pipeline.live, &pipeline.tap, letters, is_routed)),
         )
     }
 }

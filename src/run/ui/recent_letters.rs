@@ -4,7 +4,7 @@
 
 use crate::inspection::letter;
 use parking_lot::{Mutex, MutexGuard};
-use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
+use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use std::collections::VecDeque;
@@ -14,10 +14,10 @@ const LETTERS: usize = 1000;
 const BYTES: usize = 4 << 20;
 
 #[derive(Default)]
-pub struct RecentLetters(Mutex<KeptLetters>);
+pub struct RecentDeadLetters(Mutex<DeadLetterBuffer>);
 
 #[derive(Default)]
-struct KeptLetters {
+struct DeadLetterBuffer {
     letters: VecDeque<Letter>,
     bytes: usize,
     last_id: u64,
@@ -28,8 +28,8 @@ fn bytes(letter: &Letter) -> usize {
     letter.raw.len() + letter.detail.len() + letter.raw_hex.as_ref().map_or(0, String::len)
 }
 
-impl RecentLetters {
-    fn kept(&self) -> MutexGuard<'_, KeptLetters> {
+impl RecentDeadLetters {
+    fn kept(&self) -> MutexGuard<'_, DeadLetterBuffer> {
         self.0.lock()
     }
 
@@ -46,23 +46,23 @@ impl RecentLetters {
     }
 
     /// Returns the totals and a page of the selected dead letters.
-    pub fn find(&self, selection: &Selection) -> LetterPage {
+    pub fn find(&self, selection: &Selection) -> DeadLetterPage {
         let kept = self.kept();
         let mut reasons = Vec::new();
         for letter in &kept.letters {
             add(&mut reasons, &letter::sum(letter));
         }
-        let meant: Vec<&Letter> =
-            kept.letters.iter().filter(|letter| selection.takes(letter.id, &letter.reason)).collect();
-        let count = selection.limit.unwrap_or(usize::MAX).min(meant.len());
-        let first = if selection.after.is_some() { 0 } else { meant.len() - count };
-        LetterPage {
+        let selected: Vec<&Letter> =
+            kept.letters.iter().filter(|letter| selection.matches(letter.id, &letter.reason)).collect();
+        let count = selection.limit.unwrap_or(usize::MAX).min(selected.len());
+        let first = if selection.after.is_some() { 0 } else { selected.len() - count };
+        DeadLetterPage {
             total: kept.letters.len() as u64,
             last_id: kept.letters.back().map_or(0, |letter| letter.id),
             reasons,
             dropped: kept.dropped.clone(),
-            entries: meant[first..first + count].iter().map(|letter| (*letter).clone()).collect(),
-            has_more: count < meant.len(),
+            entries: selected[first..first + count].iter().map(|letter| (*letter).clone()).collect(),
+            has_more: count < selected.len(),
         }
     }
 
@@ -70,15 +70,15 @@ impl RecentLetters {
     pub fn clear(&self, selection: &Selection) -> u64 {
         let kept = &mut *self.kept();
         let before = kept.letters.len();
-        kept.letters.retain(|letter| !selection.takes(letter.id, &letter.reason));
+        kept.letters.retain(|letter| !selection.matches(letter.id, &letter.reason));
         kept.bytes = kept.letters.iter().map(bytes).sum();
         (before - kept.letters.len()) as u64
     }
 }
 
-impl DeadLetterStore for RecentLetters {
+impl DeadLetterStore for RecentDeadLetters {
     fn add(&self, record: &DeadRecord, place: &RecordOrigin) {
-        self.keep(letter::of(record, place));
+        self.keep(letter::from_record(record, place));
     }
 
     fn flush(&self) -> Result<(), DeadLetterError> {
@@ -92,12 +92,12 @@ mod tests {
 
     #[test]
     fn oldest_are_evicted_and_counted() {
-        let letters = RecentLetters::default();
+        let letters = RecentDeadLetters::default();
         let keep = |raw: String| letters.keep(Letter { reason: "bad_json".into(), raw, ..Letter::default() });
         for number in 0..LETTERS + 5 {
             keep(number.to_string());
         }
-        let raws = |page: &LetterPage| page.entries.iter().map(|letter| letter.raw.clone()).collect::<Vec<_>>();
+        let raws = |page: &DeadLetterPage| page.entries.iter().map(|letter| letter.raw.clone()).collect::<Vec<_>>();
         let newest = letters.find(&Selection { limit: Some(2), ..Selection::default() });
         assert_eq!(
             (raws(&newest), newest.total, newest.dropped[0].count),

@@ -192,7 +192,7 @@ fn counted<'v>(values: &[&'v V]) -> Vec<(&'v V, usize)> {
 
 fn top(values: &[&V], k: i64) -> V {
     let mut counts = counted(values);
-    counts.sort_by(|(a, often), (b, rarely)| rarely.cmp(often).then(a.order(b)));
+    counts.sort_by(|(a, count_a), (b, count_b)| count_b.cmp(count_a).then(a.order(b)));
     V::Array(counts.into_iter().take(k as usize).map(|(value, _)| value.clone()).collect())
 }
 

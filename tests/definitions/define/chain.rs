@@ -5,7 +5,7 @@ use super::join::Joined;
 use super::key;
 use super::remember::Remembering;
 use super::sequence::Matching;
-use super::window::{Taken, Windowed};
+use super::window::{InsertOutcome, Windowed};
 use crate::definitions::expr::{Ex, holds};
 use crate::definitions::program::{Input, Item, Op, Source, Stream};
 use crate::definitions::record::{Output, Rec};
@@ -88,8 +88,8 @@ impl<'p> Chain<'p> {
     }
 
     /// Returns whether the work limit was exceeded, in which case the results are incomplete.
-    pub fn is_lost(&self) -> bool {
-        matches!(&self.front, Front::Join(join) if join.is_lost())
+    pub fn is_over_budget(&self) -> bool {
+        matches!(&self.front, Front::Join(join) if join.is_over_budget())
     }
 
     /// Processes a record and returns the last stage's output.
@@ -102,7 +102,7 @@ impl<'p> Chain<'p> {
         let w = self.fired_up_to;
         (self.before, self.is_firing) = (w, are_fired);
         let passed = records.into_iter().filter_map(|(from, record)| self.enter(&from, record, w)).collect();
-        passed_on(self.through(passed, 0, w))
+        for_downstream(self.run_stages(passed, 0, w))
     }
 
     /// Feeds a record to the source stage. Returns it if it passes straight through.
@@ -116,7 +116,7 @@ impl<'p> Chain<'p> {
                 inputs.iter().any(|input| enters(&input)).then_some(record)
             }
             Front::Join(join) if i128::from(record.time) < w => {
-                if join.lets_in(from, &record) {
+                if join.accepts(from, &record) {
                     self.late.push(record);
                 }
                 None
@@ -146,26 +146,26 @@ impl<'p> Chain<'p> {
             Front::Sequence(sequence) => sequence.fire(w),
         };
         // Join and sequence results are checked against the previous watermark, so they are not late.
-        let mut results = self.through(matched, 0, before);
+        let mut results = self.run_stages(matched, 0, before);
         for index in 0..self.stages.len() {
             if let Stage::Reorder(waiting) = &mut self.stages[index] {
                 let mut released: Vec<Rec> = waiting.extract_if(.., |record| i128::from(record.time) <= w).collect();
                 released.sort_by_key(|record| record.time);
-                results.extend(self.through(released, index + 1, before));
+                results.extend(self.run_stages(released, index + 1, before));
             } else if let Stage::Window(window) = &mut self.stages[index] {
                 let released = window.fire(w);
-                results.extend(self.through(released, index + 1, w));
+                results.extend(self.run_stages(released, index + 1, w));
             }
         }
-        passed_on(results)
+        for_downstream(results)
     }
 
-    fn through(&mut self, mut records: Vec<Rec>, first: usize, w: i128) -> Vec<Rec> {
+    fn run_stages(&mut self, mut records: Vec<Rec>, first: usize, w: i128) -> Vec<Rec> {
         for index in first..self.stages.len() {
             let is_output = matches!(self.stages[index], Stage::Project(_, Some(_)) | Stage::Output(_));
             if is_output && records.len() > 1 {
                 // Process each record to the end before starting the next.
-                return records.into_iter().flat_map(|record| self.through(vec![record], index, w)).collect();
+                return records.into_iter().flat_map(|record| self.run_stages(vec![record], index, w)).collect();
             }
             records = match &mut self.stages[index] {
                 Stage::Where(condition) => records.into_iter().filter(|record| holds(condition, record)).collect(),
@@ -189,8 +189,8 @@ impl<'p> Chain<'p> {
                     let mut released = Vec::new();
                     for record in records {
                         match window.take(record, w) {
-                            Taken::Late(record) => self.late.push(record),
-                            Taken::Released(content) => released.extend(content),
+                            InsertOutcome::Late(record) => self.late.push(record),
+                            InsertOutcome::Released(content) => released.extend(content),
                         }
                     }
                     if self.is_firing {
@@ -268,7 +268,7 @@ fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<
 }
 
 /// Keeps only what downstream streams see: time, fields and the window result flag.
-fn passed_on(results: Vec<Rec>) -> Vec<Rec> {
+fn for_downstream(results: Vec<Rec>) -> Vec<Rec> {
     let passed = |Rec { time, fields, is_result, .. }| Rec { time, fields, is_result, ..Rec::default() };
     results.into_iter().map(passed).collect()
 }

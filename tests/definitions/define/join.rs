@@ -6,9 +6,9 @@ use crate::definitions::record::{Part, Rec};
 use std::rc::Rc;
 
 /// Cases whose join examines more record combinations than this are skipped.
-const MOST_LOOKED_AT: usize = 100_000;
+const MAX_COMBINATIONS: usize = 100_000;
 /// Limits the output rows, because the downstream operators take quadratic time.
-const MOST_ROWS: usize = 5_000;
+const MAX_ROWS: usize = 5_000;
 
 /// A record of one input.
 struct Side {
@@ -25,30 +25,30 @@ pub struct Joined<'p> {
     join: &'p Join,
     sides: Vec<Side>,
     /// Number of record combinations examined.
-    looked_at: usize,
+    examined: usize,
     /// Number of rows found.
     found: usize,
 }
 
 impl<'p> Joined<'p> {
     pub fn new(join: &'p Join) -> Joined<'p> {
-        Joined { join, sides: Vec::new(), looked_at: 0, found: 0 }
+        Joined { join, sides: Vec::new(), examined: 0, found: 0 }
     }
 
     /// Returns whether a work limit was exceeded. If so, the join produces no more rows.
-    pub fn is_lost(&self) -> bool {
-        self.looked_at > MOST_LOOKED_AT || self.found > MOST_ROWS
+    pub fn is_over_budget(&self) -> bool {
+        self.examined > MAX_COMBINATIONS || self.found > MAX_ROWS
     }
 
     /// Returns whether any input accepts the record.
-    pub fn lets_in(&self, from: &str, record: &Rec) -> bool {
-        self.join.inputs.iter().any(|input| is_of(input, from, record))
+    pub fn accepts(&self, from: &str, record: &Rec) -> bool {
+        self.join.inputs.iter().any(|input| input_accepts(input, from, record))
     }
 
     /// Adds a record to every input that accepts it.
     pub fn take(&mut self, from: &str, record: Rec) {
         for (input, of) in self.join.inputs.iter().enumerate() {
-            if is_of(of, from, &record) {
+            if input_accepts(of, from, &record) {
                 self.sides.push(Side { input, record: record.clone(), entered: false, matched: false });
             }
         }
@@ -69,7 +69,7 @@ impl<'p> Joined<'p> {
             }
         }
         self.found += pairs.len();
-        if self.is_lost() {
+        if self.is_over_budget() {
             return Vec::new();
         }
         for side in self.sides.iter_mut().filter(|side| reached(side)) {
@@ -77,9 +77,9 @@ impl<'p> Joined<'p> {
         }
         let mut rows: Vec<(i64, bool, Rec)> = pairs.into_iter().map(|row| (row.time, false, row)).collect();
         for (index, side) in self.sides.iter().enumerate() {
-            let over = i128::from(side.record.time + self.join.window);
-            if self.keeps(side.input) && !side.matched && before <= over && over < w {
-                rows.push((over as i64, true, self.row(&[index], over as i64)));
+            let expiry = i128::from(side.record.time + self.join.window);
+            if self.keeps(side.input) && !side.matched && before <= expiry && expiry < w {
+                rows.push((expiry as i64, true, self.row(&[index], expiry as i64)));
             }
         }
         rows.sort_by_key(|(time, unmatched, _)| (*time, *unmatched));
@@ -103,13 +103,13 @@ impl<'p> Joined<'p> {
             };
             let mut longer: Vec<Vec<usize>> = Vec::new();
             for members in combinations {
-                if self.looked_at + longer.len() > MOST_LOOKED_AT {
+                if self.examined + longer.len() > MAX_COMBINATIONS {
                     break;
                 }
                 let fitting = of_input.iter().filter(|index| near(&members, **index));
                 longer.extend(fitting.map(|index| [members.clone(), vec![*index]].concat()));
             }
-            self.looked_at += longer.len();
+            self.examined += longer.len();
             combinations = longer;
         }
         combinations.retain(|members| members.iter().any(|member| !self.sides[*member].entered));
@@ -144,6 +144,6 @@ impl<'p> Joined<'p> {
     }
 }
 
-fn is_of(input: &Input, from: &str, record: &Rec) -> bool {
+fn input_accepts(input: &Input, from: &str, record: &Rec) -> bool {
     input.of == from && input.condition.as_ref().is_none_or(|condition| holds(condition, record))
 }

@@ -75,13 +75,13 @@ pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
         run.direct(&event.of, declared(program, event));
         run.clock = run.clock.max(event.time.into());
         run.fire();
-        if run.chains.iter().any(Chain::is_lost) {
+        if run.chains.iter().any(Chain::is_over_budget) {
             return None;
         }
     }
     run.clock = END;
     run.fire();
-    (!run.chains.iter().any(Chain::is_lost)).then_some(run.outcome)
+    (!run.chains.iter().any(Chain::is_over_budget)).then_some(run.outcome)
 }
 
 /// Whether the stream or one that it reads has an `out_of_order`.
@@ -168,7 +168,7 @@ impl Run<'_> {
             let stream = &self.program.streams[index];
             let earlier = self.outcome.outputs.len();
             let mut sent: Vec<Sent> = Vec::new();
-            for from in in_order_of_text(self.program, reads(stream)) {
+            for from in in_program_order(self.program, reads(stream)) {
                 let records = fired.get(&from).cloned().unwrap_or_default();
                 sent.extend(records.into_iter().map(|record| Sent { from: from.clone(), record }));
             }
@@ -192,7 +192,7 @@ impl Run<'_> {
     }
 }
 
-fn in_order_of_text(program: &Program, names: Vec<String>) -> Vec<String> {
+fn in_program_order(program: &Program, names: Vec<String>) -> Vec<String> {
     let place = |name: &String| program.streams.iter().position(|stream| stream.name == *name);
     let mut names = names;
     names.sort_by_key(place);

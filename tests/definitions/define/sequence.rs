@@ -1,7 +1,7 @@
 //! Sequences and patterns: section 10, rule by rule. Every event is tested against every run.
 
 use super::key;
-use super::steps::{Candidate, Iteration, Loop, Place, Scan, scan};
+use super::steps::{Candidate, Iteration, Loop, RunPosition, Scan, scan};
 use crate::definitions::expr::{Agg, Ex, Scope, holds};
 use crate::definitions::program::{Element, Mode, Sequence, Skip, Step};
 use crate::definitions::record::{Part, Rec, alias_of};
@@ -32,14 +32,14 @@ struct Capture {
 #[derive(Clone)]
 struct Run {
     alternative: usize,
-    place: Place,
+    place: RunPosition,
     captures: Vec<Capture>,
     /// The number of its captures before its latest iteration of a group.
     before_iteration: usize,
     /// Whether its last capture emitted a match.
     is_reported: bool,
     /// With `.each()`: the events that did not cancel it, each with its place at that time.
-    survived: Vec<(Place, Arrived)>,
+    survived: Vec<(RunPosition, Arrived)>,
     key: Vec<V>,
     deadline: i128,
     /// The value of the step counter when the run was opened or forked.
@@ -104,17 +104,17 @@ impl<'p> Matching<'p> {
     }
 
     /// Returns whether a match for `key` has consumed the event with this number.
-    fn is_used(&self, key: &[V], number: u64) -> bool {
+    fn is_consumed(&self, key: &[V], number: u64) -> bool {
         self.used.iter().any(|(other, until)| key::same(other, key) && number <= *until)
     }
 
     fn is_alive(&self, run: &Run) -> bool {
-        run.captures.first().is_none_or(|first| !self.is_used(&run.key, first.event.number))
+        run.captures.first().is_none_or(|first| !self.is_consumed(&run.key, first.event.number))
     }
 
     /// Applies the skip strategy: no later match may start with an event this one consumed. Only `length` elements of
     /// the last Kleene step count.
-    fn use_up(&mut self, run: &Run, length: Option<usize>) {
+    fn consume(&mut self, run: &Run, length: Option<usize>) {
         let elements = &self.sequence.alternatives[run.alternative];
         let is_kleene = |capture: &&Capture| Some(capture.element) == last_kleene(elements);
         let (kleene, others): (Vec<_>, Vec<_>) = run.captures.iter().partition(is_kleene);
@@ -160,8 +160,8 @@ impl<'p> Matching<'p> {
 
     /// Rule 1: ends the runs whose deadline has passed.
     fn end_before(&mut self, time: i128) {
-        let over = |run: &Run| run.deadline < time;
-        let (mut ended, open) = std::mem::take(&mut self.runs).into_iter().partition::<Vec<_>, _>(over);
+        let is_expired = |run: &Run| run.deadline < time;
+        let (mut ended, open) = std::mem::take(&mut self.runs).into_iter().partition::<Vec<_>, _>(is_expired);
         self.runs = open;
         ended.sort_by_key(|run| (run.deadline, run.created));
         for run in ended {
@@ -175,8 +175,8 @@ impl<'p> Matching<'p> {
     /// Ends a run without capturing an event.
     fn end(&mut self, run: &Run, time: i64) {
         let scan = self.scan(run);
-        let emits_at_once = self.matches_per_element(run) || self.sequence.mode == Mode::Any && scan.only_forks();
-        if scan.is_accepting && !run.is_reported && !emits_at_once {
+        let emits_immediately = self.matches_per_element(run) || self.sequence.mode == Mode::Any && scan.only_forks();
+        if scan.is_accepting && !run.is_reported && !emits_immediately {
             self.complete(&run.without_iteration(scan.drops), time);
         }
     }
@@ -190,17 +190,17 @@ impl<'p> Matching<'p> {
         self.step_before = u64::MAX;
         for (alternative, elements) in self.sequence.alternatives.iter().enumerate() {
             let run = self.new_run(alternative, &x, &key);
-            if elements[..run.place.element].iter().any(|absence| self.takes(&run, &absence.steps()[0], None, &x)) {
+            if elements[..run.place.element].iter().any(|absence| self.accepts(&run, &absence.steps()[0], None, &x)) {
                 self.absences.push((key.clone(), alternative, x.record.time));
             }
         }
         let runs = std::mem::take(&mut self.runs);
         self.runs = runs.into_iter().filter(|run| self.is_alive(run)).collect();
-        let most = self.sequence.max_runs.unwrap_or(MAX_RUNS);
+        let max = self.sequence.max_runs.unwrap_or(MAX_RUNS);
         let mut oldest: Vec<_> =
             self.runs.iter().filter(|run| key::same(&run.key, &key)).map(|run| run.created).collect();
         oldest.sort_unstable();
-        oldest.truncate(oldest.len().saturating_sub(most));
+        oldest.truncate(oldest.len().saturating_sub(max));
         self.runs.retain(|run| oldest.binary_search(&run.created).is_err());
     }
 
@@ -231,16 +231,16 @@ impl<'p> Matching<'p> {
     /// Whether x matches a guard or a `.not`.
     fn cancels(&self, run: &Run, x: &Arrived) -> bool {
         let mut guards = self.scan(run).guards.into_iter().chain(&self.sequence.nots);
-        guards.any(|guard| self.takes(run, guard, None, x))
+        guards.any(|guard| self.accepts(run, guard, None, x))
     }
 
     /// Applies guards and `.until`. Returns whether the run is still open.
     fn watch(&mut self, run: &mut Run, x: &Arrived) -> bool {
         while !self.cancels(run, x) {
             let scan = self.scan(run);
-            if let Some((closed, _)) = scan.untils.iter().find(|(_, until)| self.takes(run, until, None, x)) {
+            if let Some((closed, _)) = scan.untils.iter().find(|(_, until)| self.accepts(run, until, None, x)) {
                 run.place.closed.push(*closed);
-            } else if scan.commits.iter().any(|absence| self.takes(run, absence, None, x)) {
+            } else if scan.commits.iter().any(|absence| self.accepts(run, absence, None, x)) {
                 if let Some(iteration) = &mut run.place.iteration {
                     iteration.is_optional = false;
                 }
@@ -344,7 +344,7 @@ impl<'p> Matching<'p> {
         let element = self.sequence.alternatives[alternative].iter().take_while(is_absence).count();
         Run {
             alternative,
-            place: Place { element, ..Place::default() },
+            place: RunPosition { element, ..RunPosition::default() },
             captures: Vec::new(),
             before_iteration: 0,
             is_reported: false,
@@ -363,9 +363,9 @@ impl<'p> Matching<'p> {
             candidates.sort_by_key(|candidate| candidate.element);
             for candidate in candidates {
                 let own = [Some(Loop::Step(candidate.element)), candidate.iteration.map(|of| Loop::Group(of.element))];
-                if self.is_used(key, x.number)
+                if self.is_consumed(key, x.number)
                     || in_leading_and && self.is_and(&run, candidate.element)
-                    || untils.iter().any(|(of, until)| own.contains(&Some(*of)) && self.takes(&run, until, None, x))
+                    || untils.iter().any(|(of, until)| own.contains(&Some(*of)) && self.accepts(&run, until, None, x))
                 {
                     continue;
                 }
@@ -400,11 +400,11 @@ impl<'p> Matching<'p> {
             !(matches!(of, Element::And(_)) && filled)
         };
         let steps = of.steps();
-        (0..steps.len()).filter(open).find(|member| self.takes(run, &steps[*member], Some(element), x))
+        (0..steps.len()).filter(open).find(|member| self.accepts(run, &steps[*member], Some(element), x))
     }
 
     /// Returns whether `x` satisfies the step's type, time limit, monotone field and condition.
-    fn takes(&self, run: &Run, step: &Step, element: Option<usize>, x: &Arrived) -> bool {
+    fn accepts(&self, run: &Run, step: &Step, element: Option<usize>, x: &Arrived) -> bool {
         if step.of != x.of {
             return false;
         }
@@ -427,7 +427,7 @@ impl<'p> Matching<'p> {
             }
         }
         let parts = self.parts(run, usize::MAX);
-        let scope = Tried { step, x: &x.record, captured: Rec { parts: Rc::new(parts), ..Rec::default() } };
+        let scope = ConditionScope { step, x: &x.record, captured: Rec { parts: Rc::new(parts), ..Rec::default() } };
         step.condition.as_ref().is_none_or(|condition| holds(condition, &scope))
     }
 
@@ -443,10 +443,10 @@ impl<'p> Matching<'p> {
             if matches!(element, Element::Absence(_)) {
                 continue;
             }
-            let most = if Some(index) == last_kleene(elements) { limit } else { usize::MAX };
+            let max = if Some(index) == last_kleene(elements) { limit } else { usize::MAX };
             for (member, step) in element.steps().iter().enumerate() {
                 let of_member = run.captures.iter().filter(|c| (c.element, c.member) == (index, member));
-                let records: Vec<Rec> = of_member.map(|c| c.event.record.clone()).take(most).collect();
+                let records: Vec<Rec> = of_member.map(|c| c.event.record.clone()).take(max).collect();
                 if let Element::Or(_, Some(alias)) = element {
                     add(alias, alias, records.clone());
                 }
@@ -518,7 +518,7 @@ impl<'p> Matching<'p> {
             let captures = kept().filter(|capture| capture.event.number < x.number).cloned().collect();
             let prefix = Run { place: place.clone(), captures, survived: Vec::new(), key: run.key.clone(), ..*run };
             let matches = |capture: &Capture| {
-                self.takes(&prefix, &elements[capture.element].steps()[capture.member], Some(capture.element), x)
+                self.accepts(&prefix, &elements[capture.element].steps()[capture.member], Some(capture.element), x)
             };
             !self.cancels(&prefix, x) && kept().filter(|capture| capture.event.number == x.number).all(matches)
         })
@@ -547,7 +547,7 @@ impl<'p> Matching<'p> {
             ..Rec::default()
         };
         self.matches.push(record);
-        self.use_up(run, length);
+        self.consume(run, length);
     }
 
     /// Returns the fields of a match: `alias_f`, `_count_alias`, keys, `_partition`.
@@ -573,13 +573,13 @@ fn last_kleene(elements: &[Element]) -> Option<usize> {
 }
 
 /// The scope of a step condition: the candidate record and the earlier captures.
-struct Tried<'t> {
+struct ConditionScope<'t> {
     step: &'t Step,
     x: &'t Rec,
     captured: Rec,
 }
 
-impl Scope for Tried<'_> {
+impl Scope for ConditionScope<'_> {
     fn name(&self, name: &str) -> V {
         self.x.name(name)
     }

@@ -21,7 +21,7 @@ pub struct Iteration {
 
 /// A run's position in the pattern.
 #[derive(Clone, Default)]
-pub struct Place {
+pub struct RunPosition {
     pub element: usize,
     /// Number of events captured at this element.
     pub count: usize,
@@ -92,11 +92,11 @@ impl Reach {
 struct Scanner<'p> {
     sequence: &'p Sequence,
     alternative: usize,
-    place: Place,
+    place: RunPosition,
     found: Scan<'p>,
 }
 
-pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Scan<'p> {
+pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &RunPosition) -> Scan<'p> {
     let mut scanner = Scanner { sequence, alternative, place: place.clone(), found: Scan::default() };
     let mut reach = Reach::default();
     let mut unfinished = None;

@@ -42,7 +42,7 @@ pub struct Windowed {
 }
 
 /// The outcome of inserting a record.
-pub enum Taken {
+pub enum InsertOutcome {
     Late(Rec),
     /// The records released immediately.
     Released(Vec<Rec>),
@@ -67,7 +67,7 @@ impl Windowed {
     }
 
     /// Inserts a record at watermark `w`.
-    pub fn take(&mut self, record: Rec, w: i128) -> Taken {
+    pub fn take(&mut self, record: Rec, w: i128) -> InsertOutcome {
         let time = i128::from(record.time);
         let key = key::of(&record);
         let w = w - i128::from(self.closes_after_end);
@@ -76,17 +76,17 @@ impl Windowed {
         match self.window {
             Window::Time { .. } | Window::Calendar(_) => {
                 if kept.windows.iter().all(|(_, end)| w >= end + self.lateness) {
-                    return Taken::Late(kept.record);
+                    return InsertOutcome::Late(kept.record);
                 }
                 self.kept.push(kept.clone());
                 let lateness = self.lateness;
                 let corrected = kept.windows.iter().filter(|(_, end)| w >= *end && w < end + lateness);
-                Taken::Released(corrected.flat_map(|window| self.correct(&kept, *window)).collect())
+                InsertOutcome::Released(corrected.flat_map(|window| self.correct(&kept, *window)).collect())
             }
             Window::Session { gap } => {
                 let gap = i128::from(gap);
                 let of_key = |other: &&Kept| key::same(&other.key, &kept.key);
-                let begun = self.session_begun(&kept, gap);
+                let begun = self.session_start(&kept, gap);
                 // A closed session is remembered for two gaps, and for as long as the next session is open.
                 let (since, known) = begun.unwrap_or((self.kept.len(), w));
                 let mut ends: BTreeMap<usize, i128> = BTreeMap::new();
@@ -95,31 +95,31 @@ impl Windowed {
                     *end = (*end).max(i128::from(other.record.time) + gap);
                 }
                 let is_late = ends.iter().any(|(at, end)| time <= *end && (*at > since || end + 2 * gap >= known));
-                let own_is_over = time + gap < w && begun.is_none();
-                if own_is_over || is_late {
-                    return Taken::Late(kept.record);
+                let own_has_expired = time + gap < w && begun.is_none();
+                if own_has_expired || is_late {
+                    return InsertOutcome::Late(kept.record);
                 }
                 self.kept.push(kept);
-                Taken::Released(Vec::new())
+                InsertOutcome::Released(Vec::new())
             }
             Window::Count { size, slide } => {
                 self.kept.push(kept.clone());
                 let of_key = |other: &&Kept| key::same(&other.key, &kept.key);
                 let all: Vec<Rec> = self.kept.iter().filter(of_key).map(|kept| kept.record.clone()).collect();
                 if all.len() < size || !(all.len() - size).is_multiple_of(slide.unwrap_or(size)) {
-                    return Taken::Released(Vec::new());
+                    return InsertOutcome::Released(Vec::new());
                 }
                 let content = all[all.len() - size..].to_vec();
                 let times = || content.iter().map(|record| record.time);
                 let first = times().min().expect("it has records");
                 let last = times().max().expect("it has records");
-                Taken::Released(self.release(content, (first, last), 0))
+                InsertOutcome::Released(self.release(content, (first, last), 0))
             }
         }
     }
 
     /// Finds the open session that `new` belongs to, and returns the index and arrival watermark of its first record.
-    fn session_begun(&self, new: &Kept, gap: i128) -> Option<(usize, i128)> {
+    fn session_start(&self, new: &Kept, gap: i128) -> Option<(usize, i128)> {
         let of_key = |index: &usize| self.kept[*index].closed.is_none() && key::same(&self.kept[*index].key, &new.key);
         let mut open: Vec<usize> = (0..self.kept.len()).filter(of_key).collect();
         let time = |index: usize| i128::from(self.kept[index].record.time);
@@ -158,11 +158,11 @@ impl Windowed {
         let revision = self.count_firing(&late.key, window);
         let content = if self.aggregated { self.content(&late.key, window) } else { vec![late.record.clone()] };
         let released = self.release(content, (window.0 as i64, window.1 as i64), revision);
-        self.as_before(&late.key, window, released)
+        self.with_original_release(&late.key, window, released)
     }
 
     /// Without an aggregate, late records are released individually and reuse the window's original release id.
-    fn as_before(&self, key: &[V], window: Bounds, released: Vec<Rec>) -> Vec<Rec> {
+    fn with_original_release(&self, key: &[V], window: Bounds, released: Vec<Rec>) -> Vec<Rec> {
         let first = self.fired.iter().position(|(other, at, _)| *at == window && key::same(other, key));
         let release = |record: Rec| Rec { release: first.map(|first| first as u64), ..record };
         if self.aggregated { released } else { released.into_iter().map(release).collect() }
@@ -206,7 +206,7 @@ impl Windowed {
             let content = self.content(&key, window);
             let revision = self.count_firing(&key, window);
             let content = self.release(content, (window.0 as i64, window.1 as i64), revision);
-            released.extend(self.as_before(&key, window, content));
+            released.extend(self.with_original_release(&key, window, content));
         }
         released
     }

@@ -10,9 +10,9 @@ use super::pace::Pace;
 use super::{FIELDS, TYPES};
 
 /// Longest input.
-const MOST_EVENTS: usize = 45;
+const MAX_EVENTS: usize = 45;
 /// A lower limit for multiway or nested joins, because the reference model tries every combination.
-const MOST_OF_MANY_INPUTS: usize = 11;
+const MAX_MULTIWAY_JOIN_EVENTS: usize = 11;
 
 /// Generates input for a program.
 pub fn make(random: &mut Random, program: &Program, pace: Pace) -> (Vec<Event>, Format) {
@@ -35,8 +35,8 @@ pub fn make(random: &mut Random, program: &Program, pace: Pace) -> (Vec<Event>, 
         Source::Join(join) => join.inputs.len() > 2 || join.inputs.iter().any(|input| is_join(&input.of)),
         _ => false,
     };
-    let most = if program.streams.iter().any(many) { MOST_OF_MANY_INPUTS } else { MOST_EVENTS };
-    for _ in 0..random.below(most) {
+    let max_events = if program.streams.iter().any(many) { MAX_MULTIWAY_JOIN_EVENTS } else { MAX_EVENTS };
+    for _ in 0..random.below(max_events) {
         clock += step(random, pace.unit);
         let back = if disorder > 0 && random.once_in(disorder) { disordered(random, tolerance, pace.unit) } else { 0 };
         let time = (clock - back).max(0) / MILLI * MILLI;

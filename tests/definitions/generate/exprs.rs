@@ -1,19 +1,19 @@
 //! Random expressions over the fields of a record.
 
-use super::{Maker, Readable};
+use super::{ProgramGenerator, Readable};
 use crate::definitions::expr::{Agg, Ex, Func, Op, Ranking};
 use crate::definitions::program::Item;
 use crate::definitions::value::V;
 
 /// Returns whether the field name starts with one of `letters`.
-fn is_of(field: &str, letters: &str) -> bool {
+fn has_prefix(field: &str, letters: &str) -> bool {
     letters.contains(&field[..1])
 }
 
 /// Returns whether the value is bit-identical for any summation order.
 fn is_exact(value: &Ex) -> bool {
     match value {
-        Ex::Name(field) | Ex::Of(_, field) => !is_of(field, "r"),
+        Ex::Name(field) | Ex::Of(_, field) => !has_prefix(field, "r"),
         Ex::Agg(agg, argument) => {
             let rounds = matches!(
                 agg,
@@ -43,10 +43,10 @@ fn letter_of(value: &Ex) -> &'static str {
     if is_exact(value) { "v" } else { "r" }
 }
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// Picks a field whose name starts with one of `letters`.
     pub(super) fn field(&mut self, of: &Readable, letters: &str) -> Option<String> {
-        let fields: Vec<String> = of.fields.iter().filter(|field| is_of(field, letters)).cloned().collect();
+        let fields: Vec<String> = of.fields.iter().filter(|field| has_prefix(field, letters)).cloned().collect();
         (!fields.is_empty()).then(|| self.random.pick(&fields))
     }
 
@@ -163,8 +163,8 @@ impl Maker<'_> {
     /// An aggregate, and the kind of its value.
     fn aggregate(&mut self, of: &Readable, windowed: bool) -> (&'static str, Ex) {
         let number = if self.random.once_in(3) { self.number(of, 1) } else { self.number(of, 0) };
-        let rough = self.field(of, "r").filter(|_| self.random.once_in(4));
-        if let Some(field) = rough {
+        let inexact = self.field(of, "r").filter(|_| self.random.once_in(4));
+        if let Some(field) = inexact {
             let agg = self.random.pick(&[Agg::Sum, Agg::Avg, Agg::Min, Agg::Max]);
             return ("r", Ex::Agg(agg, Some(Box::new(Ex::Name(field)))));
         }

@@ -1,10 +1,10 @@
 //! Random joins of all kinds: two to four inputs, self-joins, equalities and other conditions.
 
-use super::{Maker, Readable};
+use super::{ProgramGenerator, Readable};
 use crate::definitions::expr::{Ex, Op as Binary};
 use crate::definitions::program::{Input, Item, Join, Kept, Op, Source, Stream};
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// A join, and the fields of its results.
     pub(super) fn joined_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let count = self.random.pick(&[2, 2, 2, 2, 3, 4]);

@@ -1,10 +1,10 @@
 //! The late records of a join or sequence, with outputs that depend on their order.
 
-use super::Maker;
+use super::ProgramGenerator;
 use crate::definitions::expr::Ex;
 use crate::definitions::program::{Item, Op, Source, Stream};
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// Returns a stream of the first few late records of the last stream. Nothing reads it, so it lists no fields.
     pub(super) fn first_late_records(&mut self, name: String) -> (Stream, Vec<String>) {
         let of = self.program.streams.last().expect("a join or sequence precedes it");

@@ -1,15 +1,15 @@
 //! Diamond-shaped programs: the results of one record reach a merge by several paths, and an order-sensitive stream
 //! reads the merge.
 
-use super::{Maker, Readable};
+use super::{ProgramGenerator, Readable};
 use crate::definitions::expr::Ex;
 use crate::definitions::program::{Input, Item, Op, Source, Stream, Window};
 use crate::definitions::value::V;
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// A stream without state, and the fields of its records.
     pub(super) fn plain_stream(&mut self, name: String) -> (Stream, Vec<String>) {
-        let (source, of) = if self.random.once_in(2) { self.met_again() } else { self.one() };
+        let (source, of) = if self.random.once_in(2) { self.random_merge() } else { self.one() };
         let mut ops = Vec::new();
         if self.random.once_in(3) {
             ops.push(Op::Where(self.condition(&of, 1), false));
@@ -28,7 +28,7 @@ impl Maker<'_> {
 
     /// Generates an order-sensitive stream that reads a merge.
     pub(super) fn positional_stream(&mut self, name: String) -> (Stream, Vec<String>) {
-        let (source, mut of) = self.met_again();
+        let (source, mut of) = self.random_merge();
         let mut ops = Vec::new();
         match self.random.below(4) {
             0 => self.distinct_or_limit(&mut ops, &of),
@@ -57,7 +57,7 @@ impl Maker<'_> {
     }
 
     /// Generates a merge of several distinct inputs.
-    pub(super) fn met_again(&mut self) -> (Source, Readable) {
+    pub(super) fn random_merge(&mut self) -> (Source, Readable) {
         let mut all = self.readable.clone();
         self.random.shuffle(&mut all);
         all.truncate(2 + self.random.below(2));

@@ -15,7 +15,7 @@ mod steps;
 mod windows;
 
 use crate::definitions::case::Case;
-use crate::definitions::decided::is_decided;
+use crate::definitions::decided::is_deterministic;
 use crate::definitions::engine::{Setting, has_error};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
 use crate::definitions::random::Random;
@@ -67,7 +67,7 @@ impl Readable {
 }
 
 /// Generates a random program.
-pub struct Maker<'r> {
+pub struct ProgramGenerator<'r> {
     random: &'r mut Random,
     area: Area,
     pace: Pace,
@@ -87,7 +87,7 @@ pub fn case(area: Area, seed: u64) -> Case {
         let program = program(area, pace, &mut random);
         // The generator tracks neither types nor conflicting step clauses, so retry on these errors.
         let unforeseen: &[&str] = if area == Area::Steps { &["E0301", "E0403", "E0405", "E0905"] } else { &["E0301"] };
-        if is_decided(&program) && !has_error(&vpl(&program), unforeseen) {
+        if is_deterministic(&program) && !has_error(&vpl(&program), unforeseen) {
             let (events, format) = events::make(&mut random, &program, pace);
             let mut case = Case { program, events, format };
             // Joins of joins have many more rows than there are events.
@@ -120,45 +120,47 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
         .iter()
         .map(|name| Readable { name: (*name).into(), fields: fields(), derived: false })
         .collect();
-    let mut maker = Maker { random, area, pace, program: Program::default(), readable };
-    maker.declare();
+    let mut generator = ProgramGenerator { random, area, pace, program: Program::default(), readable };
+    generator.declare();
     let count = match area {
-        Area::Merges => 3 + maker.random.below(4),
-        Area::Rollups => 2 + maker.random.below(3),
+        Area::Merges => 3 + generator.random.below(4),
+        Area::Rollups => 2 + generator.random.below(3),
         Area::Steps => 1,
-        Area::Keys => 2 + maker.random.below(2),
-        Area::Late => 3 + maker.random.below(2),
-        _ => 1 + maker.random.below(3),
+        Area::Keys => 2 + generator.random.below(2),
+        Area::Late => 3 + generator.random.below(2),
+        _ => 1 + generator.random.below(3),
     };
     for index in 0..count {
         let name = format!("S{index}");
         let (stream, fields) = match area {
-            Area::Joins if index == 0 || maker.random.once_in(2) => maker.joined_stream(name),
-            Area::Sequences if index == 0 || maker.random.once_in(2) => maker.sequence_stream(name),
-            Area::Steps => maker.sequence_stream(name),
-            Area::Remember if index + 1 == count || maker.random.once_in(2) => maker.remembering_stream(name),
-            Area::Merges if index + 1 < count && !maker.random.once_in(4) => maker.plain_stream(name),
-            Area::Merges if !maker.random.once_in(8) => maker.positional_stream(name),
-            Area::Rollups if index > 0 && maker.random.once_in(3) => maker.ordered_rollup(name),
-            Area::Keys if index + 1 == count => maker.numbered_keys(name),
-            Area::Keys => maker.keyed_counts(name),
-            Area::Late if index + 1 == count => maker.first_late_records(name),
-            Area::Late if index + 2 < count => maker.plain_stream(name),
-            Area::Late if maker.random.once_in(2) => maker.joined_stream(name),
-            Area::Late => maker.sequence_stream(name),
-            _ if maker.random.once_in(8) && matches!(area, Area::Lateness | Area::Rollups) => maker.late_stream(name),
-            _ => maker.windowed_stream(name),
+            Area::Joins if index == 0 || generator.random.once_in(2) => generator.joined_stream(name),
+            Area::Sequences if index == 0 || generator.random.once_in(2) => generator.sequence_stream(name),
+            Area::Steps => generator.sequence_stream(name),
+            Area::Remember if index + 1 == count || generator.random.once_in(2) => generator.remembering_stream(name),
+            Area::Merges if index + 1 < count && !generator.random.once_in(4) => generator.plain_stream(name),
+            Area::Merges if !generator.random.once_in(8) => generator.positional_stream(name),
+            Area::Rollups if index > 0 && generator.random.once_in(3) => generator.ordered_rollup(name),
+            Area::Keys if index + 1 == count => generator.numbered_keys(name),
+            Area::Keys => generator.keyed_counts(name),
+            Area::Late if index + 1 == count => generator.first_late_records(name),
+            Area::Late if index + 2 < count => generator.plain_stream(name),
+            Area::Late if generator.random.once_in(2) => generator.joined_stream(name),
+            Area::Late => generator.sequence_stream(name),
+            _ if generator.random.once_in(8) && matches!(area, Area::Lateness | Area::Rollups) => {
+                generator.late_stream(name)
+            }
+            _ => generator.windowed_stream(name),
         };
-        maker.add(stream, fields);
+        generator.add(stream, fields);
     }
-    if maker.random.once_in(2) {
+    if generator.random.once_in(2) {
         // Program order need not match dependency order.
-        maker.random.shuffle(&mut maker.program.streams);
+        generator.random.shuffle(&mut generator.program.streams);
     }
-    maker.program
+    generator.program
 }
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     fn add(&mut self, stream: Stream, fields: Vec<String>) {
         let late = matches!(stream.source, Source::Late(_));
         if !late && !fields.is_empty() {

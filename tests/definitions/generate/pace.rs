@@ -24,9 +24,9 @@ impl Pace {
             return Pace { begin: 0, unit: SECOND, zones: None };
         }
         let all: &[Zone] = if random.once_in(8) { &IN_2011 } else { &IN_2026 };
-        let changing: Vec<&Zone> = all.iter().filter(|zone| zone.clocks.len() > 1).collect();
+        let changing: Vec<&Zone> = all.iter().filter(|zone| zone.transitions.len() > 1).collect();
         let zone = random.pick(&changing);
-        let (change, _) = random.pick(&zone.clocks[1..]);
+        let (change, _) = random.pick(&zone.transitions[1..]);
         let unit = 1800 * SECOND;
         Pace { begin: change * SECOND - random.between(0, 20) * unit, unit, zones: Some((zone, all)) }
     }

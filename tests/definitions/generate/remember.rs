@@ -1,10 +1,10 @@
 //! Streams with `.remember`.
 
-use super::{Maker, Readable};
+use super::{ProgramGenerator, Readable};
 use crate::definitions::expr::{Ex, Op as Binary};
 use crate::definitions::program::{Item, Op, Stream, Window};
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     pub(super) fn remembering_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let (source, mut of) = self.merged_source();
         let mut ops = Vec::new();

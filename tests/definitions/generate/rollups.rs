@@ -1,13 +1,13 @@
 //! Keyed windows over events merged with the results of windows, with outputs that depend on the order of the keys.
 
-use super::Maker;
+use super::ProgramGenerator;
 use crate::definitions::expr::{Agg, Ex};
 use crate::definitions::program::{Input, Item, Op, Source, Stream, Window};
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// Returns the stream and the fields of its results.
     pub(super) fn ordered_rollup(&mut self, name: String) -> (Stream, Vec<String>) {
-        let (source, mut of) = self.met_again();
+        let (source, mut of) = self.random_merge();
         let mut ops = Vec::new();
         self.watermark(&mut ops);
         let keys = self.keys(&of, 2);

@@ -1,6 +1,6 @@
 //! Sequences and patterns: every kind of element, every strategy.
 
-use super::{Area, Maker, Readable};
+use super::{Area, ProgramGenerator, Readable};
 use crate::definitions::expr::{Agg, Ex, Op as Binary};
 use crate::definitions::program::{Clauses, Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
 use crate::definitions::value::SECOND;
@@ -13,7 +13,7 @@ pub(super) struct Named {
     pub many: bool,
 }
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// A sequence, and the fields of its results.
     pub(super) fn sequence_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let mut sequence = Sequence {

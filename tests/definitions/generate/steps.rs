@@ -1,10 +1,10 @@
 //! Counts, contiguity, `.until`, groups, and sequences that start with an optional step or an absence.
 
-use super::Maker;
+use super::ProgramGenerator;
 use super::sequences::Named;
 use crate::definitions::program::{Clauses, Element, Group, Mode, Sequence, Times};
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// Returns the elements of the sequence's next alternative, and adds its groups.
     pub(super) fn elements_with_clauses(&mut self, sequence: &mut Sequence, named: &mut Vec<Named>) -> Vec<Element> {
         let mut elements = Vec::new();

@@ -1,12 +1,12 @@
 //! Streams with windows, aggregates, distinct and limit over types, streams and merges.
 
-use super::{Area, Maker, Readable};
+use super::{Area, ProgramGenerator, Readable};
 use crate::definitions::expr::{Ex, Op as Binary};
 use crate::definitions::program::{Calendar, Input, Item, Op, Period, Source, Stream, Window};
 use crate::definitions::value::SECOND;
 use crate::definitions::zones::Zone;
 
-impl Maker<'_> {
+impl ProgramGenerator<'_> {
     /// A stream, and the fields of its results.
     pub(super) fn windowed_stream(&mut self, name: String) -> (Stream, Vec<String>) {
         let (source, mut of) = self.merged_source();
@@ -139,9 +139,9 @@ impl Maker<'_> {
     }
 
     /// Picks up to `max` keys, often none.
-    pub(super) fn keys(&mut self, of: &Readable, most: usize) -> Vec<Item> {
+    pub(super) fn keys(&mut self, of: &Readable, max: usize) -> Vec<Item> {
         let mut keys: Vec<Item> = Vec::new();
-        for _ in 0..self.random.below(most + 1) {
+        for _ in 0..self.random.below(max + 1) {
             let computed = self.random.once_in(8);
             let Some(field) = self.field(of, "ksnk") else { continue };
             let key = if computed {

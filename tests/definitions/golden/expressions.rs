@@ -5,8 +5,8 @@ use crate::definitions::value::V;
 use rarog_lang::ast::{Arg, AstExpr, BinOp, ExprKind, UnOp};
 
 /// Converts an expression. Returns `None` if the model cannot express it.
-pub fn of(expr: &AstExpr) -> Option<Ex> {
-    let boxed = |expr: &AstExpr| Some(Box::new(of(expr)?));
+pub fn from_ast(expr: &AstExpr) -> Option<Ex> {
+    let boxed = |expr: &AstExpr| Some(Box::new(from_ast(expr)?));
     let binary = |op, left: &AstExpr, right: &AstExpr| Some(Ex::Bin(op, boxed(left)?, boxed(right)?));
     Some(match &expr.kind {
         ExprKind::Int(int) => Ex::int(*int),
@@ -27,7 +27,7 @@ pub fn of(expr: &AstExpr) -> Option<Ex> {
         ExprKind::And(_, left, right) => binary(Op::And, left, right)?,
         ExprKind::Or(_, left, right) => binary(Op::Or, left, right)?,
         ExprKind::Coalesce(_, left, right) => binary(Op::Coalesce, left, right)?,
-        ExprKind::In(negated, _, value, list) => among(*negated, value, list)?,
+        ExprKind::In(negated, _, value, list) => in_list(*negated, value, list)?,
         ExprKind::IsNull(false, _, inner) => Ex::IsNull(boxed(inner)?),
         ExprKind::IsNull(true, _, inner) => Ex::Not(Box::new(Ex::IsNull(boxed(inner)?))),
         ExprKind::If(condition, yes, no) => Ex::If(boxed(condition)?, boxed(yes)?, boxed(no)?),
@@ -55,10 +55,10 @@ fn operator(op: BinOp) -> Option<Op> {
 }
 
 /// `x in [a, b]`
-fn among(negated: bool, value: &AstExpr, list: &AstExpr) -> Option<Ex> {
+fn in_list(negated: bool, value: &AstExpr, list: &AstExpr) -> Option<Ex> {
     let ExprKind::Array(items) = &list.kind else { return None };
-    let value = of(value)?;
-    let equal = items.iter().map(|item| Some(Ex::bin(Op::Eq, value.clone(), of(item)?)));
+    let value = from_ast(value)?;
+    let equal = items.iter().map(|item| Some(Ex::bin(Op::Eq, value.clone(), from_ast(item)?)));
     let any = equal.collect::<Option<Vec<_>>>()?.into_iter().reduce(|any, one| Ex::bin(Op::Or, any, one))?;
     Some(if negated { Ex::Not(Box::new(any)) } else { any })
 }
@@ -92,7 +92,7 @@ fn call(name: &str, arguments: &[Arg]) -> Option<Ex> {
     }
     let values: Vec<&AstExpr> = arguments.iter().map(|argument| &argument.value).collect();
     match (name, &values[..]) {
-        ("type_of", [value]) => return Some(Ex::Call(Func::TypeOf, vec![of(value)?])),
+        ("type_of", [value]) => return Some(Ex::Call(Func::TypeOf, vec![from_ast(value)?])),
         ("event_time", []) => return Some(Ex::EventTime(None)),
         ("count", []) => return Some(Ex::Agg(Agg::Count, None)),
         _ => {}
@@ -106,9 +106,9 @@ fn call(name: &str, arguments: &[Arg]) -> Option<Ex> {
     };
     if let ("count", ExprKind::Call(inner, of_inner)) = (name, &first.kind) {
         let argument = of_inner.first().filter(|_| &*inner.name == "distinct")?;
-        return Some(Ex::Agg(Agg::CountOfDistinct, Some(Box::new(of(&argument.value)?))));
+        return Some(Ex::Agg(Agg::CountOfDistinct, Some(Box::new(from_ast(&argument.value)?))));
     }
-    Some(Ex::Agg(aggregate(name, number)?, Some(Box::new(of(first)?))))
+    Some(Ex::Agg(aggregate(name, number)?, Some(Box::new(from_ast(first)?))))
 }
 
 fn aggregate(name: &str, number: Option<f64>) -> Option<Agg> {

@@ -15,7 +15,7 @@ use std::fs;
 use std::path::Path;
 
 /// Minimum number of cases that the model must be able to express.
-const LEAST: usize = 90;
+const MIN_CASES: usize = 90;
 
 /// Runs the model on every case it can express.
 pub fn all() {
@@ -25,17 +25,17 @@ pub fn all() {
         .map(|entry| entry.expect("a readable folder").file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
-    let mut said = Vec::new();
+    let mut passed = Vec::new();
     let mut wrong = Vec::new();
     for name in names {
         match check(&folder.join(&name)) {
-            Some(Ok(())) => said.push(name),
+            Some(Ok(())) => passed.push(name),
             Some(Err(message)) => wrong.push(format!("{name}: {message}")),
             None => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(said.len() >= LEAST, "only {} cases are supported: {said:?}", said.len());
+    assert!(passed.len() >= MIN_CASES, "only {} cases are supported: {passed:?}", passed.len());
 }
 
 /// Returns `None` if the model cannot express the case.
@@ -46,7 +46,7 @@ fn check(folder: &Path) -> Option<Result<(), String>> {
     if !problems.is_empty() {
         return None;
     }
-    let program = programs::of(&tree)?;
+    let program = programs::from_ast(&tree)?;
     let events = match (read("input.evt"), read("input.jsonl")) {
         (Some(lines), _) => input::evt(&lines)?,
         (None, Some(lines)) => input::jsonl(&lines)?,

@@ -12,7 +12,7 @@ use rarog_lang::ast::{
 };
 
 /// Converts a program. Returns `None` if the model cannot express it.
-pub fn of(tree: &ast::Program) -> Option<Program> {
+pub fn from_ast(tree: &ast::Program) -> Option<Program> {
     let mut program = Program::default();
     let patterns: Vec<&PatternDecl> = tree
         .items
@@ -56,7 +56,7 @@ fn field_type(field: &ast::FieldDecl) -> Option<FieldType> {
 }
 
 fn conjunction(conditions: &[ast::AstExpr]) -> Option<Option<Ex>> {
-    let all = conditions.iter().map(expressions::of).collect::<Option<Vec<_>>>()?;
+    let all = conditions.iter().map(expressions::from_ast).collect::<Option<Vec<_>>>()?;
     Some(all.into_iter().reduce(|all, one| Ex::bin(Binary::And, all, one)))
 }
 
@@ -123,7 +123,7 @@ fn from_step(first: &ast::SequenceStep, patterns: &[&PatternDecl], ops: &mut Vec
         match op {
             ast::AstOp::Then(_, next) => elements.push(element(&next, false)?),
             ast::AstOp::Call(name, arguments) if matches!(&*name.name, "where" | "filter") => {
-                let condition = expressions::of(&arguments.first()?.value)?;
+                let condition = expressions::from_ast(&arguments.first()?.value)?;
                 let Some(Element::Event(step)) = elements.last_mut() else { return None };
                 step.condition = [step.condition.take(), Some(condition)]
                     .into_iter()
@@ -162,14 +162,18 @@ fn join(kind: JoinKind, inputs: &[ast::InputClause], ops: &mut Vec<ast::AstOp>) 
     let mut join = Join {
         kept,
         inputs: inputs.iter().map(input).collect::<Option<_>>()?,
-        on: inputs.iter().flat_map(|input| &input.on).map(|(_, on)| expressions::of(on)).collect::<Option<_>>()?,
+        on: inputs
+            .iter()
+            .flat_map(|input| &input.on)
+            .map(|(_, on)| expressions::from_ast(on))
+            .collect::<Option<_>>()?,
         window: 60 * crate::definitions::value::SECOND,
     };
     let mut windowed = false;
     for op in std::mem::take(ops) {
         match &op {
             ast::AstOp::Call(name, arguments) if &*name.name == "on" => {
-                join.on.push(expressions::of(&arguments.first()?.value)?);
+                join.on.push(expressions::from_ast(&arguments.first()?.value)?);
             }
             ast::AstOp::Call(name, arguments) if &*name.name == "window" && !windowed => {
                 windowed = true;
@@ -308,8 +312,8 @@ fn operator(op: &ast::AstOp) -> Option<Option<Op>> {
     let named = |name: &str| argument(arguments, Some(name));
     let argument = arguments.first().map(|argument| &argument.value);
     Some(Some(match name {
-        "where" | "filter" => Op::Where(expressions::of(argument?)?, false),
-        "having" => Op::Where(expressions::of(argument?)?, true),
+        "where" | "filter" => Op::Where(expressions::from_ast(argument?)?, false),
+        "having" => Op::Where(expressions::from_ast(argument?)?, true),
         "select" => Op::Select(items(arguments)?),
         "emit" => Op::Emit(None, items(arguments)?),
         "partition_by" => Op::PartitionBy(items(arguments)?),
@@ -317,7 +321,7 @@ fn operator(op: &ast::AstOp) -> Option<Option<Op>> {
         "window" => Op::Window(window(arguments)?),
         "distinct" => {
             let by = arguments.iter().filter(|argument| argument.name.is_none());
-            let by = by.map(|argument| expressions::of(&argument.value)).collect::<Option<_>>()?;
+            let by = by.map(|argument| expressions::from_ast(&argument.value)).collect::<Option<_>>()?;
             Op::Distinct(by, named("within").map(duration).map_or(Some(None), |within| within.map(Some))?)
         }
         "limit" => match argument?.kind {
@@ -387,7 +391,7 @@ fn items(arguments: &[Arg]) -> Option<Vec<Item>> {
 }
 
 fn item(argument: &Arg) -> Option<Item> {
-    let value = expressions::of(&argument.value)?;
+    let value = expressions::from_ast(&argument.value)?;
     let name = match (&argument.name, &value) {
         (Some(name), _) => name.name.to_string(),
         (None, Ex::Name(name) | Ex::Of(_, name)) => name.clone(),

@@ -98,7 +98,7 @@ fn sorted(answer: &str) -> Vec<&str> {
 fn run(source: &str, input: &str) -> define::Outcome {
     let (tree, problems) = parse(&format!("stream S = {source}\n"), 0);
     assert!(problems.is_empty(), "{source}: {problems:?}");
-    let program = programs::of(&tree).unwrap_or_else(|| panic!("{source} is not supported by the model"));
+    let program = programs::from_ast(&tree).unwrap_or_else(|| panic!("{source} is not supported by the model"));
     let events: Vec<_> = input.split(' ').map(event).collect();
     define::run(&program, &events).expect("a table has few records")
 }

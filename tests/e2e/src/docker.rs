@@ -2,14 +2,14 @@
 //!
 //! Uses plain HTTP over the engine's socket. Invariant: it never touches another project's containers.
 
-use rarog_mqtt_tests::rest::{Answer, exchange};
+use rarog_mqtt_tests::rest::{Response, exchange};
 use serde_json::{Value, json};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Timeout per call. Stopping a container waits for its process to exit.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub struct Docker {
@@ -19,7 +19,7 @@ pub struct Docker {
 
 /// A container's attachment to the project's network.
 #[derive(Debug, Clone)]
-pub struct Plug {
+pub struct NetworkAttachment {
     network: String,
     address: String,
     aliases: Value,
@@ -33,7 +33,7 @@ impl Docker {
 
     /// The engine's version.
     pub fn engine(&self) -> String {
-        let version = self.demand("GET", "/version", None).json();
+        let version = self.call_ok("GET", "/version", None).json();
         format!("Docker {}", version["Version"].as_str().unwrap_or("of unknown version"))
     }
 
@@ -63,22 +63,22 @@ impl Docker {
     }
 
     /// Disconnects a container from its network and returns its former attachment.
-    pub fn disconnect(&self, service: &str) -> Plug {
+    pub fn disconnect(&self, service: &str) -> NetworkAttachment {
         let inspected = self.inspect(service);
         let networks = inspected["NetworkSettings"]["Networks"].as_object().expect("it is in a network");
         let (network, endpoint) = networks.iter().next().expect("it is in a network");
         let address = endpoint["IPAddress"].as_str().expect("it has an address").to_owned();
-        let plug = Plug { network: network.clone(), address, aliases: endpoint["Aliases"].clone() };
+        let attachment = NetworkAttachment { network: network.clone(), address, aliases: endpoint["Aliases"].clone() };
         let body = json!({"Container": inspected["Id"], "Force": true});
-        self.demand("POST", &format!("/networks/{network}/disconnect"), Some(&body));
-        plug
+        self.call_ok("POST", &format!("/networks/{network}/disconnect"), Some(&body));
+        attachment
     }
 
     /// Reconnects a container with the same aliases and address, so open connections survive.
-    pub fn connect(&self, service: &str, plug: &Plug) {
-        let endpoint = json!({"IPAMConfig": {"IPv4Address": plug.address}, "Aliases": plug.aliases});
+    pub fn connect(&self, service: &str, attachment: &NetworkAttachment) {
+        let endpoint = json!({"IPAMConfig": {"IPv4Address": attachment.address}, "Aliases": attachment.aliases});
         let body = json!({"Container": self.id(service), "EndpointConfig": endpoint});
-        self.demand("POST", &format!("/networks/{}/connect", plug.network), Some(&body));
+        self.call_ok("POST", &format!("/networks/{}/connect", attachment.network), Some(&body));
     }
 
     /// Blocks or restores the route from one container to another, with a helper container in the network of the first.
@@ -91,11 +91,11 @@ impl Docker {
             "Entrypoint": ["ip", "route", if is_open { "del" } else { "add" }, "blackhole", address],
             "HostConfig": {"NetworkMode": format!("container:{}", self.id(from)), "CapAdd": ["NET_ADMIN"]},
         });
-        let created = self.demand("POST", "/containers/create", Some(&helper)).json();
+        let created = self.call_ok("POST", "/containers/create", Some(&helper)).json();
         let path = format!("/containers/{}", created["Id"].as_str().expect("containers have ids"));
-        self.demand("POST", &format!("{path}/start"), None);
-        let ended = self.demand("POST", &format!("{path}/wait"), None).json();
-        self.demand("DELETE", &path, None);
+        self.call_ok("POST", &format!("{path}/start"), None);
+        let ended = self.call_ok("POST", &format!("{path}/wait"), None).json();
+        self.call_ok("DELETE", &path, None);
         assert_eq!(ended["StatusCode"], 0, "cannot change the route from {from} to {to}");
     }
 
@@ -103,7 +103,7 @@ impl Docker {
     pub fn limit_memory(&self, service: &str, mib: u64) {
         let bytes = mib << 20;
         let body = json!({"Memory": bytes, "MemorySwap": bytes});
-        self.demand("POST", &format!("/containers/{}/update", self.id(service)), Some(&body));
+        self.call_ok("POST", &format!("/containers/{}/update", self.id(service)), Some(&body));
     }
 
     pub fn is_running(&self, service: &str) -> bool {
@@ -118,7 +118,7 @@ impl Docker {
 
     /// Returns a container's log.
     pub fn log(&self, service: &str) -> String {
-        self.demand("GET", &format!("/containers/{}/logs?stdout=1&stderr=1", self.id(service)), None).body
+        self.call_ok("GET", &format!("/containers/{}/logs?stdout=1&stderr=1", self.id(service)), None).body
     }
 
     /// Recreates a container with empty volumes, without starting it.
@@ -129,12 +129,12 @@ impl Docker {
             old["Mounts"].as_array().into_iter().flatten().filter_map(|it| it["Name"].as_str()).collect();
         let labels: Vec<Value> = volumes
             .iter()
-            .map(|name| self.demand("GET", &format!("/volumes/{name}"), None).json()["Labels"].clone())
+            .map(|name| self.call_ok("GET", &format!("/volumes/{name}"), None).json()["Labels"].clone())
             .collect();
-        self.demand("DELETE", &format!("/containers/{id}?force=1"), None);
+        self.call_ok("DELETE", &format!("/containers/{id}?force=1"), None);
         for (name, labels) in volumes.iter().zip(labels) {
-            self.demand("DELETE", &format!("/volumes/{name}"), None);
-            self.demand("POST", "/volumes/create", Some(&json!({"Name": name, "Labels": labels})));
+            self.call_ok("DELETE", &format!("/volumes/{name}"), None);
+            self.call_ok("POST", "/volumes/create", Some(&json!({"Name": name, "Labels": labels})));
         }
         let mut body = old["Config"].clone();
         body["HostConfig"] = old["HostConfig"].clone();
@@ -143,15 +143,15 @@ impl Docker {
         let endpoints = endpoints.iter().map(|(name, of)| (name.clone(), endpoint(of)));
         body["NetworkingConfig"] = json!({"EndpointsConfig": serde_json::Map::from_iter(endpoints)});
         let name = old["Name"].as_str().unwrap_or_default().trim_start_matches('/');
-        self.demand("POST", &format!("/containers/create?name={name}"), Some(&body));
+        self.call_ok("POST", &format!("/containers/create?name={name}"), Some(&body));
     }
 
     fn act(&self, service: &str, action: &str) {
-        self.demand("POST", &format!("/containers/{}/{action}", self.id(service)), None);
+        self.call_ok("POST", &format!("/containers/{}/{action}", self.id(service)), None);
     }
 
     fn inspect(&self, service: &str) -> Value {
-        self.demand("GET", &format!("/containers/{}/json", self.id(service)), None).json()
+        self.call_ok("GET", &format!("/containers/{}/json", self.id(service)), None).json()
     }
 
     /// The id of a service's container, running or not.
@@ -160,22 +160,23 @@ impl Docker {
         let labels: Vec<String> =
             labels.iter().map(|(key, value)| format!("com.docker.compose.{key}={value}")).collect();
         let filter = json!({"label": labels}).to_string().replace('"', "%22");
-        let found = self.demand("GET", &format!("/containers/json?all=1&filters={filter}"), None).json();
+        let found = self.call_ok("GET", &format!("/containers/json?all=1&filters={filter}"), None).json();
         let id = found[0]["Id"].as_str();
         id.unwrap_or_else(|| panic!("project {} has no container for {service}", self.project)).to_owned()
     }
 
     /// Calls the engine and panics on failure.
-    fn demand(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
-        let answer = self.call(method, path, body);
-        let answer = answer.unwrap_or_else(|error| panic!("the Docker engine at {}: {error}", self.socket.display()));
-        assert!(answer.status < 400, "the Docker engine rejected {method} {path}: {answer}");
-        answer
+    fn call_ok(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
+        let response = self.call(method, path, body);
+        let response =
+            response.unwrap_or_else(|error| panic!("the Docker engine at {}: {error}", self.socket.display()));
+        assert!(response.status < 400, "the Docker engine rejected {method} {path}: {response}");
+        response
     }
 
-    fn call(&self, method: &str, path: &str, body: Option<&Value>) -> std::io::Result<Answer> {
+    fn call(&self, method: &str, path: &str, body: Option<&Value>) -> std::io::Result<Response> {
         let mut stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(CALL_TIMEOUT))?;
         let body = body.map(Value::to_string).unwrap_or_default();
         exchange(&mut stream, "docker", method, path, &[("content-type", "application/json")], body.as_bytes())
     }

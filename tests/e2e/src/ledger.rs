@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A killed broker may lose confirmed readings that it received this shortly before the kill.
-pub const UNSAVED: Duration = Duration::from_secs(1);
+pub const BROKER_LOSS_WINDOW: Duration = Duration::from_secs(1);
 
 /// A published reading.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,7 @@ pub struct Ledger {
     /// Indexed by reading number.
     pub readings: Vec<Reading>,
     /// Numbers of readings that the generator had to publish again.
-    pub again: BTreeSet<u64>,
+    pub republished: BTreeSet<u64>,
     /// In order of arrival.
     pub outputs: Vec<Output>,
     /// The end time of each finished phase.
@@ -98,7 +98,7 @@ impl Row {
 
 /// Per-pipeline state while scanning the outputs.
 #[derive(Default)]
-struct Passed {
+struct ScanState {
     highest: Option<u64>,
     last: Option<Instant>,
 }
@@ -111,7 +111,7 @@ impl Ledger {
             rows.entry((reading.phase, reading.input)).or_default().expected += 1;
         }
         let mut ids: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
-        let mut passed: BTreeMap<usize, Passed> = BTreeMap::new();
+        let mut scan: BTreeMap<usize, ScanState> = BTreeMap::new();
         for output in &self.outputs {
             let Some(reading) = self.readings.get(output.number as usize) else {
                 rows.entry((0, 0)).or_default().invented += 1;
@@ -126,7 +126,7 @@ impl Ledger {
             if !known.is_empty() {
                 if !known.insert(&output.id) && !output.id.is_empty() {
                     row.known += 1;
-                } else if self.again.contains(&output.number) {
+                } else if self.republished.contains(&output.number) {
                     row.broker += 1;
                 } else {
                     row.repeated += 1;
@@ -134,13 +134,13 @@ impl Ledger {
                 continue;
             }
             known.insert(&output.id);
-            self.first(reading, output, passed.entry(reading.input).or_default(), row);
+            self.first(reading, output, scan.entry(reading.input).or_default(), row);
         }
         let missing =
             self.readings.iter().enumerate().filter(|(number, of)| of.hot && !ids.contains_key(&(*number as u64)));
         for (_, reading) in missing {
             let row = rows.entry((reading.phase, reading.input)).or_default();
-            if self.was_forgotten(reading) {
+            if self.is_in_broker_loss_window(reading) {
                 row.broker += 1;
             } else {
                 row.lost += 1;
@@ -150,20 +150,20 @@ impl Ledger {
     }
 
     /// Records the first output of a reading.
-    fn first(&self, reading: &Reading, output: &Output, passed: &mut Passed, row: &mut Row) {
+    fn first(&self, reading: &Reading, output: &Output, scan: &mut ScanState, row: &mut Row) {
         match self.ends.get(&reading.phase) {
             Some(end) if output.at > *end => row.late += 1,
             _ => row.received += 1,
         }
-        row.disordered += usize::from(passed.highest.is_some_and(|highest| highest > output.number));
-        passed.highest = passed.highest.max(Some(output.number));
-        let due = passed.last.map_or(reading.at, |last| last.max(reading.at));
+        row.disordered += usize::from(scan.highest.is_some_and(|highest| highest > output.number));
+        scan.highest = scan.highest.max(Some(output.number));
+        let due = scan.last.map_or(reading.at, |last| last.max(reading.at));
         row.gap_ms = row.gap_ms.max(output.at.saturating_duration_since(due).as_millis() as u64);
-        passed.last = Some(output.at);
+        scan.last = Some(output.at);
     }
 
-    fn was_forgotten(&self, reading: &Reading) -> bool {
-        self.broker_kills.iter().any(|kill| reading.at <= *kill && *kill - reading.at <= UNSAVED)
+    fn is_in_broker_loss_window(&self, reading: &Reading) -> bool {
+        self.broker_kills.iter().any(|kill| reading.at <= *kill && *kill - reading.at <= BROKER_LOSS_WINDOW)
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
         let mut of_broker =
             ledger(&[(0, true, 0), (0, true, 1500), (0, true, 3000)], &[(2, "a", 3001), (2, "b", 3002)]);
         of_broker.broker_kills.push(of_broker.readings[0].at + Duration::from_millis(2000));
-        of_broker.again.insert(2);
+        of_broker.republished.insert(2);
         let row = of_broker.rows()[&(0, 1)];
         assert_eq!((row.lost, row.broker, row.repeated), (1, 2, 0));
     }

@@ -16,8 +16,8 @@ mod traffic;
 
 use docker::Docker;
 use phases::{Phase, Run};
-use report::{Ended, Report};
-use stage::{Stage, Suite};
+use report::{PhaseResult, Report};
+use stage::{DockerCluster, Suite};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -52,19 +52,19 @@ fn main() -> ExitCode {
     let number = std::env::var("RUN").unwrap_or_else(|_| "1".into());
     let results = PathBuf::from(std::env::var("RESULTS").unwrap_or_else(|_| "results".into()));
     let docker = Docker::new(SOCKET.into(), project);
-    let stage = Stage::new(suite, docker);
+    let cluster = DockerCluster::new(suite, docker);
     let traffic = Traffic::connect("tcp://mosquitto:1883");
-    let mut run = Run { stage, traffic, phase: 0, killed: 0 };
+    let mut run = Run { cluster, traffic, phase: 0, killed: 0 };
 
     let title = match suite {
         Suite::Scaling => "E2E Scaling + Coordinator HA Test Results",
         Suite::Raft => "E2E Raft Consensus Test Results",
     };
     println!("{:=<60}\n=== {title} ===", "");
-    let ended: Vec<Ended> = chosen(suite, &choice).into_iter().map(|phase| perform(&mut run, phase)).collect();
+    let ended: Vec<PhaseResult> = chosen(suite, &choice).into_iter().map(|phase| run_phase(&mut run, phase)).collect();
 
     let ledger = run.traffic.ledger();
-    let report = Report { suite: name, phases: &ended, faults: &run.stage.faults, ledger: &ledger };
+    let report = Report { suite: name, phases: &ended, faults: &run.cluster.faults, ledger: &ledger };
     report::print_table(&report);
     println!("{:=<60}\nRESULT: {}/{} phases passed", "", report.passed(), ended.len());
     let write = |ending: &str, text: String| {
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
         std::fs::write(&path, text).unwrap_or_else(|error| eprintln!("{}: {error}", path.display()));
     };
     write("jsonl", report.lines());
-    write("html", report::page(&report, run.stage.began, title));
+    write("html", report::page(&report, run.cluster.began, title));
     ExitCode::from(u8::from(report.passed() < ended.len()))
 }
 
@@ -107,8 +107,8 @@ fn chosen(suite: Suite, choice: &Choice) -> Vec<Phase> {
 }
 
 /// Runs a phase, waits for its outputs and prints the result.
-fn perform(run: &mut Run, phase: Phase) -> Ended {
-    let since = run.stage.began.elapsed();
+fn run_phase(run: &mut Run, phase: Phase) -> PhaseResult {
+    let since = run.cluster.began.elapsed();
     let began = Instant::now();
     run.phase = phase.number;
     run.traffic.begin(phase.number);
@@ -118,7 +118,7 @@ fn perform(run: &mut Run, phase: Phase) -> Ended {
         Ok(note) => (note, None),
         Err(panic) => (String::new(), Some(message(&*panic))),
     };
-    let ended = Ended { phase: phase.number, name: phase.name, failure, note, began_s: 0.0, took_s: 0.0 };
+    let ended = PhaseResult { phase: phase.number, name: phase.name, failure, note, began_s: 0.0, took_s: 0.0 };
     let ended = ended.timed(since, began.elapsed());
     let ledger = run.traffic.ledger();
     let report = Report { suite: "", phases: &[], faults: &[], ledger: &ledger };

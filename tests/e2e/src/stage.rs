@@ -4,8 +4,8 @@
 //! cleaning up the container, long after the process has died.
 
 use crate::docker::Docker;
-use crate::traffic::Ending;
-use rarog_mqtt_tests::cluster::{Calls, wait_until};
+use crate::traffic::StopGuard;
+use rarog_mqtt_tests::cluster::{ClusterClient, wait_until};
 use rarog_mqtt_tests::rest::Rest;
 use serde::Serialize;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -15,11 +15,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Timeout for any cluster operation.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the victim and the coordinators are polled.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A slower health check counts as no response.
-const ANSWER: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The cluster topology of a suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,11 +65,11 @@ pub struct Fault {
     pub recovered_ms: Option<u64>,
 }
 
-pub struct Stage {
+pub struct DockerCluster {
     pub suite: Suite,
     pub docker: Docker,
     /// Clients for the coordinators.
-    pub calls: Calls,
+    pub calls: ClusterClient,
     pub broker: SocketAddr,
     /// When the run began.
     pub began: Instant,
@@ -77,17 +77,17 @@ pub struct Stage {
     pub faults: Vec<Fault>,
 }
 
-impl Stage {
+impl DockerCluster {
     /// Connects to a suite's cluster. Its containers must be running.
-    pub fn new(suite: Suite, docker: Docker) -> Stage {
+    pub fn new(suite: Suite, docker: Docker) -> DockerCluster {
         let coordinators = (0..suite.coordinators()).map(|index| address_of(&coordinator(index), 9100)).collect();
-        let calls = Calls::new(coordinators, "mosquitto", 1883);
+        let calls = ClusterClient::new(coordinators, "mosquitto", 1883);
         let broker = resolve("mosquitto", 1883);
-        Stage { suite, docker, calls, broker, began: Instant::now(), faults: Vec::new() }
+        DockerCluster { suite, docker, calls, broker, began: Instant::now(), faults: Vec::new() }
     }
 
     /// Returns a coordinator responsible for a pipeline: its home without shared state, otherwise any running one.
-    pub fn decider(&self, input: usize) -> usize {
+    pub fn coordinator_for(&self, input: usize) -> usize {
         let home = self.suite.homes()[input - 1];
         match self.suite {
             Suite::Scaling => home,
@@ -99,97 +99,101 @@ impl Stage {
     }
 
     /// The worker that runs a pipeline.
-    pub fn runs(&self, input: usize) -> String {
-        self.calls.wait_placed(self.decider(input), &pipeline(input), "", PATIENCE).0
+    pub fn worker_of(&self, input: usize) -> String {
+        self.calls.wait_placed(self.coordinator_for(input), &pipeline(input), "", TIMEOUT).0
     }
 
     /// Waits until all processes have rejoined and all pipelines are running.
-    pub fn wait_whole(&self) {
+    pub fn wait_healthy(&self) {
         let homes = self.suite.homes();
         if self.suite == Suite::Raft {
-            self.calls.wait_for_leader(PATIENCE);
+            self.calls.wait_for_leader(TIMEOUT);
         }
         for index in 0..self.suite.coordinators() {
             let at_home = homes.iter().filter(|home| **home == index).count() as u64;
             let healthy = if self.suite == Suite::Raft { homes.len() as u64 } else { at_home };
-            self.calls.wait_for_workers(index, healthy, PATIENCE);
-            self.calls.wait_for_sockets(index, at_home, PATIENCE);
+            self.calls.wait_for_workers(index, healthy, TIMEOUT);
+            self.calls.wait_for_sockets(index, at_home, TIMEOUT);
         }
         for input in self.suite.inputs() {
-            self.runs(input);
+            self.worker_of(input);
         }
     }
 
     /// Injects a fault, then polls `detected` and `recovered` until they hold.
-    pub fn strike(
+    pub fn inject_fault(
         &mut self,
         phase: usize,
         what: &str,
         victim: &str,
         act: impl FnOnce(&Docker),
-        noticed: impl Fn(&Calls) -> bool + Send,
-        healed: impl Fn(&Calls) -> bool + Send,
+        detected: impl Fn(&ClusterClient) -> bool + Send,
+        recovered: impl Fn(&ClusterClient) -> bool + Send,
     ) {
         let port = if victim.starts_with("worker") { 9000 } else { 9100 };
-        let pulse =
-            Pulse { rest: address_of(victim, port), last: Mutex::new(Instant::now()), over: AtomicBool::new(false) };
+        let probe = LivenessProbe {
+            rest: address_of(victim, port),
+            last: Mutex::new(Instant::now()),
+            done: AtomicBool::new(false),
+        };
         let at_s = self.began.elapsed().as_secs_f64();
         let calls = &self.calls;
-        let (noticed, healed) = thread::scope(|scope| {
-            scope.spawn(|| pulse.take());
+        let (detected, recovered) = thread::scope(|scope| {
+            scope.spawn(|| probe.run());
             // Stops the probe even if the Docker call panics.
-            let _ending = Ending(&pulse.over);
-            let noticed = scope.spawn(|| first(calls, noticed));
-            let healed = scope.spawn(|| first(calls, healed));
+            let _ending = StopGuard(&probe.done);
+            let detected = scope.spawn(|| poll_until(calls, detected));
+            let recovered = scope.spawn(|| poll_until(calls, recovered));
             act(&self.docker);
-            (noticed.join().unwrap_or(None), healed.join().unwrap_or(None))
+            (detected.join().unwrap_or(None), recovered.join().unwrap_or(None))
         });
-        let last = *pulse.last.lock().expect("not poisoned");
+        let last = *probe.last.lock().expect("not poisoned");
         let since = |at: Option<Instant>| at.map(|at| at.saturating_duration_since(last).as_millis() as u64);
-        let detected_ms = since(noticed);
-        let recovered_ms = since(healed);
+        let detected_ms = since(detected);
+        let recovered_ms = since(recovered);
         self.faults.push(Fault { phase, what: format!("{victim} {what}"), at_s, detected_ms, recovered_ms });
         assert!(detected_ms.is_some(), "the cluster did not detect that {victim} was {what}");
         assert!(recovered_ms.is_some(), "the cluster did not recover after {victim} was {what}");
     }
 
     /// Injects a fault into a worker and waits until its pipelines run elsewhere.
-    pub fn strike_worker(&mut self, phase: usize, what: &str, worker: &str, act: impl FnOnce(&Docker)) {
+    pub fn fail_worker(&mut self, phase: usize, what: &str, worker: &str, act: impl FnOnce(&Docker)) {
         let inputs = self.suite.inputs();
-        let of_it: Vec<usize> = inputs.into_iter().filter(|input| self.runs(*input) == worker).collect();
-        let deciders: Vec<usize> = of_it.iter().map(|input| self.decider(*input)).collect();
+        let affected: Vec<usize> = inputs.into_iter().filter(|input| self.worker_of(*input) == worker).collect();
+        let deciders: Vec<usize> = affected.iter().map(|input| self.coordinator_for(*input)).collect();
         let judge = deciders.first().copied().unwrap_or_default();
-        let lost = |calls: &Calls| calls.worker_status(judge, worker).as_deref() == Some("unhealthy");
-        let elsewhere = |calls: &Calls| {
-            of_it.iter().zip(&deciders).all(|(input, decider)| {
-                let place = calls.place(*decider, &pipeline(*input));
+        let lost = |calls: &ClusterClient| calls.worker_status(judge, worker).as_deref() == Some("unhealthy");
+        let elsewhere = |calls: &ClusterClient| {
+            affected.iter().zip(&deciders).all(|(input, decider)| {
+                let place = calls.placement(*decider, &pipeline(*input));
                 place.is_some_and(|(at, status)| at != worker && status == "running")
             })
         };
-        self.strike(phase, what, worker, act, lost, elsewhere);
+        self.inject_fault(phase, what, worker, act, lost, elsewhere);
     }
 
     /// Kills the leader and waits until a new one serves writes.
-    pub fn strike_leader(&mut self, phase: usize) -> usize {
-        let leader = self.calls.wait_for_leader(PATIENCE);
+    pub fn kill_leader(&mut self, phase: usize) -> usize {
+        let leader = self.calls.wait_for_leader(TIMEOUT);
         let others: Vec<usize> = (0..self.suite.coordinators()).filter(|index| *index != leader).collect();
-        let named = |calls: &Calls, index: usize| {
+        let named = |calls: &ClusterClient, index: usize| {
             let metrics = calls.coordinator(index).get("/raft/metrics").ok()?.json();
             Some(metrics["current_leader"].as_u64()? as usize - 1)
         };
-        let leads = |calls: &Calls| others.iter().copied().find(|index| named(calls, *index) == Some(*index));
-        let is_ready =
-            |calls: &Calls, index| calls.coordinator(index).get("/ready").is_ok_and(|answer| answer.status == 200);
+        let leads = |calls: &ClusterClient| others.iter().copied().find(|index| named(calls, *index) == Some(*index));
+        let is_ready = |calls: &ClusterClient, index| {
+            calls.coordinator(index).get("/ready").is_ok_and(|answer| answer.status == 200)
+        };
         let victim = coordinator(leader);
         let act = |docker: &Docker| docker.kill(&victim);
-        let noticed = |calls: &Calls| leads(calls).is_some();
-        let healed = |calls: &Calls| leads(calls).is_some_and(|index| is_ready(calls, index));
-        self.strike(phase, "killed", &victim, act, noticed, healed);
+        let detected = |calls: &ClusterClient| leads(calls).is_some();
+        let recovered = |calls: &ClusterClient| leads(calls).is_some_and(|index| is_ready(calls, index));
+        self.inject_fault(phase, "killed", &victim, act, detected, recovered);
         leader
     }
 
     /// Records a fault that is measured only by its effect on outputs.
-    pub fn note(&mut self, phase: usize, what: &str) {
+    pub fn record_fault(&mut self, phase: usize, what: &str) {
         let at_s = self.began.elapsed().as_secs_f64();
         self.faults.push(Fault { phase, what: what.into(), at_s, detected_ms: None, recovered_ms: None });
     }
@@ -206,32 +210,32 @@ pub fn pipeline(input: usize) -> String {
 }
 
 /// Polls a condition and returns when it first held, or `None` on timeout.
-fn first(calls: &Calls, holds: impl Fn(&Calls) -> bool) -> Option<Instant> {
-    let deadline = Instant::now() + PATIENCE;
+fn poll_until(calls: &ClusterClient, holds: impl Fn(&ClusterClient) -> bool) -> Option<Instant> {
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         if holds(calls) {
             return Some(Instant::now());
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     None
 }
 
 /// Tracks the time of a victim's last response.
-struct Pulse {
+struct LivenessProbe {
     rest: Rest,
     last: Mutex<Instant>,
-    over: AtomicBool,
+    done: AtomicBool,
 }
 
-impl Pulse {
-    fn take(&self) {
-        while !self.over.load(Ordering::Acquire) {
-            let asked = Instant::now();
-            if self.rest.raw("GET", "/health", &[], &[], ANSWER).is_ok() {
-                *self.last.lock().expect("not poisoned") = asked;
+impl LivenessProbe {
+    fn run(&self) {
+        while !self.done.load(Ordering::Acquire) {
+            let sent_at = Instant::now();
+            if self.rest.raw("GET", "/health", &[], &[], PROBE_TIMEOUT).is_ok() {
+                *self.last.lock().expect("not poisoned") = sent_at;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -243,5 +247,5 @@ fn address_of(service: &str, port: u16) -> Rest {
 
 fn resolve(service: &str, port: u16) -> SocketAddr {
     let resolve = || (service, port).to_socket_addrs().ok()?.next();
-    wait_until(&format!("the address of {service}"), PATIENCE, resolve).0
+    wait_until(&format!("the address of {service}"), TIMEOUT, resolve).0
 }

@@ -24,9 +24,9 @@ pub struct Traffic {
 }
 
 /// Stops a background thread on drop, including during a panic.
-pub struct Ending<'a>(pub &'a AtomicBool);
+pub struct StopGuard<'a>(pub &'a AtomicBool);
 
-impl Drop for Ending<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -48,35 +48,35 @@ impl Traffic {
     /// Publishes readings round-robin to `inputs` as fast as the broker accepts them, and waits for its confirmations.
     pub fn burst(&mut self, count: usize, inputs: &[usize]) {
         for _ in 0..count {
-            self.one(inputs);
+            self.publish_one(inputs);
         }
         self.publisher.finish();
     }
 
     /// Publishes readings to `inputs` at a steady rate while `act` runs.
     pub fn during<T>(&mut self, inputs: &[usize], act: impl FnOnce() -> T) -> T {
-        let over = AtomicBool::new(false);
+        let done = AtomicBool::new(false);
         thread::scope(|scope| {
-            scope.spawn(|| self.pace(inputs, &over));
-            let _ending = Ending(&over);
+            scope.spawn(|| self.pace(inputs, &done));
+            let _ending = StopGuard(&done);
             act()
         })
     }
 
-    fn pace(&mut self, inputs: &[usize], over: &AtomicBool) {
+    fn pace(&mut self, inputs: &[usize], done: &AtomicBool) {
         let began = Instant::now();
         for sent in 1.. {
-            if over.load(Ordering::Acquire) {
+            if done.load(Ordering::Acquire) {
                 break;
             }
-            self.one(inputs);
+            self.publish_one(inputs);
             let due = began + Duration::from_secs_f64(f64::from(sent) / RATE);
             thread::sleep(due.saturating_duration_since(Instant::now()));
         }
         self.publisher.finish();
     }
 
-    fn one(&mut self, inputs: &[usize]) {
+    fn publish_one(&mut self, inputs: &[usize]) {
         let number = self.readings.len() as u64;
         let input = inputs[number as usize % inputs.len()];
         self.readings.push(Reading { phase: self.phase, input, hot: is_hot(number), at: Instant::now() });
@@ -115,7 +115,7 @@ impl Traffic {
         };
         Ledger {
             readings: self.readings.clone(),
-            again: self.publisher.published_again().iter().filter_map(|payload| number(payload)).collect(),
+            republished: self.publisher.republished().iter().filter_map(|payload| number(payload)).collect(),
             outputs: self.observer.seen().iter().map(output).collect(),
             ends: self.ends.clone(),
             broker_kills: self.broker_kills.clone(),

@@ -21,14 +21,14 @@ pub const COORDINATOR: &str = "coordinator:9100";
 const SOCKET_BYTES: usize = 64 * 1024;
 
 /// Response timeout in virtual time, which elapses immediately when all tasks are idle.
-const ANSWER: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-const READY: Duration = Duration::from_millis(250);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs a future in virtual time, which only advances when all tasks are idle.
-pub fn simulate<T>(acts: impl Future<Output = T>) -> T {
+pub fn simulate<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("it needs nothing of the system").block_on(acts)
+    runtime.expect("it needs nothing of the system").block_on(future)
 }
 
 /// An in-memory network.
@@ -37,12 +37,12 @@ pub struct MemoryNet(Arc<parking_lot::Mutex<BTreeMap<String, mpsc::UnboundedSend
 
 struct MemoryListener {
     address: String,
-    calls: mpsc::UnboundedReceiver<DuplexStream>,
+    incoming: mpsc::UnboundedReceiver<DuplexStream>,
 }
 
 impl MemoryNet {
     /// Connects to `address`.
-    pub fn call(&self, address: &str) -> io::Result<DuplexStream> {
+    pub fn dial(&self, address: &str) -> io::Result<DuplexStream> {
         let (near, far) = duplex(SOCKET_BYTES);
         let listener = self.0.lock().get(address).cloned();
         let is_taken = listener.is_some_and(|listener| listener.send(far).is_ok());
@@ -50,7 +50,7 @@ impl MemoryNet {
     }
 
     /// Listens on `address` and returns the incoming connections.
-    pub fn calls(&self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
+    pub fn bind(&self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
         let (listener, calls) = mpsc::unbounded_channel();
         self.0.lock().insert(address.into(), listener);
         calls
@@ -59,11 +59,11 @@ impl MemoryNet {
 
 impl Net for MemoryNet {
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>> {
-        Box::pin(async move { Ok(Box::new(self.call(address)?) as BoxStream) })
+        Box::pin(async move { Ok(Box::new(self.dial(address)?) as BoxStream) })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
-        let listener = MemoryListener { address: address.into(), calls: self.calls(address) };
+        let listener = MemoryListener { address: address.into(), incoming: self.bind(address) };
         Box::pin(async move { Ok(Box::new(listener) as Box<dyn Listener>) })
     }
 }
@@ -71,7 +71,7 @@ impl Net for MemoryNet {
 impl Listener for MemoryListener {
     fn accept(&mut self) -> Pending<'_, io::Result<(BoxStream, String)>> {
         Box::pin(async move {
-            match self.calls.recv().await {
+            match self.incoming.recv().await {
                 Some(stream) => Ok((Box::new(stream) as BoxStream, "caller:1".into())),
                 None => std::future::pending().await,
             }
@@ -84,9 +84,9 @@ impl Listener for MemoryListener {
 }
 
 /// A clock that never advances.
-pub struct StillClock;
+pub struct FrozenClock;
 
-impl Clock for StillClock {
+impl Clock for FrozenClock {
     fn now_ms(&self) -> u64 {
         1_767_254_400_000
     }
@@ -94,9 +94,9 @@ impl Clock for StillClock {
 
 /// Yields 1, 2, 3, ... so that inputs can refer to generated ids.
 #[derive(Default)]
-pub struct Counting(AtomicU64);
+pub struct SequentialEntropy(AtomicU64);
 
-impl Entropy for Counting {
+impl Entropy for SequentialEntropy {
     fn next_u64(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -107,8 +107,8 @@ pub fn seams(net: &MemoryNet, disk: MemoryDisk) -> Seams {
     Seams {
         net: Arc::new(net.clone()),
         disk: Arc::new(disk),
-        clock: Arc::new(StillClock),
-        entropy: Arc::new(Counting::default()),
+        clock: Arc::new(FrozenClock),
+        entropy: Arc::new(SequentialEntropy::default()),
     }
 }
 
@@ -124,28 +124,28 @@ pub async fn coordinator(net: &MemoryNet, disk: MemoryDisk) -> Result<Coordinato
 pub async fn new_cluster(net: &MemoryNet) -> Coordinator {
     let coordinator = coordinator(net, MemoryDisk::new()).await.expect("starts on an empty disk");
     while status(&request(net, COORDINATOR, b"GET /ready", b"").await) != Some(200) {
-        sleep(READY).await;
+        sleep(READY_POLL_INTERVAL).await;
     }
     coordinator
 }
 
 /// Sends a request (`METHOD PATH` and a body) and returns the response bytes received before the timeout.
 pub async fn request(net: &MemoryNet, address: &str, call: &[u8], body: &[u8]) -> Vec<u8> {
-    let mut stream = net.call(address).expect("it listens");
+    let mut stream = net.dial(address).expect("it listens");
     let head = format!("content-type: application/json\r\ncontent-length: {}\r\nconnection: close", body.len());
     let request = [call, b" HTTP/1.1\r\nhost: here\r\n", head.as_bytes(), b"\r\n\r\n", body].concat();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let exchange = async {
         // A server may reject a request without reading all of it.
         _ = stream.write_all(&request).await;
-        _ = stream.read_to_end(&mut answer).await;
+        _ = stream.read_to_end(&mut response).await;
     };
     // Streaming responses never end.
-    _ = timeout(ANSWER, exchange).await;
-    answer
+    _ = timeout(RESPONSE_TIMEOUT, exchange).await;
+    response
 }
 
 /// Parses the status code of a response.
-pub fn status(answer: &[u8]) -> Option<u16> {
-    std::str::from_utf8(answer.strip_prefix(b"HTTP/1.1 ")?.get(..3)?).ok()?.parse().ok()
+pub fn status(response: &[u8]) -> Option<u16> {
+    std::str::from_utf8(response.strip_prefix(b"HTTP/1.1 ")?.get(..3)?).ok()?.parse().ok()
 }

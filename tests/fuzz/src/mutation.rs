@@ -3,9 +3,9 @@
 use crate::{INPUT_BYTES, Target};
 
 /// SplitMix64.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -20,8 +20,8 @@ impl Chance {
     /// Picks a subrange of `0..length`, usually a short one.
     fn range(&mut self, length: usize) -> (usize, usize) {
         let start = self.below(length + 1);
-        let most = [8, 64, length][self.below(3)];
-        (start, start + self.below((length - start).min(most) + 1))
+        let max_len = [8, 64, length][self.below(3)];
+        (start, start + self.below((length - start).min(max_len) + 1))
     }
 }
 
@@ -61,41 +61,41 @@ impl Mutator {
         if let Some(seed) = usize::try_from(number).ok().and_then(|number| self.seeds.get(number)) {
             return seed.clone();
         }
-        let mut chance = Chance(number);
-        let mut input = self.seeds[chance.below(self.seeds.len())].clone();
-        for _ in 0..=chance.below(4) {
-            self.change(&mut input, &mut chance);
+        let mut rng = Rng(number);
+        let mut input = self.seeds[rng.below(self.seeds.len())].clone();
+        for _ in 0..=rng.below(4) {
+            self.mutate(&mut input, &mut rng);
         }
-        if chance.below(LONG) == 0 {
-            repeat(&mut input, &mut chance, INPUT_BYTES);
+        if rng.below(LONG) == 0 {
+            repeat(&mut input, &mut rng, INPUT_BYTES);
         }
         input.truncate(INPUT_BYTES);
         input
     }
 
-    fn change(&self, input: &mut Vec<u8>, chance: &mut Chance) {
-        let (start, end) = chance.range(input.len());
-        match chance.below(9) {
-            0 if start < input.len() => input[start] ^= 1 << chance.below(8),
-            1 if start < input.len() => input[start] = BYTES[chance.below(BYTES.len())],
+    fn mutate(&self, input: &mut Vec<u8>, rng: &mut Rng) {
+        let (start, end) = rng.range(input.len());
+        match rng.below(9) {
+            0 if start < input.len() => input[start] ^= 1 << rng.below(8),
+            1 if start < input.len() => input[start] = BYTES[rng.below(BYTES.len())],
             2 => drop(input.drain(start..end)),
             3 => input.truncate(start),
-            4 => repeat(input, chance, 2 * input.len()),
+            4 => repeat(input, rng, 2 * input.len()),
             5 => {
-                let other = &self.seeds[chance.below(self.seeds.len())];
-                let (from, to) = chance.range(other.len());
+                let other = &self.seeds[rng.below(self.seeds.len())];
+                let (from, to) = rng.range(other.len());
                 drop(input.splice(start..end, other[from..to].iter().copied()));
             }
-            6 => replace_number(input, start, NUMBERS[chance.below(NUMBERS.len())]),
-            _ if self.words.is_empty() => input.insert(start, chance.next() as u8),
-            _ => drop(input.splice(start..start, self.words[chance.below(self.words.len())].bytes())),
+            6 => replace_number(input, start, NUMBERS[rng.below(NUMBERS.len())]),
+            _ if self.words.is_empty() => input.insert(start, rng.next() as u8),
+            _ => drop(input.splice(start..start, self.words[rng.below(self.words.len())].bytes())),
         }
     }
 }
 
 /// Repeats a random slice until the input is about `length` bytes long.
-fn repeat(input: &mut Vec<u8>, chance: &mut Chance, length: usize) {
-    let (start, end) = chance.range(input.len());
+fn repeat(input: &mut Vec<u8>, rng: &mut Rng, length: usize) {
+    let (start, end) = rng.range(input.len());
     let part = input[start..end].to_vec();
     let times = length.saturating_sub(input.len()) / part.len().max(1);
     drop(input.splice(end..end, part.repeat(times)));

@@ -40,9 +40,9 @@ fn inputs(target: &Target, count: u64) -> Box<dyn Iterator<Item = (String, Vec<u
 /// Runs the inputs on a thread with the default stack size.
 fn check(name: &str, count: u64) {
     let target = targets::named(name).expect("there is such a target");
-    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.input"));
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.input"));
     let (begun, beginnings) = channel();
-    let kept = place.clone();
+    let kept = path.clone();
     let read = move || {
         for (number, input) in inputs(target, count) {
             // Save the input first, in case the process aborts.
@@ -53,26 +53,26 @@ fn check(name: &str, count: u64) {
     };
     let reading = thread::Builder::new().name(name.into()).spawn(read).expect("a thread starts");
     let mut last = String::new();
-    let why = loop {
+    let reason = loop {
         match beginnings.recv_timeout(HANG) {
             Ok(number) => last = number,
             Err(RecvTimeoutError::Timeout) => break format!("takes longer than {HANG:?}"),
             Err(RecvTimeoutError::Disconnected) => match reading.join() {
-                Ok(()) => return fs::remove_file(place).expect("it was written"),
+                Ok(()) => return fs::remove_file(path).expect("it was written"),
                 Err(_) => break "fails; see above".into(),
             },
         }
     };
-    panic!("{}", failure(name, &last, &place, &why));
+    panic!("{}", failure(name, &last, &path, &reason));
 }
 
-fn failure(name: &str, number: &str, place: &PathBuf, why: &str) -> String {
-    let input = fs::read(place).expect("it was written");
+fn failure(name: &str, number: &str, path: &PathBuf, reason: &str) -> String {
+    let input = fs::read(path).expect("it was written");
     let shown = input[..input.len().min(SHOWN_BYTES)].escape_ascii();
-    let place = place.display();
+    let path = path.display();
     format!(
-        "{name}: input {number} ({} bytes) {why}\n{shown}\nit is in {place}; to read it again:\n\
-         RAROG_INPUT={place} cargo test -p rarog-fuzz --test any_input {}",
+        "{name}: input {number} ({} bytes) {reason}\n{shown}\nit is in {path}; to read it again:\n\
+         RAROG_INPUT={path} cargo test -p rarog-fuzz --test any_input {}",
         input.len(),
         name.replace('-', "_")
     )

@@ -1,11 +1,11 @@
 //! The scaling policy on a cluster of real processes.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::{Layout, wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Layout, wait_until, wait_until_with};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::rest::Rest;
 use serde_json::json;
@@ -25,9 +25,9 @@ fn policy_persists_calls_webhook_and_scales_pipeline() {
         &format!("--scaling-webhook-url={url}"),
     ];
     let layout = Layout { coordinator_options: options.map(String::from).into(), ..Layout::raft(1, &[0, 0]) };
-    let mut scene = Counting::start(&layout.patient());
-    assert_eq!(scene.round(), [1; KEYS]);
-    let ((call, _), _) = wait_until("the webhook is called", PATIENCE, || webhook.accept().ok());
+    let mut fixture = Counting::start(&layout.long_ping_deadline());
+    assert_eq!(fixture.round(), [1; KEYS]);
+    let ((call, _), _) = wait_until("the webhook is called", TIMEOUT, || webhook.accept().ok());
     call.set_nonblocking(false).expect("it is a socket");
     let mut request = Vec::new();
     BufReader::new(call).read_until(b'}', &mut request).expect("the request is complete");
@@ -38,30 +38,30 @@ fn policy_persists_calls_webhook_and_scales_pipeline() {
     );
     drop(webhook);
 
-    let is_scaled = || rarog(&scene.cluster, &["audit"]).contains("g/counts: workers = 2").then_some(());
-    wait_until_or_tell(PATIENCE, is_scaled, || scene.cluster.logs());
-    assert_eq!(scene.round(), [2; KEYS]);
+    let is_scaled = || rarog(&fixture.cluster, &["audit"]).contains("g/counts: workers = 2").then_some(());
+    wait_until_with(TIMEOUT, is_scaled, || fixture.cluster.logs());
+    assert_eq!(fixture.round(), [2; KEYS]);
 
-    let coordinator = &mut scene.cluster.coordinators[0];
+    let coordinator = &mut fixture.cluster.coordinators[0];
     coordinator.stop();
     coordinator.arguments.retain(|argument| !argument.starts_with("--scaling"));
     coordinator.launch();
-    let wait_for_target = |scene: &Counting, workers: u64| {
-        let advice = || Some(scene.cluster.coordinator(0).get("/api/v1/cluster/scaling").ok()?.json());
+    let wait_for_target = |fixture: &Counting, workers: u64| {
+        let advice = || Some(fixture.cluster.coordinator(0).get("/api/v1/cluster/scaling").ok()?.json());
         let is_advised =
             || advice().filter(|advice| advice["current_workers"] == 2 && advice["target_workers"] == workers);
-        wait_until_or_tell(PATIENCE, is_advised, || format!("{:?}", advice()));
+        wait_until_with(TIMEOUT, is_advised, || format!("{:?}", advice()));
     };
-    wait_for_target(&scene, 3);
+    wait_for_target(&fixture, 3);
     let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": COUNTS}]});
-    let applied = scene.cluster.post_decided(0, "/api/v1/cluster/pipeline-groups?replace=true", &group).json();
+    let applied = fixture.cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups?replace=true", &group).json();
     assert_eq!(applied["pipelines"][0]["workers"], 2, "{applied}");
 
-    let coordinator = &mut scene.cluster.coordinators[0];
+    let coordinator = &mut fixture.cluster.coordinators[0];
     coordinator.stop();
     coordinator.arguments.push("--scaling-min-workers=0".into());
     coordinator.launch();
-    wait_for_target(&scene, 1);
+    wait_for_target(&fixture, 1);
 }
 
 #[test]
@@ -81,11 +81,11 @@ fn validates_kubernetes_and_scaling_options() {
         (&["--scaling-min-workers=1", "--scaling-pipeline=g/p=3-2"], "expected GROUP/NAME=MIN-MAX"),
     ] {
         let mut process = start(&[options, &["--port=0"]].concat());
-        let code = process.wait(PATIENCE).code();
+        let code = process.wait(TIMEOUT).code();
         assert!(code == Some(2) && process.stderr().contains(message), "{options:?}: {}", process.stderr());
     }
     let port = free_port();
     let process = start(&["--raft", &format!("--port={port}"), &format!("--raft-peers=127.0.0.1:{port}")]);
     let is_ready = || Rest::at(port).get("/ready").ok().filter(|response| response.status == 200);
-    wait_until_or_tell(PATIENCE, is_ready, || process.stderr());
+    wait_until_with(TIMEOUT, is_ready, || process.stderr());
 }

@@ -1,9 +1,9 @@
 //! Backups of pipelines and coordinators, verified with running counts per key.
 
 use crate::cli::stored::copy;
-use crate::live::cluster::PATIENCE;
-use crate::live::cluster::commands::{ended, rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{rarog, try_rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_mqtt_tests::{Observer, Publisher};
 use serde_json::json;
 use std::fs;
@@ -32,14 +32,14 @@ impl Counting {
     }
 
     pub fn on(cluster: Cluster) -> Counting {
-        cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, cluster.workers.len() as u64, PATIENCE);
+        cluster.wait_until_writable();
+        cluster.wait_for_workers(0, cluster.workers.len() as u64, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
         let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": COUNTS}]});
-        let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
-        assert_eq!(answer.status, 201, "{answer}");
-        cluster.wait_placed(0, "counts", "", PATIENCE);
+        let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(response.status, 201, "{response}");
+        cluster.wait_placed(0, "counts", "", TIMEOUT);
         Counting { cluster, observer, checked: 0 }
     }
 
@@ -54,7 +54,7 @@ impl Counting {
 
     /// The counts of the next output of each key, sorted.
     pub fn next_counts(&mut self) -> Vec<u64> {
-        let has_all = self.observer.wait_until(PATIENCE, |seen| seen.len() >= self.checked + KEYS);
+        let has_all = self.observer.wait_until(TIMEOUT, |seen| seen.len() >= self.checked + KEYS);
         assert!(has_all, "{} outputs after {}\n{}", self.observer.count(), self.checked, self.cluster.logs());
         let seen = self.observer.seen().split_off(self.checked);
         self.checked += KEYS;
@@ -83,15 +83,15 @@ impl Counting {
     }
 
     fn assert_refused(&self, arguments: &[&str], reason: &str) {
-        let (code, _, stderr) = ended(&self.cluster, &[&["restore"], arguments].concat());
+        let (code, _, stderr) = try_rarog(&self.cluster, &[&["restore"], arguments].concat());
         assert!(code == 4 && stderr.contains("nothing has changed") && stderr.contains(reason), "{code}: {stderr}");
     }
 
     fn wait_for_problem(&self, text: &str) {
         let group = || self.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok();
         let is_shown = || group()?.body.contains(text).then_some(());
-        wait_until_or_tell(PATIENCE, is_shown, || format!("{text}\n{}", self.cluster.logs()));
-        let (code, stdout, _) = ended(&self.cluster, &["status"]);
+        wait_until_with(TIMEOUT, is_shown, || format!("{text}\n{}", self.cluster.logs()));
+        let (code, stdout, _) = try_rarog(&self.cluster, &["status"]);
         assert!(code != 0 && stdout.contains(text), "{code}: {stdout}");
     }
 
@@ -101,9 +101,9 @@ impl Counting {
         self.cluster.coordinators[0].stop();
         copy(&self.cluster.coordinators[0].data, &backup);
         self.cluster.coordinators[0].launch();
-        self.cluster.wait_for_leader_or_alone();
-        self.cluster.wait_for_sockets(0, self.cluster.workers.len() as u64, PATIENCE);
-        self.cluster.wait_for_workers(0, self.cluster.workers.len() as u64, PATIENCE);
+        self.cluster.wait_until_writable();
+        self.cluster.wait_for_sockets(0, self.cluster.workers.len() as u64, TIMEOUT);
+        self.cluster.wait_for_workers(0, self.cluster.workers.len() as u64, TIMEOUT);
         change(self);
         let coordinator = &mut self.cluster.coordinators[0];
         coordinator.kill();
@@ -114,7 +114,7 @@ impl Counting {
 }
 
 pub fn workers(count: usize) -> Layout {
-    Layout::raft(1, &vec![0; count]).patient()
+    Layout::raft(1, &vec![0; count]).long_ping_deadline()
 }
 
 #[test]
@@ -142,13 +142,13 @@ fn backup_restores_with_any_replica_count() {
     new.assert_refused(&["counts#1", &first], "belong to other replicas");
     assert_eq!(new.round(), [4; KEYS]);
     for files in [&[&*backup][..], &[&*third, &*first, &*second]] {
-        let (code, _, stderr) = ended(&new.cluster, &[&["restore", "counts"], files].concat());
+        let (code, _, stderr) = try_rarog(&new.cluster, &[&["restore", "counts"], files].concat());
         assert_eq!((code, &*stderr), (0, ""));
         assert_eq!(new.round(), [3; KEYS]);
     }
 
     new.rescale("1");
-    let (code, _, stderr) = ended(&new.cluster, &["restore", "counts", &second]);
+    let (code, _, stderr) = try_rarog(&new.cluster, &["restore", "counts", &second]);
     assert!(code == 0 && stderr.contains("lacks the keys (values of k) of replicas 0 and 2"), "{code}: {stderr}");
     let mut counts = new.round();
     counts.dedup();
@@ -157,74 +157,74 @@ fn backup_restores_with_any_replica_count() {
 
 #[test]
 fn backup_recovers_lost_state_and_keeps_sessions() {
-    let mut scene = Counting::start(&workers(2));
-    assert_eq!(scene.round(), [1; KEYS]);
-    scene.rescale("2");
-    assert_eq!(scene.round(), [2; KEYS]);
-    let backup = scene.checkpoint("counts");
-    for worker in &mut scene.cluster.workers {
+    let mut fixture = Counting::start(&workers(2));
+    assert_eq!(fixture.round(), [1; KEYS]);
+    fixture.rescale("2");
+    assert_eq!(fixture.round(), [2; KEYS]);
+    let backup = fixture.checkpoint("counts");
+    for worker in &mut fixture.cluster.workers {
         worker.kill();
     }
-    for worker in &mut scene.cluster.workers {
+    for worker in &mut fixture.cluster.workers {
         worker.wipe();
     }
-    scene.publish("");
-    for worker in &mut scene.cluster.workers {
+    fixture.publish("");
+    for worker in &mut fixture.cluster.workers {
         worker.launch();
     }
-    wait_until("both replicas wait", PATIENCE, || {
-        let group = scene.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
+    wait_until("both replicas wait", TIMEOUT, || {
+        let group = fixture.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
         (group.body.matches("rarog restore").count() == 2).then_some(())
     });
-    rarog(&scene.cluster, &["restore", "counts", &backup]);
-    assert_eq!(scene.next_counts(), [3; KEYS]);
-    assert_eq!(scene.round(), [4; KEYS]);
+    rarog(&fixture.cluster, &["restore", "counts", &backup]);
+    assert_eq!(fixture.next_counts(), [3; KEYS]);
+    assert_eq!(fixture.round(), [4; KEYS]);
 }
 
 #[test]
 fn backup_can_exceed_40_mib() {
-    let mut scene = Counting::start(&workers(1));
-    scene.publish(&"x".repeat((41 << 20) / KEYS));
-    assert_eq!(scene.next_counts(), [1; KEYS]);
-    let backup = scene.checkpoint("counts");
+    let mut fixture = Counting::start(&workers(1));
+    fixture.publish(&"x".repeat((41 << 20) / KEYS));
+    assert_eq!(fixture.next_counts(), [1; KEYS]);
+    let backup = fixture.checkpoint("counts");
     assert!(fs::metadata(&backup).expect("it was written").len() > 40 << 20);
-    assert_eq!(scene.round(), [2; KEYS]);
-    rarog(&scene.cluster, &["restore", "counts", &backup]);
-    assert_eq!(scene.round(), [2; KEYS]);
+    assert_eq!(fixture.round(), [2; KEYS]);
+    rarog(&fixture.cluster, &["restore", "counts", &backup]);
+    assert_eq!(fixture.round(), [2; KEYS]);
 }
 
 #[test]
 fn restored_coordinator_catches_up_with_migration() {
-    let mut scene = Counting::start(&workers(2));
+    let mut fixture = Counting::start(&workers(2));
     // The copy is older than the first checkpoint.
-    scene.lose_change(|scene| {
-        assert_eq!(scene.round(), [1; KEYS]);
-        let (from, _) = scene.cluster.wait_placed(0, "counts", "", PATIENCE);
-        let to = scene.cluster.workers[1 - scene.cluster.worker(&from)].name.clone();
-        rarog(&scene.cluster, &["migrate", "counts", "--to", &to, "--wait"]);
-        assert_eq!(scene.round(), [2; KEYS]);
+    fixture.lose_change(|fixture| {
+        assert_eq!(fixture.round(), [1; KEYS]);
+        let (from, _) = fixture.cluster.wait_placed(0, "counts", "", TIMEOUT);
+        let to = fixture.cluster.workers[1 - fixture.cluster.worker(&from)].name.clone();
+        rarog(&fixture.cluster, &["migrate", "counts", "--to", &to, "--wait"]);
+        assert_eq!(fixture.round(), [2; KEYS]);
     });
-    scene.cluster.wait_for_sockets(0, 2, PATIENCE);
-    assert_eq!(scene.round(), [3; KEYS]);
-    scene.cluster.wait_placed(0, "counts", "", PATIENCE);
-    assert_eq!(scene.round(), [4; KEYS]);
+    fixture.cluster.wait_for_sockets(0, 2, TIMEOUT);
+    assert_eq!(fixture.round(), [3; KEYS]);
+    fixture.cluster.wait_placed(0, "counts", "", TIMEOUT);
+    assert_eq!(fixture.round(), [4; KEYS]);
 }
 
 #[test]
 fn restored_coordinator_reports_missed_rescale() {
-    let mut scene = Counting::start(&workers(1));
-    assert_eq!(scene.round(), [1; KEYS]);
-    scene.lose_change(|scene| {
-        scene.rescale("2");
-        assert_eq!(scene.round(), [2; KEYS]);
-        scene.checkpoint("counts");
-        wait_until("the earlier sessions are removed", PATIENCE, || {
-            let groups = scene.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups").ok()?;
+    let mut fixture = Counting::start(&workers(1));
+    assert_eq!(fixture.round(), [1; KEYS]);
+    fixture.lose_change(|fixture| {
+        fixture.rescale("2");
+        assert_eq!(fixture.round(), [2; KEYS]);
+        fixture.checkpoint("counts");
+        wait_until("the earlier sessions are removed", TIMEOUT, || {
+            let groups = fixture.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups").ok()?;
             (groups.json()["sessions_to_remove"] == 0).then_some(())
         });
     });
-    scene.wait_for_problem("older than its last rescale");
-    rarog(&scene.cluster, &["restore", "counts", &scene.file("counts.checkpoint")]);
-    scene.cluster.wait_placed(0, "counts", "", PATIENCE);
-    assert_eq!(scene.round(), [3; KEYS]);
+    fixture.wait_for_problem("older than its last rescale");
+    rarog(&fixture.cluster, &["restore", "counts", &fixture.file("counts.checkpoint")]);
+    fixture.cluster.wait_placed(0, "counts", "", TIMEOUT);
+    assert_eq!(fixture.round(), [3; KEYS]);
 }

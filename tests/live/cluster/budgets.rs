@@ -1,6 +1,6 @@
 //! Pipelines that reach their state limit.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use rarog_mqtt_tests::{Observer, Publisher};
 use serde_json::{Value, json};
@@ -13,12 +13,12 @@ const EVENT: &str = "event Seen:\n    id: str\n";
 
 fn start(text: &str) -> Cluster {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &bounded(text, "1MB"));
-    assert_eq!(answer.expect("it answers").status, 201);
-    cluster.wait_placed(0, "bounded", "", PATIENCE);
+    let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &bounded(text, "1MB"));
+    assert_eq!(response.expect("it answers").status, 201);
+    cluster.wait_placed(0, "bounded", "", TIMEOUT);
     cluster
 }
 
@@ -30,7 +30,7 @@ fn bounded(text: &str, max_state: &str) -> Value {
 fn wait_for(cluster: &Cluster, phase: &str) -> String {
     let path =
         format!("/api/v1/cluster/pipeline-groups/{}", cluster.group_id(0, "bounded").expect("the group is listed"));
-    wait_until(phase, PATIENCE, || {
+    wait_until(phase, TIMEOUT, || {
         let group = cluster.coordinator(0).get(&path).ok()?.json();
         let placement = &group["placements"][0];
         (placement["status"] == phase).then(|| placement["reason"].as_str().unwrap_or_default().to_owned())
@@ -66,10 +66,10 @@ fn expiring_state_at_limit_applies_backpressure() {
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     thread::scope(|scope| {
         scope.spawn(|| publish(&cluster, 0..COUNT));
-        let why = wait_for(&cluster, "degraded");
-        assert!(why.contains("is limited to 1.0 MiB (max_state); the window of stream Ids has "), "{why}");
+        let reason = wait_for(&cluster, "degraded");
+        assert!(reason.contains("is limited to 1.0 MiB (max_state); the window of stream Ids has "), "{reason}");
     });
-    observer.wait_for(COUNT as usize, PATIENCE);
+    observer.wait_for(COUNT as usize, TIMEOUT);
     assert_eq!(ids_by_count(&observer), [(1, COUNT as usize)]);
     wait_for(&cluster, "running");
 }
@@ -83,15 +83,18 @@ fn unbounded_state_fails_and_resumes_with_higher_limit() {
     let cluster = start(&text);
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     publish(&cluster, 0..COUNT);
-    let why = wait_for(&cluster, "failed");
-    assert!(why.contains("the aggregate of stream Ids has ") && why.contains("which does not expire"), "{why}");
+    let reason = wait_for(&cluster, "failed");
+    assert!(
+        reason.contains("the aggregate of stream Ids has ") && reason.contains("which does not expire"),
+        "{reason}"
+    );
     let group = cluster.group_id(0, "bounded").expect("the group is listed");
     let path = format!("/api/v1/cluster/pipeline-groups/{group}");
-    let answer = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");
-    assert_eq!(answer.status, 200, "{answer}");
+    let response = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");
+    assert_eq!(response.status, 200, "{response}");
     wait_for(&cluster, "running");
     // Resend the first ids. Their counts show whether the state survived.
     publish(&cluster, 0..100);
     let expected = vec![(1, COUNT as usize), (2, 100)];
-    wait_until("all are counted", PATIENCE, || (ids_by_count(&observer) == expected).then_some(()));
+    wait_until("all are counted", TIMEOUT, || (ids_by_count(&observer) == expected).then_some(()));
 }

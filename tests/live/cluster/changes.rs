@@ -1,7 +1,7 @@
 //! Changes to a running cluster: concurrent deployments, migrations, rescaling and joining workers.
 
 use crate::live::cluster::scene::{name, running, under_load};
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
 use rarog_mqtt_tests::rest::Rest;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ fn concurrent_deploys_create_one_group() {
             deploys.into_iter().map(|deploy| deploy.join().expect("each of them is answered")).collect()
         });
         assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 1, "{ids:?}");
-        cluster.wait_placed(0, &name(n), "", PATIENCE);
+        cluster.wait_placed(0, &name(n), "", TIMEOUT);
     }
     let list = cluster.coordinator(1).get("/api/v1/cluster/pipeline-groups").expect("it answers").json();
     assert_eq!(list["total"], 4, "{list}");
@@ -37,24 +37,24 @@ fn invalid_topics_and_connectors_are_rejected() {
         let mut spec = good.clone();
         spec["pipelines"][0]["source"] = json!(source.replace(right, wrong));
         assert_ne!(spec, good);
-        let answer = rest.post("/api/v1/cluster/pipeline-groups?replace=true", &spec).expect("it answers");
-        assert!(answer.status == 400 && answer.to_string().contains("E0600"), "{wrong}: {answer}");
+        let response = rest.post("/api/v1/cluster/pipeline-groups?replace=true", &spec).expect("it answers");
+        assert!(response.status == 400 && response.to_string().contains("E0600"), "{wrong}: {response}");
     }
     let connector = |name: &str, kind: &str, params: Value| {
         let body = json!({"name": name, "connector_type": kind, "params": params});
-        let answer = match name {
+        let response = match name {
             "new" => rest.post("/api/v1/cluster/connectors", &body),
             known => rest.put(&format!("/api/v1/cluster/connectors/{known}"), &body),
         };
-        answer.expect("it answers")
+        response.expect("it answers")
     };
-    for answer in [
+    for response in [
         connector("new", "mqtt", json!({"host": "x", "port": "70000"})),
         connector("new", "mqtt", json!({"host": ""})),
         connector("new", "http", json!({})),
         connector("mqtt_1", "console", json!({})),
     ] {
-        assert_eq!((answer.status, &answer.json()["code"]), (400, &json!("connector_validation")), "{answer}");
+        assert_eq!((response.status, &response.json()["code"]), (400, &json!("connector_validation")), "{response}");
     }
     load.publish(200, &[1]);
     assert_exact(&load, "after what was refused");
@@ -72,10 +72,10 @@ fn scaling_up_and_down_loses_nothing() {
         spec
     };
     let put = |cluster: &mut Cluster, n: u64| {
-        let answer = cluster.coordinator(0).put(&format!("/api/v1/cluster/pipeline-groups/{id}"), &replicas(n));
-        let answer = answer.expect("it answers");
-        assert_eq!(answer.status, 200, "{answer}");
-        wait_until(&format!("{n} replicas run"), PATIENCE, || (entries(cluster).len() == n as usize).then_some(()));
+        let response = cluster.coordinator(0).put(&format!("/api/v1/cluster/pipeline-groups/{id}"), &replicas(n));
+        let response = response.expect("it answers");
+        assert_eq!(response.status, 200, "{response}");
+        wait_until(&format!("{n} replicas run"), TIMEOUT, || (entries(cluster).len() == n as usize).then_some(()));
     };
     under_load(
         &mut load,
@@ -88,7 +88,7 @@ fn scaling_up_and_down_loses_nothing() {
     let tally = load.account();
     println!("1, 3, 1 replicas: {tally:?}");
     // A new incarnation may reread unacknowledged input and emits it with new ids.
-    assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
+    assert_eq!((tally.lost, tally.spurious), (0, 0), "{tally:?}");
 }
 
 /// Returns the running pipeline instances.
@@ -103,7 +103,7 @@ fn entries(cluster: &Cluster) -> Vec<Value> {
 fn broker_outage_degrades_pipeline() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
     cluster.broker.stop();
-    let (entry, _) = wait_until("it is degraded", PATIENCE, || {
+    let (entry, _) = wait_until("it is degraded", TIMEOUT, || {
         let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
         let entry = topology["groups"][0]["pipelines"][0].clone();
         (entry["status"] == "degraded").then_some(entry)
@@ -114,7 +114,7 @@ fn broker_outage_degrades_pipeline() {
     let health: Vec<&str> = metrics.lines().filter(is_its).collect();
     assert!(!health.is_empty() && health.iter().all(|line| line.ends_with(" 0")), "{health:?}");
     cluster.broker.launch();
-    cluster.wait_placed(0, &name(1), "", PATIENCE);
+    cluster.wait_placed(0, &name(1), "", TIMEOUT);
     load.publish(200, &[1]);
     assert_exact(&load, "the broker is back");
 }
@@ -124,12 +124,12 @@ fn removed_live_worker_rejoins() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &[1]);
     // One worker's home is the leader; the others' are followers.
     for worker in ["worker-1", "worker-2", "worker-3"] {
-        let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/workers/{worker}")).expect("it answers");
-        assert_eq!(answer.status, 200, "{answer}");
+        let response = cluster.coordinator(0).delete(&format!("/api/v1/cluster/workers/{worker}")).expect("it answers");
+        assert_eq!(response.status, 200, "{response}");
         let is_back = || (cluster.worker_status(0, worker)? == "ready").then_some(());
-        let took = wait_until(&format!("{worker} is back"), PATIENCE, is_back).1;
+        let took = wait_until(&format!("{worker} is back"), TIMEOUT, is_back).1;
         println!("{worker} is back after {took:?}");
-        cluster.wait_placed(0, &name(1), "", PATIENCE);
+        cluster.wait_placed(0, &name(1), "", TIMEOUT);
     }
     load.publish(200, &[1]);
     assert_exact(&load, "workers were removed");
@@ -141,9 +141,9 @@ fn joining_worker_rebalances_without_loss() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
     let joining = cluster.workers[1].name.clone();
     cluster.workers[1].kill();
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     for n in inputs {
-        cluster.wait_placed(0, &name(n), &joining, PATIENCE);
+        cluster.wait_placed(0, &name(n), &joining, TIMEOUT);
     }
     under_load(
         &mut load,
@@ -153,10 +153,10 @@ fn joining_worker_rebalances_without_loss() {
         |cluster| cluster.workers[1].launch(),
         |cluster| {
             let share = || {
-                let at = |n: &usize| cluster.place(0, &name(*n)).is_some_and(|(worker, _)| worker == joining);
+                let at = |n: &usize| cluster.placement(0, &name(*n)).is_some_and(|(worker, _)| worker == joining);
                 (inputs.iter().filter(|n| at(n)).count() == 2).then_some(())
             };
-            wait_until("two of four run on the worker that joined", PATIENCE, share);
+            wait_until("two of four run on the worker that joined", TIMEOUT, share);
         },
     );
     assert_exact(&load, "a worker joined");

@@ -1,6 +1,6 @@
 //! Rescaling, migrating and draining from the command line lose no messages under load.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::scene::{name, running, under_load};
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -9,18 +9,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Runs a command against the cluster, or against its `--server`. Returns the exit code, stdout and stderr.
-pub fn ended(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
+pub fn try_rarog(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     let target: &[&str] = if words.contains(&"--server") { &[] } else { &["--coordinator", &url] };
     let mut process = Process::rarog(cluster.directory(), words[0], &[words, target].concat());
-    let status = process.wait(PATIENCE);
+    let status = process.wait(TIMEOUT);
     (status.code().expect("no signal has ended it"), process.stdout(), process.stderr())
 }
 
 /// Runs a command, asserts that it succeeds and returns its stdout.
 #[track_caller]
 pub fn rarog(cluster: &Cluster, words: &[&str]) -> String {
-    let (code, stdout, stderr) = ended(cluster, words);
+    let (code, stdout, stderr) = try_rarog(cluster, words);
     assert_eq!(code, 0, "{words:?}: {stdout}{stderr}");
     stdout
 }
@@ -45,7 +45,7 @@ fn replicas_and_drains_lose_nothing() {
     let tally = load.account();
     println!("2 replicas, then one worker: {tally:?}");
     // A new incarnation may reread unacknowledged input and emits it with new ids.
-    assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
+    assert_eq!((tally.lost, tally.spurious), (0, 0), "{tally:?}");
     let status = rarog(&cluster, &["status"]);
     assert!(status.starts_with("all is well: 1 coordinator, 1 worker, 2 pipelines"), "{status}");
     let metrics = Rest::at(cluster.workers[1].port).get("/metrics").expect("it answers").body;

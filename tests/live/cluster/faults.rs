@@ -1,7 +1,7 @@
 //! One fault per test, with the invariants that must hold during and after it.
 
 use crate::live::cluster::scene::{name, running, under_load};
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Layout, wait_until};
 use serde_json::json;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 fn consecutive_worker_deaths_lose_nothing() {
     let inputs = [1, 2];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0, 0]), &inputs);
-    let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
+    let (first, _) = cluster.placement(0, &name(1)).expect("it is placed");
     let first = cluster.worker(&first);
     under_load(
         &mut load,
@@ -19,7 +19,7 @@ fn consecutive_worker_deaths_lose_nothing() {
         &mut cluster,
         |cluster| cluster.workers[first].kill(),
         |cluster| {
-            let (second, _) = cluster.wait_placed(0, &name(1), &cluster.workers[first].name.clone(), PATIENCE);
+            let (second, _) = cluster.wait_placed(0, &name(1), &cluster.workers[first].name.clone(), TIMEOUT);
             let second = cluster.worker(&second);
             cluster.workers[second].kill();
         },
@@ -31,7 +31,7 @@ fn consecutive_worker_deaths_lose_nothing() {
 fn hung_worker_is_replaced_and_fenced() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
-    let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
+    let (first, _) = cluster.placement(0, &name(1)).expect("it is placed");
     let first = cluster.worker(&first);
     under_load(
         &mut load,
@@ -43,14 +43,14 @@ fn hung_worker_is_replaced_and_fenced() {
             cluster.workers[first].resume();
         },
     );
-    let (worker, _) = cluster.wait_placed(0, &name(1), &cluster.workers[first].name.clone(), PATIENCE);
+    let (worker, _) = cluster.wait_placed(0, &name(1), &cluster.workers[first].name.clone(), TIMEOUT);
     assert_exact(&load, "a hung worker");
     let again = cluster.workers[first].name.clone();
-    wait_until("the hung worker is healthy again", PATIENCE, || {
+    wait_until("the hung worker is healthy again", TIMEOUT, || {
         (cluster.worker_status(0, &again)? == "ready").then_some(())
     });
     // The woken worker has released the pipeline, which stays on its successor.
-    assert_eq!(cluster.place(0, &name(1)).map(|(worker, _)| worker), Some(worker));
+    assert_eq!(cluster.placement(0, &name(1)).map(|(worker, _)| worker), Some(worker));
     load.publish(200, &inputs);
     assert_exact(&load, "after it woke");
 }
@@ -58,7 +58,7 @@ fn hung_worker_is_replaced_and_fenced() {
 #[test]
 fn coordinator_restarts_need_no_redeploy() {
     let inputs = [1, 2, 3];
-    let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]).patient(), &inputs);
+    let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]).long_ping_deadline(), &inputs);
     under_load(
         &mut load,
         &inputs,
@@ -75,14 +75,14 @@ fn coordinator_restarts_need_no_redeploy() {
             }
         },
     );
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 3, PATIENCE);
+        cluster.wait_for_workers(coordinator, 3, TIMEOUT);
     }
     let tally = assert_exact(&load, "all coordinators restarted");
     assert_eq!(tally.repeated, 0, "no failover expected: {tally:?}");
     for n in inputs {
-        assert_eq!(cluster.place(0, &name(n)), Some((format!("worker-{n}"), "running".into())));
+        assert_eq!(cluster.placement(0, &name(n)), Some((format!("worker-{n}"), "running".into())));
     }
 }
 
@@ -112,7 +112,7 @@ fn cold_restart_loses_nothing() {
 fn failover_when_worker_and_home_coordinator_die() {
     let inputs = [1, 2, 3];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     let follower = (0..3).find(|index| *index != leader).expect("there are three");
     under_load(
         &mut load,
@@ -125,7 +125,7 @@ fn failover_when_worker_and_home_coordinator_die() {
         },
         |_| {},
     );
-    let (worker, _) = cluster.wait_placed(leader, &name(follower + 1), &format!("worker-{}", follower + 1), PATIENCE);
+    let (worker, _) = cluster.wait_placed(leader, &name(follower + 1), &format!("worker-{}", follower + 1), TIMEOUT);
     println!("moved to {worker}");
     assert_exact(&load, "a follower and its worker died");
 }
@@ -134,7 +134,7 @@ fn failover_when_worker_and_home_coordinator_die() {
 fn paused_leader_is_replaced_safely() {
     let inputs = [1, 2, 3];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     under_load(
         &mut load,
         &inputs,
@@ -146,9 +146,9 @@ fn paused_leader_is_replaced_safely() {
         },
     );
     assert_exact(&load, "a paused leader");
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 3, PATIENCE);
+        cluster.wait_for_workers(coordinator, 3, TIMEOUT);
     }
 }
 
@@ -156,16 +156,16 @@ fn paused_leader_is_replaced_safely() {
 fn wiped_coordinator_rejoins() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &inputs);
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     let wiped = (0..3).find(|index| *index != leader).expect("there are three");
     cluster.coordinators[wiped].kill();
     cluster.coordinators[wiped].wipe();
     cluster.coordinators[wiped].launch();
-    let knows = || {
+    let has_caught_up = || {
         let metrics = cluster.coordinator(wiped).get("/raft/metrics").ok()?.json();
-        (metrics["state"].as_str()?.contains("Follower") && cluster.place(wiped, &name(1)).is_some()).then_some(())
+        (metrics["state"].as_str()?.contains("Follower") && cluster.placement(wiped, &name(1)).is_some()).then_some(())
     };
-    wait_until("the wiped coordinator is a voter again and has caught up", PATIENCE, knows);
+    wait_until("the wiped coordinator is a voter again and has caught up", TIMEOUT, has_caught_up);
     load.publish(200, &inputs);
     assert_exact(&load, "a wiped coordinator");
 }
@@ -190,7 +190,7 @@ fn duplicate_worker_supersedes_original() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &inputs);
     let mut twin = cluster.twin_of(0);
-    let code = cluster.workers[0].wait(PATIENCE);
+    let code = cluster.workers[0].wait(TIMEOUT);
     assert_eq!(code, Some(4), "{}", cluster.workers[0].log());
     load.publish(200, &inputs);
     assert_exact(&load, "superseded");
@@ -201,17 +201,17 @@ fn duplicate_worker_supersedes_original() {
 fn delete_after_failover_stops_group() {
     let inputs = [1];
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
-    let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
+    let (first, _) = cluster.placement(0, &name(1)).expect("it is placed");
     let first_index = cluster.worker(&first);
     cluster.workers[first_index].kill();
-    cluster.wait_placed(0, &name(1), &first, PATIENCE);
+    cluster.wait_placed(0, &name(1), &first, TIMEOUT);
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
-    let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{id}")).expect("it answers");
-    assert_eq!((answer.status, &answer.json()["torn_down"]), (200, &json!(true)), "{answer}");
+    let response = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{id}")).expect("it answers");
+    assert_eq!((response.status, &response.json()["torn_down"]), (200, &json!(true)), "{response}");
     cluster.workers[first_index].launch();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     let before = load.observer().count();
-    wait_until("no pipeline runs anywhere", PATIENCE, || {
+    wait_until("no pipeline runs anywhere", TIMEOUT, || {
         let list = cluster.coordinator(0).get("/api/v1/cluster/workers").ok()?.json();
         list["workers"].as_array()?.iter().all(|worker| worker["pipelines_running"] == 0).then_some(())
     });
@@ -231,10 +231,10 @@ fn upgrade_switches_input_topic() {
     let refused = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
     assert_eq!(refused.status, 409, "{refused}");
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
-    let answer =
+    let response =
         cluster.coordinator(0).put(&format!("/api/v1/cluster/pipeline-groups/{id}"), &spec).expect("it answers");
-    assert_eq!(answer.status, 200, "{answer}");
-    cluster.wait_placed(0, &name(1), "", PATIENCE);
+    assert_eq!(response.status, 200, "{response}");
+    cluster.wait_placed(0, &name(1), "", TIMEOUT);
     load.publish(200, &[7]);
     assert_exact(&load, "the new topic");
     let before = load.observer().count();
@@ -245,14 +245,14 @@ fn upgrade_switches_input_topic() {
 
 #[test]
 fn groups_can_share_connectors_and_pipeline_names() {
-    let (cluster, mut load) = running(&Layout::raft(1, &[0]).patient(), &[1]);
+    let (cluster, mut load) = running(&Layout::raft(1, &[0]).long_ping_deadline(), &[1]);
     let mut spec = rarog_mqtt_tests::cluster::group_of(1);
     spec["name"] = "another".into();
     let source =
         spec["pipelines"][0]["source"].as_str().expect("it has a source").replace("e2e/input/1", "e2e/input/2");
     spec["pipelines"][0]["source"] = source.into();
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
-    assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+    let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
+    assert_eq!((response.status, &response.json()["status"]), (201, &json!("running")), "{response}");
     load.publish(500, &[1, 2]);
     let tally = assert_exact(&load, "shared names");
     assert_eq!(tally.repeated, 0, "{tally:?}");
@@ -261,8 +261,8 @@ fn groups_can_share_connectors_and_pipeline_names() {
 #[test]
 fn planned_migration_loses_nothing() {
     let inputs = [1];
-    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]).patient(), &inputs);
-    let (first, _) = cluster.place(0, &name(1)).expect("it is placed");
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]).long_ping_deadline(), &inputs);
+    let (first, _) = cluster.placement(0, &name(1)).expect("it is placed");
     let target = if first == "worker-1" { "worker-2" } else { "worker-1" };
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
     under_load(
@@ -272,12 +272,13 @@ fn planned_migration_loses_nothing() {
         &mut cluster,
         |cluster| {
             let path = format!("/api/v1/cluster/pipelines/{id}/sensor_filter_1/migrate");
-            let answer = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target})).expect("it answers");
-            assert_eq!(answer.status, 202, "{answer}");
+            let response =
+                cluster.coordinator(0).post(&path, &json!({"target_worker_id": target})).expect("it answers");
+            assert_eq!(response.status, 202, "{response}");
         },
         |_| {},
     );
-    let (worker, _) = cluster.wait_placed(0, &name(1), &first, PATIENCE);
+    let (worker, _) = cluster.wait_placed(0, &name(1), &first, TIMEOUT);
     assert_eq!(worker, target);
     let tally = assert_exact(&load, "a planned move");
     println!("repeated: {}", tally.repeated);
@@ -291,23 +292,23 @@ fn forced_recovery_after_quorum_loss() {
         cluster.coordinators[lost].kill();
         cluster.coordinators[lost].wipe();
     }
-    wait_until("the one that is left is not ready", PATIENCE, || {
+    wait_until("the one that is left is not ready", TIMEOUT, || {
         (cluster.coordinator(0).get("/ready").ok()?.status == 503).then_some(())
     });
     load.publish(200, &inputs);
     assert_exact(&load, "without a majority");
-    let asked = cluster.coordinator(0).post("/raft/recover", &json!({})).expect("it answers");
-    assert_eq!(asked.status, 400, "{asked}");
+    let unforced = cluster.coordinator(0).post("/raft/recover", &json!({})).expect("it answers");
+    assert_eq!(unforced.status, 400, "{unforced}");
     let done = cluster.coordinator(0).post("/raft/recover", &json!({"force": true})).expect("it answers");
     assert_eq!(done.status, 200, "{done}");
-    cluster.wait_for_leader_or_alone();
+    cluster.wait_until_writable();
     for lost in [1, 2] {
         cluster.coordinators[lost].launch();
     }
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 3, PATIENCE);
+        cluster.wait_for_workers(coordinator, 3, TIMEOUT);
     }
-    assert!(cluster.place(2, &name(1)).is_some(), "nothing was deployed again");
+    assert!(cluster.placement(2, &name(1)).is_some(), "nothing was deployed again");
     load.publish(200, &inputs);
     assert_exact(&load, "recovered");
 }

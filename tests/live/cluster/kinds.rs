@@ -3,10 +3,10 @@
 //! `RAROG_KILLS` sets the number of faults, injected at 1,000 events per second. The default is one of each kind at a
 //! lower rate.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::state_faults::StateFault;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::publisher::LoadEnd;
+use rarog_mqtt_tests::publisher::StopLoadOnDrop;
 use rarog_mqtt_tests::{Observer, Process, Publisher, Seen, program};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 /// Events per second of event time.
 const DENSITY: u64 = 1000;
 /// Events per second.
-const FEW: f64 = 250.0;
+const DEFAULT_RATE: f64 = 250.0;
 /// A run's output is considered complete after this long without more.
-const SILENCE: Duration = Duration::from_secs(3);
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 /// Named operator chains over `As` and `Bs`.
 const KINDS: [(&str, &str); 7] = [
@@ -90,7 +90,7 @@ fn outputs(seen: &[Seen], of: &str) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 /// Serializes these tests, because two such clusters would overload a small host.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 /// A cluster and a fault-free reference process that run the same pipelines, and an observer of both.
 struct Comparison<'k> {
@@ -98,43 +98,43 @@ struct Comparison<'k> {
     observer: Observer,
     kinds: &'k [(&'k str, &'k str)],
     /// Killed on drop.
-    _undisturbed: Process,
+    _reference: Process,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl<'k> Comparison<'k> {
     fn start(kinds: &'k [(&'k str, &'k str)]) -> Comparison<'k> {
-        let turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
         let cluster = Cluster::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) });
-        let leader = cluster.wait_for_leader(PATIENCE);
-        cluster.wait_for_workers(leader, 3, PATIENCE);
+        let leader = cluster.wait_for_leader(TIMEOUT);
+        cluster.wait_for_workers(leader, 3, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let group = group(kinds, json!({}));
-        let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(response.status, 201, "{response}");
         let connector = format!("mqtt_1=mqtt://127.0.0.1:{}", cluster.broker.port());
         let text = |(kind, reads): &(&str, &str)| {
             program::write(cluster.directory(), kind, &program(kind, reads, "ref")).display().to_string()
         };
         let programs: Vec<String> = kinds.iter().map(text).collect();
         let arguments = ["run", "--connector", &connector].into_iter().chain(programs.iter().map(String::as_str));
-        let undisturbed = Process::rarog(cluster.directory(), "undisturbed", &arguments.collect::<Vec<_>>());
-        wait_until("the undisturbed run is subscribed", PATIENCE, || {
-            (undisturbed.stderr().matches("(in): connected").count() >= kinds.len()).then_some(())
+        let reference = Process::rarog(cluster.directory(), "undisturbed", &arguments.collect::<Vec<_>>());
+        wait_until("the undisturbed run is subscribed", TIMEOUT, || {
+            (reference.stderr().matches("(in): connected").count() >= kinds.len()).then_some(())
         });
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "#", 1);
         for (kind, _) in kinds {
-            cluster.wait_placed(0, kind, "", PATIENCE);
+            cluster.wait_placed(0, kind, "", TIMEOUT);
         }
-        Comparison { cluster, observer, kinds, _undisturbed: undisturbed, _turn: turn }
+        Comparison { cluster, observer, kinds, _reference: reference, _turn: turn }
     }
 
     /// Injects faults under load and asserts that the output equals the reference.
-    fn disturb(mut self, rate: f64, disturb: impl FnOnce(&mut Cluster)) {
+    fn run_with_faults(mut self, rate: f64, disturb: impl FnOnce(&mut Cluster)) {
         let stop = AtomicBool::new(false);
         let uri = self.cluster.broker.uri();
         thread::scope(|scope| {
-            let end = LoadEnd(&stop);
+            let end = StopLoadOnDrop(&stop);
             let load = scope.spawn(|| {
                 let mut publisher = Publisher::connect(&uri, "load");
                 let published = AtomicU64::new(0);
@@ -146,7 +146,7 @@ impl<'k> Comparison<'k> {
                 publisher.publish_paced("in", 1, rate, (last..last + 70).map(|v| event(v).into_bytes()));
                 assert_eq!(publisher.finish(), 0, "no event is published twice");
             });
-            wait_until("both runs put something out", PATIENCE, || {
+            wait_until("both runs put something out", TIMEOUT, || {
                 let seen = self.observer.seen();
                 ["out", "ref"].iter().all(|of| outputs(&seen, of).len() == self.kinds.len()).then_some(())
             });
@@ -156,14 +156,14 @@ impl<'k> Comparison<'k> {
         });
         // A failover can outlast the quiet period, so wait for every output of the reference.
         let is_all_there = || {
-            self.observer.settle(SILENCE);
+            self.observer.settle(QUIET_PERIOD);
             let seen = self.observer.seen();
             let got = outputs(&seen, "out");
             let wanted = outputs(&seen, "ref");
             self.kinds.iter().all(|(kind, _)| wanted[*kind].is_subset(&got[*kind])).then_some(())
         };
         let began = Instant::now();
-        while is_all_there().is_none() && began.elapsed() < PATIENCE {}
+        while is_all_there().is_none() && began.elapsed() < TIMEOUT {}
         let seen = self.observer.seen();
         let got = outputs(&seen, "out");
         let wanted = outputs(&seen, "ref");
@@ -184,15 +184,15 @@ impl<'k> Comparison<'k> {
 
 #[test]
 fn all_state_kinds_survive_faults() {
-    let asked = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
-    let (faults, rate) = asked.map_or((StateFault::ALL.len(), FEW), |faults| (faults, DENSITY as f64));
-    Comparison::start(&KINDS).disturb(rate, |cluster| {
+    let requested = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
+    let (faults, rate) = requested.map_or((StateFault::ALL.len(), DEFAULT_RATE), |faults| (faults, DENSITY as f64));
+    Comparison::start(&KINDS).run_with_faults(rate, |cluster| {
         for (turn, fault) in (0..faults).zip(StateFault::ALL.into_iter().cycle()) {
             // Rotate through the workers, and vary the offset from the last checkpoint.
             thread::sleep(Duration::from_millis(300 + turn as u64 * 137 % 1000));
             println!("{turn}: {fault:?}");
             let at = (turn + turn / StateFault::ALL.len()) % cluster.workers.len();
-            fault.strike(cluster, at, &KINDS.map(|(kind, _)| kind));
+            fault.inject(cluster, at, &KINDS.map(|(kind, _)| kind));
         }
     });
 }
@@ -200,7 +200,7 @@ fn all_state_kinds_survive_faults() {
 #[test]
 fn all_state_kinds_survive_replica_rescale() {
     let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
-    Comparison::start(&kinds).disturb(FEW / 4.0, |cluster| {
+    Comparison::start(&kinds).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
         // Each rescale kills a different worker at a different point.
         for (at, replicas) in [3_usize, 2, 1].into_iter().enumerate() {
             let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
@@ -210,10 +210,10 @@ fn all_state_kinds_survive_replica_rescale() {
                 thread::sleep(Duration::from_millis(300 + 700 * at as u64));
                 cluster.workers[at].kill();
                 cluster.workers[at].launch();
-                let answer = change.join().expect("it is asked").expect("it answers");
-                assert_eq!(answer.status, 200, "{answer}");
+                let response = change.join().expect("it is asked").expect("it answers");
+                assert_eq!(response.status, 200, "{response}");
             });
-            wait_until(&format!("{replicas} replicas of each run alone"), PATIENCE, || {
+            wait_until(&format!("{replicas} replicas of each run alone"), TIMEOUT, || {
                 let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
                 let entries = topology["groups"][0]["pipelines"].as_array()?;
                 let are_running = entries.iter().all(|entry| entry["status"] == "running");
@@ -225,13 +225,13 @@ fn all_state_kinds_survive_replica_rescale() {
 
 #[test]
 fn all_state_kinds_survive_worker_and_thread_rescale() {
-    Comparison::start(&KINDS).disturb(FEW / 2.0, |cluster| {
+    Comparison::start(&KINDS).run_with_faults(DEFAULT_RATE / 2.0, |cluster| {
         for (at, (workers, threads)) in [(3, 1), (2, 2)].into_iter().enumerate() {
             let group = group(&KINDS, json!({"workers": workers, "threads": threads}));
-            let answer =
+            let response =
                 cluster.coordinator(0).put("/api/v1/cluster/pipeline-groups/kinds", &group).expect("it answers");
-            assert_eq!(answer.status, 200, "{answer}");
-            StateFault::Death.strike(cluster, at, &KINDS.map(|(kind, _)| kind));
+            assert_eq!(response.status, 200, "{response}");
+            StateFault::Death.inject(cluster, at, &KINDS.map(|(kind, _)| kind));
         }
     });
 }

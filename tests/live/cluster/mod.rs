@@ -37,12 +37,12 @@ use rarog_mqtt_tests::cluster::{Load, Tally};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asserts that no output so far was lost, spurious, or repeated without its original id.
 fn assert_exact(load: &Load, phase: &str) -> Tally {
     let tally = load.account();
     println!("{phase}: {tally:?}");
-    assert_eq!((tally.lost, tally.repeated_without_id, tally.invented), (0, 0, 0), "{phase}: {tally:?}");
+    assert_eq!((tally.lost, tally.repeated_without_id, tally.spurious), (0, 0, 0), "{phase}: {tally:?}");
     tally
 }

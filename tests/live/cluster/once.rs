@@ -3,11 +3,11 @@
 //!
 //! `RAROG_KILLS` sets the number of faults (default: 4).
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttSource, SourceConfig};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use rarog_mqtt_tests::program::{is_hot, reading};
-use rarog_mqtt_tests::publisher::LoadEnd;
+use rarog_mqtt_tests::publisher::StopLoadOnDrop;
 use rarog_mqtt_tests::{Observer, Publisher, Seen};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,9 +60,9 @@ fn has_session(port: u16, client_id: &str) -> bool {
     let mqtt = MqttConfig::new(Address::new("127.0.0.1", port), client_id);
     let config = SourceConfig { session_expiry: Duration::ZERO, ..SourceConfig::new(mqtt, ["none".to_owned()]) };
     let source = MqttSource::start(config, || {}, None).expect("the configuration is valid");
-    source.wait_connected(PATIENCE).expect("the broker is there");
+    source.wait_connected(TIMEOUT).expect("the broker is there");
     let state = source.state();
-    source.close(PATIENCE);
+    source.close(TIMEOUT);
     state == LinkState::Connected { session_present: true }
 }
 
@@ -80,30 +80,30 @@ fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
 fn exactly_once_across_failovers() {
     let losses: usize = std::env::var("RAROG_KILLS").map_or(4, |kills| kills.parse().expect("RAROG_KILLS is a number"));
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let group = json!({"name": "once", "pipelines": [{"name": "once", "source": PROGRAM}]});
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
-    assert_eq!(answer.status, 201, "{answer}");
-    let group = answer.json()["id"].as_str().expect("groups have ids").to_owned();
+    let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+    assert_eq!(response.status, 201, "{response}");
+    let group = response.json()["id"].as_str().expect("groups have ids").to_owned();
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out/#", 1);
-    cluster.wait_placed(0, "once", "", PATIENCE);
+    cluster.wait_placed(0, "once", "", TIMEOUT);
     let copies = Observer::subscribe(&cluster.broker.uri(), "copies", "copies", 1);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "texts");
     let text = "x".repeat(TEXT_BYTES);
     for n in 0..TEXTS {
         publisher.publish("texts", 1, format!(r#"{{"type":"Text","text":"{n}{text}"}}"#));
     }
-    copies.wait_for(TEXTS, PATIENCE);
+    copies.wait_for(TEXTS, TIMEOUT);
     let stop = AtomicBool::new(false);
     let uri = cluster.broker.uri();
     let count = thread::scope(|scope| {
-        let end = LoadEnd(&stop);
+        let end = StopLoadOnDrop(&stop);
         let load = scope.spawn(|| publish_until(&stop, &uri));
         for loss in 0..losses {
             thread::sleep(Duration::from_millis(300 + loss as u64 * 137 % 1000));
-            let (on, _) = cluster.place(0, "once").expect("it is placed");
+            let (on, _) = cluster.placement(0, "once").expect("it is placed");
             let at = cluster.worker(&on);
             // A paused worker wakes up with outputs in flight, still assuming that it is the owner.
             let is_paused = loss % 2 == 1;
@@ -112,25 +112,25 @@ fn exactly_once_across_failovers() {
             } else {
                 cluster.workers[at].kill()
             }
-            cluster.wait_placed(0, "once", &on, PATIENCE);
+            cluster.wait_placed(0, "once", &on, TIMEOUT);
             if is_paused {
                 cluster.workers[at].resume()
             } else {
                 cluster.workers[at].launch()
             }
-            cluster.wait_for_workers(0, 3, PATIENCE);
+            cluster.wait_for_workers(0, 3, TIMEOUT);
         }
-        let (on, _) = cluster.place(0, "once").expect("it is placed");
+        let (on, _) = cluster.placement(0, "once").expect("it is placed");
         let target = cluster.workers.iter().find(|worker| worker.name != on).expect("there are three").name.clone();
         let path = format!("/api/v1/cluster/pipelines/{group}/once/migrate");
-        let answer = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target})).expect("it answers");
-        assert_eq!(answer.status, 202, "{answer}");
-        cluster.wait_placed(0, "once", &on, PATIENCE);
+        let response = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target})).expect("it answers");
+        assert_eq!(response.status, 202, "{response}");
+        cluster.wait_placed(0, "once", &on, TIMEOUT);
         drop(end);
         load.join().expect("it has published everything")
     });
     let wanted: Vec<u64> = (0..count).filter(|seq| is_hot(*seq)).collect();
-    let is_complete = observer.wait_until(PATIENCE, |seen| {
+    let is_complete = observer.wait_until(TIMEOUT, |seen| {
         ["out/once", "out/more"]
             .iter()
             .all(|topic| seen.iter().filter(|of| &*of.topic == *topic).count() >= wanted.len())
@@ -144,12 +144,12 @@ fn exactly_once_across_failovers() {
     assert!(is_complete, "{} of {} arrived\n{}", once.len(), wanted.len(), cluster.logs());
     assert!(once == wanted, "{} in place of {}\n{}", once.len(), wanted.len(), cluster.logs());
     assert!(more > wanted.len(), "no fault caused a duplicate");
-    let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{group}"));
-    assert!(answer.is_ok_and(|answer| answer.status < 300), "the group is deleted");
+    let response = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{group}"));
+    assert!(response.is_ok_and(|response| response.status < 300), "the group is deleted");
     let clients = client_ids(&cluster.broker.log());
     assert!(clients.len() >= 4, "a source, two sinks and the echoes of one: {clients:?}");
     let port = cluster.broker.port();
-    wait_until("its sessions are removed", PATIENCE, || {
+    wait_until("its sessions are removed", TIMEOUT, || {
         let metrics = cluster.coordinator(0).get("/metrics").ok()?.body;
         metrics.lines().any(|line| line == "rarog_sessions_to_remove 0").then_some(())
     });
@@ -172,27 +172,27 @@ stream Rounds = Counts
 #[test]
 fn exactly_once_across_rescales() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let group = |replicas: u64| {
         let pipeline = json!({"name": "counts", "source": COUNTS, "replicas": replicas, "partition_key": "sensor_id"});
         json!({"name": "counts", "pipelines": [pipeline]})
     };
-    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1));
-    assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+    let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups", &group(1));
+    assert_eq!((response.status, &response.json()["status"]), (201, &json!("running")), "{response}");
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "counts", 1);
     let stop = AtomicBool::new(false);
     let uri = cluster.broker.uri();
     let count = thread::scope(|scope| {
-        let end = LoadEnd(&stop);
+        let end = StopLoadOnDrop(&stop);
         let load = scope.spawn(|| publish_until(&stop, &uri));
         for replicas in [3, 2, 1] {
-            observer.wait_for(observer.count() + 500, PATIENCE);
+            observer.wait_for(observer.count() + 500, TIMEOUT);
             let path = "/api/v1/cluster/pipeline-groups/counts";
-            let answer = cluster.coordinator(0).put(path, &group(replicas)).expect("it answers");
-            assert_eq!(answer.status, 200, "{answer}");
-            wait_until("the new replicas run", PATIENCE, || {
+            let response = cluster.coordinator(0).put(path, &group(replicas)).expect("it answers");
+            assert_eq!(response.status, 200, "{response}");
+            wait_until("the new replicas run", TIMEOUT, || {
                 let group = cluster.coordinator(0).get(path).ok()?.json();
                 let all = group["placements"].as_array()?.len() == replicas as usize;
                 (all && group["status"] == "running").then_some(())
@@ -201,7 +201,7 @@ fn exactly_once_across_rescales() {
         drop(end);
         load.join().expect("it has published everything")
     });
-    observer.wait_until(PATIENCE, |seen| seen.len() >= count as usize);
+    observer.wait_until(TIMEOUT, |seen| seen.len() >= count as usize);
     observer.settle(Duration::from_millis(500));
     let mut seen: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for output in observer.seen() {

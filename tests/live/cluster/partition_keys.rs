@@ -1,8 +1,8 @@
 //! Keyed replicas produce the same results as one replica, and commands report unsuitable partition keys.
 
-use crate::live::cluster::PATIENCE;
-use crate::live::cluster::commands::{ended, rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{rarog, try_rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_mqtt_tests::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
 use std::fs;
@@ -28,9 +28,9 @@ struct Counting {
 
 impl Counting {
     fn start() -> Counting {
-        let cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
-        cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, 2, PATIENCE);
+        let cluster = Cluster::start(&Layout::raft(1, &[0, 0]).long_ping_deadline());
+        cluster.wait_until_writable();
+        cluster.wait_for_workers(0, 2, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let uri = cluster.broker.uri();
         Counting {
@@ -53,7 +53,7 @@ impl Counting {
 
     #[track_caller]
     fn stderr_of(&self, words: &[&str], expected_code: i32) -> String {
-        let (code, stdout, stderr) = ended(&self.cluster, words);
+        let (code, stdout, stderr) = try_rarog(&self.cluster, words);
         assert_eq!(code, expected_code, "{words:?}: {stdout}{stderr}");
         stderr
     }
@@ -78,7 +78,7 @@ impl Counting {
     /// Asserts that each key is counted from 1 to `count`, each number once.
     #[track_caller]
     fn assert_counted(&self, count: u64) {
-        self.observer.wait_for((KEYS * count) as usize, PATIENCE);
+        self.observer.wait_for((KEYS * count) as usize, TIMEOUT);
         let pair = |seen: &Seen| ["k", "n"].map(|field| seen.json()[field].as_u64().expect("it is a number"));
         let mut counted: Vec<[u64; 2]> = self.observer.seen().iter().map(pair).collect();
         counted.sort_unstable();
@@ -95,78 +95,78 @@ impl Counting {
 #[test]
 fn records_are_routed_by_key() {
     const REPLICAS: [&str; 3] = ["p#0", "p#1", "p#2"];
-    let mut scene = Counting::start();
+    let mut fixture = Counting::start();
     let settings = "replicas = 3\npartition_key = \"k\"\nstate = \"required\"";
-    assert_eq!(scene.apply(COUNTS, settings), "");
-    scene.publish_all_forms();
-    scene.assert_counted(5);
+    assert_eq!(fixture.apply(COUNTS, settings), "");
+    fixture.publish_all_forms();
+    fixture.assert_counted(5);
 
-    scene.publish("plain", "no JSON");
-    scene.publish("batches", json!({"items": (0..KEYS).map(|k| json!({"k": k, "v": 0.5})).collect::<Vec<_>>()}));
+    fixture.publish("plain", "no JSON");
+    fixture.publish("batches", json!({"items": (0..KEYS).map(|k| json!({"k": k, "v": 0.5})).collect::<Vec<_>>()}));
     for k in 0..KEYS {
         let event = json!({"event_type": "Injected", "fields": {"k": k.to_string()}});
-        let response = scene.cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups/g/inject", &event);
+        let response = fixture.cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups/g/inject", &event);
         assert_eq!(response.expect("a response").status, 200);
     }
-    scene.publish_all_forms();
-    scene.assert_counted(11);
-    assert_eq!(REPLICAS.map(|replica| scene.dead_letters(replica)).iter().sum::<u64>(), KEYS + 1);
+    fixture.publish_all_forms();
+    fixture.assert_counted(11);
+    assert_eq!(REPLICAS.map(|replica| fixture.dead_letters(replica)).iter().sum::<u64>(), KEYS + 1);
 
     // The rescale moves keys away from the replicas that have their dead letters.
-    assert_eq!(scene.stderr_of(&["rescale", "p", "--replicas", "4", "--keep-state", "--wait"], 0), "");
-    scene.apply(&COUNTS.replace("v: int", "v: float"), &settings.replace('3', "4"));
+    assert_eq!(fixture.stderr_of(&["rescale", "p", "--replicas", "4", "--keep-state", "--wait"], 0), "");
+    fixture.apply(&COUNTS.replace("v: int", "v: float"), &settings.replace('3', "4"));
     for replica in REPLICAS {
-        rarog(&scene.cluster, &["dlq", "replay", replica, "--reason", "bad_field"]);
+        rarog(&fixture.cluster, &["dlq", "replay", replica, "--reason", "bad_field"]);
     }
-    scene.assert_counted(12);
-    scene.publish_all_forms();
-    scene.assert_counted(17);
-    scene.cluster.workers[0].kill();
-    scene.publish_all_forms();
-    scene.assert_counted(22);
+    fixture.assert_counted(12);
+    fixture.publish_all_forms();
+    fixture.assert_counted(17);
+    fixture.cluster.workers[0].kill();
+    fixture.publish_all_forms();
+    fixture.assert_counted(22);
 }
 
 #[test]
 fn status_reports_missing_partition_key() {
-    let mut scene = Counting::start();
-    let warnings = scene.apply(COUNTS, "replicas = 3\npartition_key = \"K\"");
+    let mut fixture = Counting::start();
+    let warnings = fixture.apply(COUNTS, "replicas = 3\npartition_key = \"K\"");
     assert!(
         warnings.contains("g/p: no event declares the partition key K") && warnings.contains("mean k?"),
         "{warnings}"
     );
-    scene.publish_all_forms();
-    scene.assert_counted(5);
-    let status = || ended(&scene.cluster, &["status"]);
+    fixture.publish_all_forms();
+    fixture.assert_counted(5);
+    let status = || try_rarog(&fixture.cluster, &["status"]);
     let is_reported =
         || Some(status()).filter(|(_, text, _)| text.contains("no record of pipeline g/p has its partition key K"));
-    let ((code, ..), _) = wait_until_or_tell(PATIENCE, is_reported, || status().1);
+    let ((code, ..), _) = wait_until_with(TIMEOUT, is_reported, || status().1);
     assert_eq!(code, 1);
 
-    rarog(&scene.cluster, &["rescale", "p", "--replicas", "3", "--partition-key", "k", "--wait"]);
-    scene.publish_all_forms();
-    scene.assert_counted(10);
-    wait_until("all is well", PATIENCE, || (ended(&scene.cluster, &["status"]).0 == 0).then_some(()));
+    rarog(&fixture.cluster, &["rescale", "p", "--replicas", "3", "--partition-key", "k", "--wait"]);
+    fixture.publish_all_forms();
+    fixture.assert_counted(10);
+    wait_until("all is well", TIMEOUT, || (try_rarog(&fixture.cluster, &["status"]).0 == 0).then_some(()));
 }
 
 #[test]
 fn commands_warn_about_mismatched_keys() {
-    let scene = Counting::start();
-    assert_eq!(scene.apply(COUNTS, ""), "");
+    let fixture = Counting::start();
+    assert_eq!(fixture.apply(COUNTS, ""), "");
     let by_site = ["rescale", "p", "--replicas", "2", "--partition-key", "site", "--wait"];
-    let refusal = scene.stderr_of(&[&by_site[..], &["--keep-state"]].concat(), 1);
+    let refusal = fixture.stderr_of(&[&by_site[..], &["--keep-state"]].concat(), 1);
     assert!(refusal.contains("nothing was changed") && refusal.contains("g/p: Counts: "), "{refusal}");
-    assert!(!rarog(&scene.cluster, &["ls"]).contains("p#1"));
-    scene.apply(COUNTS, "state = \"required\"");
-    let (code, _, refusal) = ended(&scene.cluster, &by_site);
+    assert!(!rarog(&fixture.cluster, &["ls"]).contains("p#1"));
+    fixture.apply(COUNTS, "state = \"required\"");
+    let (code, _, refusal) = try_rarog(&fixture.cluster, &by_site);
     assert!(code != 0 && refusal.contains("nothing was changed"), "{refusal}");
 
-    scene.apply(COUNTS, "state = \"checkpointed\"");
+    fixture.apply(COUNTS, "state = \"checkpointed\"");
     let not_keyed = "is not keyed by the partition key site";
-    let warnings = scene.stderr_of(&by_site, 0);
+    let warnings = fixture.stderr_of(&by_site, 0);
     assert!(warnings.contains(not_keyed) && warnings.contains("may lose state"), "{warnings}");
     let settings = "replicas = 2\npartition_key = \"site\"";
-    assert!(scene.apply(COUNTS, settings).contains(not_keyed));
-    assert_eq!(scene.apply(&COUNTS.replace("partition_by(k)", "partition_by(k, site)"), settings), "");
+    assert!(fixture.apply(COUNTS, settings).contains(not_keyed));
+    assert_eq!(fixture.apply(&COUNTS.replace("partition_by(k)", "partition_by(k, site)"), settings), "");
     let shared = COUNTS.replace("\"plain\"", "\"$share/g/plain\"");
-    assert!(scene.apply(&shared, settings).contains("records are lost: $share/g/plain"));
+    assert!(fixture.apply(&shared, settings).contains("records are lost: $share/g/plain"));
 }

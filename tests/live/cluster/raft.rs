@@ -1,6 +1,6 @@
 //! The standard end-to-end phases on three Raft coordinators and four workers.
 
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ fn raft_cluster_passes_all_phases() {
 }
 
 fn formation(cluster: &Cluster) {
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 4, PATIENCE);
+        cluster.wait_for_workers(coordinator, 4, TIMEOUT);
     }
     let states: Vec<String> = (0..3)
         .map(|index| {
@@ -40,13 +40,13 @@ fn formation(cluster: &Cluster) {
 fn replication(cluster: &Cluster, load: &mut Load) {
     for n in ALL {
         let coordinator = HOMES[n - 1];
-        let answer = cluster.register_connector(coordinator, n);
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.register_connector(coordinator, n);
+        assert_eq!(response.status, 201, "{response}");
         cluster.deploy(coordinator, n);
     }
     for coordinator in 0..3 {
         for n in ALL {
-            let (worker, _) = cluster.wait_placed(coordinator, &format!("sensor_filter_{n}"), "", PATIENCE);
+            let (worker, _) = cluster.wait_placed(coordinator, &format!("sensor_filter_{n}"), "", TIMEOUT);
             assert_eq!(worker, format!("worker-{n}"));
         }
     }
@@ -56,7 +56,7 @@ fn replication(cluster: &Cluster, load: &mut Load) {
 
 fn worker_failover(cluster: &mut Cluster, load: &mut Load) {
     cluster.workers[0].kill();
-    let (to, took) = cluster.wait_placed(0, "sensor_filter_1", "worker-1", PATIENCE);
+    let (to, took) = cluster.wait_placed(0, "sensor_filter_1", "worker-1", TIMEOUT);
     println!("3: sensor_filter_1 runs on {to} after {took:?}");
     assert_eq!(cluster.worker_status(0, "worker-1").as_deref(), Some("unhealthy"));
     load.publish(500, &ALL);
@@ -68,12 +68,12 @@ fn cross_coordinator_migration(cluster: &mut Cluster, load: &mut Load) {
     for n in 1..=2 {
         let what = format!("sensor_filter_{n}");
         let is_elsewhere = || {
-            let (worker, status) = cluster.place(1, &what)?;
+            let (worker, status) = cluster.placement(1, &what)?;
             (matches!(&*worker, "worker-3" | "worker-4") && status == "running").then_some(())
         };
         rarog_mqtt_tests::cluster::wait_until(
             &format!("{what} on a worker of another coordinator"),
-            PATIENCE,
+            TIMEOUT,
             is_elsewhere,
         );
     }
@@ -85,12 +85,12 @@ fn cross_coordinator_migration(cluster: &mut Cluster, load: &mut Load) {
 }
 
 fn leader_failover(cluster: &mut Cluster, load: &mut Load) -> usize {
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     cluster.coordinators[leader].kill();
-    let next = cluster.wait_for_leader(PATIENCE);
+    let next = cluster.wait_for_leader(TIMEOUT);
     assert_ne!(next, leader);
-    let answer = cluster.coordinator(next).get("/api/v1/cluster/topology").expect("the new leader answers");
-    assert_eq!(answer.status, 200, "{answer}");
+    let response = cluster.coordinator(next).get("/api/v1/cluster/topology").expect("the new leader answers");
+    assert_eq!(response.status, 200, "{response}");
     load.publish(500, &ALL);
     assert_exact(load, "5 leader failover");
     leader
@@ -100,16 +100,16 @@ fn recovery(cluster: &mut Cluster, load: &mut Load, killed: usize) {
     cluster.coordinators[killed].launch();
     cluster.workers[0].launch();
     cluster.workers[1].launch();
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 4, PATIENCE);
+        cluster.wait_for_workers(coordinator, 4, TIMEOUT);
     }
     for (coordinator, sockets) in [(0, 2), (1, 1), (2, 1)] {
-        cluster.wait_for_sockets(coordinator, sockets, PATIENCE);
+        cluster.wait_for_sockets(coordinator, sockets, TIMEOUT);
     }
     for n in ALL {
-        let answer = cluster.register_connector(HOMES[n - 1], n);
-        assert_eq!(answer.status, 200, "{answer}");
+        let response = cluster.register_connector(HOMES[n - 1], n);
+        assert_eq!(response.status, 200, "{response}");
         cluster.deploy(HOMES[n - 1], n);
     }
     load.publish(500, &ALL);
@@ -117,7 +117,7 @@ fn recovery(cluster: &mut Cluster, load: &mut Load, killed: usize) {
 }
 
 fn traffic_during_a_kill(cluster: &mut Cluster, load: &mut Load) {
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     let mut killed = false;
     load.publish_paced(100.0, &ALL, |elapsed| {
         if elapsed > Duration::from_secs(2) && !killed {
@@ -126,9 +126,9 @@ fn traffic_during_a_kill(cluster: &mut Cluster, load: &mut Load) {
         }
         elapsed > Duration::from_secs(8)
     });
-    assert_ne!(cluster.wait_for_leader(PATIENCE), leader);
+    assert_ne!(cluster.wait_for_leader(TIMEOUT), leader);
     assert_exact(load, "7 traffic during the leader's kill");
     load.settle(Duration::from_millis(500));
     let tally = load.tally();
-    assert_eq!((tally.lost, tally.repeated_without_id, tally.invented), (0, 0, 0), "{tally:?}");
+    assert_eq!((tally.lost, tally.repeated_without_id, tally.spurious), (0, 0, 0), "{tally:?}");
 }

@@ -1,6 +1,6 @@
 //! Replicas of a pipeline whose partition key comes from the topic.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
@@ -36,15 +36,15 @@ fn wait_for(observer: &Observer, rounds: u64) {
         (data["device"].as_str().expect("it is a text").to_owned(), data["n"].as_u64().expect("it is a number"))
     };
     let counts = |seen: &[Seen]| seen.iter().map(count).collect::<BTreeSet<_>>();
-    observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len() && counts(seen).is_superset(&wanted));
+    observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len() && counts(seen).is_superset(&wanted));
     assert_eq!(counts(&observer.seen()), wanted);
 }
 
 #[test]
 fn topic_keyed_counts_survive_rescale_and_inject() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "devices");
@@ -55,24 +55,24 @@ fn topic_keyed_counts_survive_rescale_and_inject() {
     };
     let rest = cluster.coordinator(0);
     let path = "/api/v1/cluster/pipeline-groups/devices";
-    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1, PASSED));
-    assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+    let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups", &group(1, PASSED));
+    assert_eq!((response.status, &response.json()["status"]), (201, &json!("running")), "{response}");
     publish();
     wait_for(&observer, 1);
-    let answer = rest.put(path, &group(3, PASSED)).expect("it answers");
-    assert_eq!((answer.status, &answer.json()["status"]), (200, &json!("running")), "{answer}");
+    let response = rest.put(path, &group(3, PASSED)).expect("it answers");
+    assert_eq!((response.status, &response.json()["status"]), (200, &json!("running")), "{response}");
     publish();
     wait_for(&observer, 2);
     for device in 0..DEVICES {
         let event = json!({"event_type": "Reading", "fields": {"device": format!("d{device}"), "v": 1}});
-        let answer = rest.post(&format!("{path}/inject"), &event).expect("it answers");
-        assert_eq!(answer.status, 200, "{answer}");
+        let response = rest.post(&format!("{path}/inject"), &event).expect("it answers");
+        assert_eq!(response.status, 200, "{response}");
     }
     wait_for(&observer, 3);
     // Another pipeline's failure to start rolls back the rescale, and the state is kept.
     let broken = format!("{CLOSED}{}", PASSED.replace(".to(mqtt_1", ".to(closed"));
-    let answer = rest.put(path, &group(2, &broken)).expect("it answers");
-    assert_eq!((answer.status, &answer.json()["code"]), (409, &json!("start_failed")), "{answer}");
+    let response = rest.put(path, &group(2, &broken)).expect("it answers");
+    assert_eq!((response.status, &response.json()["code"]), (409, &json!("start_failed")), "{response}");
     let now = rest.get(path).expect("it answers").json();
     assert_eq!((&now["status"], &now["placements"].as_array().map(Vec::len)), (&json!("running"), &Some(4)), "{now}");
     publish();

@@ -29,7 +29,7 @@ impl S3Server {
     pub fn start(root: &Path) -> S3Server {
         std::fs::create_dir_all(root.join(BUCKET)).expect("the folder is writable");
         let mut server = S3Server { port: free_port(), root: root.into(), running: None };
-        server.come_back();
+        server.launch();
         server
     }
 
@@ -47,12 +47,12 @@ impl S3Server {
     }
 
     /// Stops serving.
-    pub fn go_away(&mut self) {
+    pub fn stop(&mut self) {
         self.running.take().expect("it is there").shutdown_background();
     }
 
     /// Starts or resumes serving the stored objects.
-    pub fn come_back(&mut self) {
+    pub fn launch(&mut self) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a thread can be started");
         let mut builder = S3ServiceBuilder::new(FileSystem::new(&self.root).expect("the folder is there"));

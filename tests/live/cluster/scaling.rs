@@ -1,6 +1,6 @@
 //! The standard end-to-end phases on two independent coordinators and three workers.
 
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
@@ -24,18 +24,18 @@ fn independent_coordinators_pass_all_phases() {
 }
 
 fn setup(cluster: &Cluster) {
-    cluster.wait_for_workers(0, 2, PATIENCE);
-    cluster.wait_for_workers(1, 1, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
+    cluster.wait_for_workers(1, 1, TIMEOUT);
     for n in ALL {
         let coordinator = usize::from(n == 3);
-        let answer = cluster.register_connector(coordinator, n);
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.register_connector(coordinator, n);
+        assert_eq!(response.status, 201, "{response}");
         cluster.deploy(coordinator, n);
     }
     let placed: Vec<String> =
-        (1..=2).map(|n| cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", PATIENCE).0).collect();
+        (1..=2).map(|n| cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", TIMEOUT).0).collect();
     assert_eq!(placed, ["worker-1", "worker-2"]);
-    cluster.wait_placed(1, "sensor_filter_3", "", PATIENCE);
+    cluster.wait_placed(1, "sensor_filter_3", "", TIMEOUT);
 }
 
 fn web_sockets(cluster: &Cluster) {
@@ -47,8 +47,8 @@ fn web_sockets(cluster: &Cluster) {
 
 fn worker_failover(cluster: &mut Cluster, load: &mut Load) {
     cluster.workers[0].kill();
-    let lost = cluster.wait_for_sockets(0, 1, PATIENCE);
-    let (to, took) = cluster.wait_placed(0, "sensor_filter_1", "worker-1", PATIENCE);
+    let lost = cluster.wait_for_sockets(0, 1, TIMEOUT);
+    let (to, took) = cluster.wait_placed(0, "sensor_filter_1", "worker-1", TIMEOUT);
     assert_eq!(to, "worker-2");
     assert_eq!(cluster.worker_status(0, "worker-1").as_deref(), Some("unhealthy"));
     let log = cluster.coordinators[0].log();
@@ -60,7 +60,7 @@ fn worker_failover(cluster: &mut Cluster, load: &mut Load) {
 
 fn cascading_failure(cluster: &mut Cluster, load: &mut Load) {
     cluster.workers[1].kill();
-    cluster.wait_for_workers(0, 0, PATIENCE);
+    cluster.wait_for_workers(0, 0, TIMEOUT);
     let health = cluster.health(1).expect("coordinator 2 answers");
     assert_eq!(health["status"], "healthy", "{health}");
     load.publish(500, &[3]);
@@ -81,14 +81,14 @@ fn recovery(cluster: &mut Cluster, load: &mut Load) {
     cluster.coordinators[0].launch();
     cluster.workers[0].launch();
     cluster.workers[1].launch();
-    cluster.wait_for_workers(0, 2, PATIENCE);
-    cluster.wait_for_sockets(0, 2, PATIENCE);
-    cluster.wait_for_sockets(1, 1, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
+    cluster.wait_for_sockets(0, 2, TIMEOUT);
+    cluster.wait_for_sockets(1, 1, TIMEOUT);
     for n in 1..=2 {
         // Redeploying is unnecessary, but must be a no-op for scripts that do it anyway.
-        cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", PATIENCE);
-        let answer = cluster.register_connector(0, n);
-        assert_eq!(answer.status, 200, "{answer}");
+        cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", TIMEOUT);
+        let response = cluster.register_connector(0, n);
+        assert_eq!(response.status, 200, "{response}");
         cluster.deploy(0, n);
     }
     load.publish(500, &ALL);
@@ -108,5 +108,5 @@ fn traffic_during_a_kill(cluster: &mut Cluster, load: &mut Load) {
     assert_exact(load, "7 traffic during a coordinator's kill");
     load.settle(Duration::from_millis(500));
     let tally = load.tally();
-    assert_eq!((tally.lost, tally.repeated_without_id, tally.invented), (0, 0, 0), "{tally:?}");
+    assert_eq!((tally.lost, tally.repeated_without_id, tally.spurious), (0, 0, 0), "{tally:?}");
 }

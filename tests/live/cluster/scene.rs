@@ -1,6 +1,6 @@
 //! The common fixture: a cluster under load.
 
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use std::time::Duration;
 pub fn running(layout: &Layout, inputs: &[usize]) -> (Cluster, Load) {
     let cluster = Cluster::start(layout);
     let mut load = Load::connect(&cluster.broker.uri());
-    cluster.wait_for_leader_or_alone();
+    cluster.wait_until_writable();
     for coordinator in 0..layout.coordinators {
         let healthy = if layout.raft {
             layout.homes.len()
         } else {
             layout.homes.iter().filter(|home| **home == coordinator).count()
         };
-        cluster.wait_for_workers(coordinator, healthy as u64, PATIENCE);
+        cluster.wait_for_workers(coordinator, healthy as u64, TIMEOUT);
     }
     for n in inputs {
-        let answer = cluster.register_connector(0, *n);
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.register_connector(0, *n);
+        assert_eq!(response.status, 201, "{response}");
         cluster.deploy(0, *n);
     }
     for n in inputs {
-        cluster.wait_placed(0, &name(*n), "", PATIENCE);
+        cluster.wait_placed(0, &name(*n), "", TIMEOUT);
     }
     load.publish(200, inputs);
     assert_exact(&load, "before");

@@ -1,7 +1,7 @@
 //! A TLS-only cluster: failover is equally fast and exact, and trust failures are explained.
 
 use crate::live::cluster::scene::{name, running};
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::tls_file;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, certificates, wait_until};
@@ -19,15 +19,15 @@ fn tls_cluster_survives_worker_and_leader_loss() {
     };
     let (mut cluster, mut load) = running(&layout, &[1, 2]);
     cluster.workers[0].kill();
-    let (to, took) = cluster.wait_placed(1, &name(1), "worker-1", PATIENCE);
+    let (to, took) = cluster.wait_placed(1, &name(1), "worker-1", TIMEOUT);
     println!("over TLS: {} runs on {to} {took:.1?} after the kill of its worker", name(1));
     load.publish(500, &[1, 2]);
     assert_exact(&load, "a worker killed");
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     cluster.coordinators[leader].kill();
-    let next = cluster.wait_for_leader(PATIENCE);
+    let next = cluster.wait_for_leader(TIMEOUT);
     cluster.workers[0].launch();
-    cluster.wait_for_workers(next, 2, PATIENCE);
+    cluster.wait_for_workers(next, 2, TIMEOUT);
     load.publish(500, &[1, 2]);
     assert_exact(&load, "the leader killed");
 }
@@ -50,13 +50,13 @@ fn tls_errors_suggest_fix() {
         let arguments = [&["workers".into(), "--coordinator".into(), url][..], &files(options)].concat();
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let mut process = Process::rarog(cluster.directory(), "call", &arguments);
-        (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+        (process.wait(TIMEOUT).code(), process.stdout() + &process.stderr())
     };
     let trusted = [("--ca-cert", "ca.pem"), ("--client-cert", "client.pem"), ("--client-key", "client.key")];
     // The worker presents its own certificate and is accepted.
-    wait_until("the worker is there", PATIENCE, || {
-        let (code, said) = call("https", &trusted);
-        (code == Some(0) && said.contains("worker-1") && said.contains("ready")).then_some(())
+    wait_until("the worker is there", TIMEOUT, || {
+        let (code, output) = call("https", &trusted);
+        (code == Some(0) && output.contains("worker-1") && output.contains("ready")).then_some(())
     });
     for (scheme, options, expected) in [
         ("https", &trusted[..1], "--client-cert and --client-key"),
@@ -64,19 +64,19 @@ fn tls_errors_suggest_fix() {
         ("https", &[("--ca-cert", "nowhere.pem")], "cannot read"),
         ("http", &[], "call it with https://"),
     ] {
-        let (code, said) = call(scheme, options);
-        assert!(code != Some(0) && said.contains(expected), "{expected}: {said}");
+        let (code, output) = call(scheme, options);
+        assert!(code != Some(0) && output.contains(expected), "{expected}: {output}");
     }
     let own_port = free_port().to_string();
     let url = format!("https://127.0.0.1:{port}");
     let data = cluster.directory().join("doubting").display().to_string();
-    let doubting = ["server", "--port", &own_port, "--coordinator", &url, "--state-dir", &data].map(String::from);
-    let mut doubting = [&doubting[..], &certificates()].concat();
-    *doubting.last_mut().expect("the authority is last") = tls_file("stranger.pem").display().to_string();
-    let doubting: Vec<&str> = doubting.iter().map(String::as_str).collect();
-    let doubting = Process::rarog(cluster.directory(), "doubting", &doubting);
-    wait_until("the worker reports the untrusted certificate", PATIENCE, || {
-        let said = doubting.stdout() + &doubting.stderr();
-        said.contains("specify the CA with --tls-ca-cert").then_some(())
+    let wrong_ca = ["server", "--port", &own_port, "--coordinator", &url, "--state-dir", &data].map(String::from);
+    let mut wrong_ca = [&wrong_ca[..], &certificates()].concat();
+    *wrong_ca.last_mut().expect("the authority is last") = tls_file("stranger.pem").display().to_string();
+    let wrong_ca: Vec<&str> = wrong_ca.iter().map(String::as_str).collect();
+    let wrong_ca = Process::rarog(cluster.directory(), "doubting", &wrong_ca);
+    wait_until("the worker reports the untrusted certificate", TIMEOUT, || {
+        let output = wrong_ca.stdout() + &wrong_ca.stderr();
+        output.contains("specify the CA with --tls-ca-cert").then_some(())
     });
 }

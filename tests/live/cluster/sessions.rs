@@ -1,6 +1,6 @@
 //! A broker that loses the session of a pipeline's input.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use rarog_mqtt_tests::rest::Rest;
@@ -17,7 +17,7 @@ fn restart_broker(cluster: &mut Cluster, keeps_sessions: bool) {
 fn lost_sessions(cluster: &Cluster, connections: usize) -> u64 {
     let worker = &cluster.workers[0];
     let is_connected = || worker.log().matches("(in): connected").count() >= connections;
-    wait_until("the input is connected", PATIENCE, || is_connected().then_some(()));
+    wait_until("the input is connected", TIMEOUT, || is_connected().then_some(()));
     rarog(cluster, &["status", "--wait"]);
     let metrics = Rest::at(worker.port).get("/metrics").expect("it answers").body;
     let sample = metrics.lines().find(|line| line.starts_with("rarog_connector_sessions_lost_total{"));
@@ -26,9 +26,9 @@ fn lost_sessions(cluster: &Cluster, connections: usize) -> u64 {
 
 #[test]
 fn lost_input_session_is_logged_and_counted() {
-    let mut cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    let mut cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster.deploy(0, 1);
     assert_eq!(lost_sessions(&cluster, 1), 0);

@@ -1,70 +1,70 @@
 //! Faults to inject into a cluster with stateful pipelines.
 
-use crate::live::cluster::PATIENCE;
-use rarog_mqtt_tests::cluster::{Cluster, wait_until, wait_until_or_tell};
+use crate::live::cluster::TIMEOUT;
+use rarog_mqtt_tests::cluster::{Cluster, wait_until, wait_until_with};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 /// How long checkpoint storage is unavailable.
-const STORE_AWAY: Duration = Duration::from_secs(4);
+const STORE_OUTAGE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug)]
 pub enum StateFault {
     /// A worker is killed.
     Death,
     /// A worker is paused until its pipelines have failed over, then resumed.
-    Standstill,
+    Pause,
     /// A worker and the Raft leader are killed simultaneously.
     DeathWithLeader,
     /// Every checkpoint on one worker is corrupted, and another worker is killed.
-    Damage,
+    Corruption,
     /// Two of three workers are paused, so checkpoints cannot be stored.
-    StoreAway,
+    StoreOutage,
 }
 
 impl StateFault {
     /// All faults, in injection order.
     pub const ALL: [StateFault; 5] = [
         StateFault::Death,
-        StateFault::Standstill,
+        StateFault::Pause,
         StateFault::DeathWithLeader,
-        StateFault::Damage,
-        StateFault::StoreAway,
+        StateFault::Corruption,
+        StateFault::StoreOutage,
     ];
 
     /// Injects the fault into worker `at`, and into others if it needs more. Returns once the cluster has recovered.
-    pub fn strike(self, cluster: &mut Cluster, at: usize, pipelines: &[&str]) {
+    pub fn inject(self, cluster: &mut Cluster, at: usize, pipelines: &[&str]) {
         let next = (at + 1) % cluster.workers.len();
         match self {
             StateFault::Death => {
                 cluster.workers[at].kill();
-                all_elsewhere(cluster, at, pipelines);
+                wait_for_failover(cluster, at, pipelines);
                 cluster.workers[at].launch();
             }
-            StateFault::Standstill => {
+            StateFault::Pause => {
                 cluster.workers[at].pause();
-                all_elsewhere(cluster, at, pipelines);
+                wait_for_failover(cluster, at, pipelines);
                 cluster.workers[at].resume();
             }
             StateFault::DeathWithLeader => {
-                let leader = cluster.wait_for_leader(PATIENCE);
+                let leader = cluster.wait_for_leader(TIMEOUT);
                 cluster.workers[at].kill();
                 cluster.coordinators[leader].kill();
-                cluster.wait_for_leader(PATIENCE);
-                all_elsewhere(cluster, at, pipelines);
+                cluster.wait_for_leader(TIMEOUT);
+                wait_for_failover(cluster, at, pipelines);
                 cluster.coordinators[leader].launch();
                 cluster.workers[at].launch();
             }
-            StateFault::Damage => {
+            StateFault::Corruption => {
                 // Ensure that the third worker has all checkpoints too. While the first is paused, its pipelines commit
                 // no newer ones.
                 let [second, third] =
                     [next, (at + 2) % cluster.workers.len()].map(|at| cluster.workers[at].data.clone());
-                let leader = cluster.wait_for_leader(PATIENCE);
+                let leader = cluster.wait_for_leader(TIMEOUT);
                 let name = cluster.workers[at].name.clone();
-                let is_there = |pipeline: &&&str| cluster.place(leader, pipeline).is_some_and(|(on, _)| on == name);
+                let is_there = |pipeline: &&&str| cluster.placement(leader, pipeline).is_some_and(|(on, _)| on == name);
                 let own: Vec<&str> = pipelines.iter().filter(is_there).copied().collect();
                 let began = SystemTime::now();
                 let are_spread = || {
@@ -78,26 +78,26 @@ impl StateFault {
                     }
                     are_spread.then_some(())
                 };
-                wait_until_or_tell(PATIENCE, are_spread, || {
+                wait_until_with(TIMEOUT, are_spread, || {
                     let fresh = stored_since(&third, began);
                     let newest: Vec<_> = own.iter().map(|it| (it, newest(&second, it), newest(&third, it))).collect();
                     format!("the copies are spread: {fresh} are fresh; newest: {newest:?}")
                 });
                 assert!(damage(&cluster.workers[next].data) > 0, "there are checkpoints on {next}");
                 cluster.workers[at].kill();
-                all_elsewhere(cluster, at, pipelines);
+                wait_for_failover(cluster, at, pipelines);
                 cluster.workers[at].launch();
             }
-            StateFault::StoreAway => {
-                for away in [at, next] {
-                    cluster.workers[away].pause();
+            StateFault::StoreOutage => {
+                for index in [at, next] {
+                    cluster.workers[index].pause();
                 }
-                sleep(STORE_AWAY);
-                for away in [at, next] {
-                    cluster.workers[away].resume();
+                sleep(STORE_OUTAGE);
+                for index in [at, next] {
+                    cluster.workers[index].resume();
                 }
                 // Until they are replicated, only the third worker has the checkpoints, and it may be the next victim.
-                wait_until("others have the checkpoints again", PATIENCE, || {
+                wait_until("others have the checkpoints again", TIMEOUT, || {
                     let leader = cluster.leader()?;
                     let are_there =
                         |name: &&str| cluster.checkpoint(leader, name).is_some_and(|(_, copies)| copies > 1);
@@ -105,25 +105,26 @@ impl StateFault {
                 });
             }
         }
-        let leader = cluster.wait_for_leader(PATIENCE);
-        cluster.wait_for_workers(leader, cluster.workers.len() as u64, PATIENCE);
-        run_where(cluster, "all pipelines run", pipelines, |_| true);
+        let leader = cluster.wait_for_leader(TIMEOUT);
+        cluster.wait_for_workers(leader, cluster.workers.len() as u64, TIMEOUT);
+        wait_running_on(cluster, "all pipelines run", pipelines, |_| true);
     }
 }
 
-fn all_elsewhere(cluster: &Cluster, than: usize, pipelines: &[&str]) {
+fn wait_for_failover(cluster: &Cluster, than: usize, pipelines: &[&str]) {
     let gone = &cluster.workers[than].name;
-    run_where(cluster, "all pipelines run elsewhere", pipelines, |on| on != gone);
+    wait_running_on(cluster, "all pipelines run elsewhere", pipelines, |on| on != gone);
 }
 
-fn run_where(cluster: &Cluster, what: &str, pipelines: &[&str], is_there: impl Fn(&str) -> bool) {
+fn wait_running_on(cluster: &Cluster, what: &str, pipelines: &[&str], is_there: impl Fn(&str) -> bool) {
     let are_there = || {
         let leader = cluster.leader()?;
-        let runs = |name: &&str| cluster.place(leader, name).is_some_and(|(on, is)| is_there(&on) && is == "running");
+        let runs =
+            |name: &&str| cluster.placement(leader, name).is_some_and(|(on, is)| is_there(&on) && is == "running");
         pipelines.iter().all(runs).then_some(())
     };
-    wait_until_or_tell(PATIENCE, are_there, || {
-        let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").map(|answer| answer.to_string());
+    wait_until_with(TIMEOUT, are_there, || {
+        let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").map(|response| response.to_string());
         format!("{what}: {topology:?}\n{}", cluster.logs())
     });
 }

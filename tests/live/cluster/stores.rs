@@ -1,6 +1,6 @@
 //! Windows whose checkpoints are in an object store that all workers share: a folder, or S3.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::s3_server::{BUCKET, S3Server};
 use crate::live::cluster::windows::Windowed;
 use rarog_control::overview::Moment;
@@ -24,9 +24,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Waits until the pipeline has the given status and returns the reason.
-fn wait_for_status(scene: &Windowed, wanted: &str) -> String {
-    wait_until(wanted, PATIENCE, || (scene.placement()["status"] == wanted).then_some(()));
-    scene.placement()["reason"].to_string()
+fn wait_for_status(fixture: &Windowed, wanted: &str) -> String {
+    wait_until(wanted, TIMEOUT, || (fixture.placement()["status"] == wanted).then_some(()));
+    fixture.placement()["reason"].to_string()
 }
 
 #[test]
@@ -34,22 +34,22 @@ fn s3_store_survives_failover_and_outage() {
     let folder = fresh_directory();
     let mut server = S3Server::start(&folder);
     let store = format!("s3://{BUCKET}/of/rarog");
-    let mut scene = Windowed::start(&layout(&store, server.environment()), 11);
-    scene.wait_for_windows(3);
-    kill_worker(&mut scene);
-    assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
+    let mut fixture = Windowed::start(&layout(&store, server.environment()), 11);
+    fixture.wait_for_windows(3);
+    kill_worker(&mut fixture);
+    assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
 
-    server.go_away();
-    let reason = wait_for_status(&scene, "degraded");
+    server.stop();
+    let reason = wait_for_status(&fixture, "degraded");
     assert!(
         reason.contains("no checkpoint could be stored for more than 5 s") && reason.contains("s3://checkpoints/"),
         "{reason}"
     );
-    server.come_back();
-    wait_for_status(&scene, "running");
-    assert_eq!(scene.placement()["checkpoint"]["copies"], json!([store]));
-    assert!(!scene.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
-    println!("{} windows were repeated", scene.judge_values());
+    server.launch();
+    wait_for_status(&fixture, "running");
+    assert_eq!(fixture.placement()["checkpoint"]["copies"], json!([store]));
+    assert!(!fixture.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
+    println!("{} windows were repeated", fixture.verify_values());
     fs::remove_dir_all(folder).expect("it is ours");
 }
 
@@ -57,50 +57,50 @@ fn s3_store_survives_failover_and_outage() {
 fn shared_directory_failover_and_corruption_fallback() {
     let folder = fresh_directory();
     let store = format!("file://{}", folder.display());
-    let mut scene = Windowed::start(&layout(&store, Vec::new()), 4);
-    scene.wait_for_windows(3);
-    let first = kill_worker(&mut scene);
-    assert_eq!(scene.placement()["note"], Value::Null, "no state is lost");
-    start_again(&mut scene, &first);
-    scene.judge_windows();
+    let mut fixture = Windowed::start(&layout(&store, Vec::new()), 4);
+    fixture.wait_for_windows(3);
+    let first = kill_worker(&mut fixture);
+    assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
+    restart_worker(&mut fixture, &first);
+    fixture.verify_windows();
 
     // With no new input, the next placement stores one checkpoint: the state that it restored.
-    let second = scene.worker();
-    let at = scene.cluster.worker(&second);
-    scene.cluster.workers[at].kill();
+    let second = fixture.worker();
+    let at = fixture.cluster.worker(&second);
+    fixture.cluster.workers[at].kill();
     let killed = SystemTime::now();
-    scene.cluster.wait_placed(0, "sums", &second, PATIENCE);
-    wait_until("its checkpoint is committed", PATIENCE, || {
-        let committed = Moment::parse(scene.placement()["checkpoint"]["at"].as_str()?)?;
+    fixture.cluster.wait_placed(0, "sums", &second, TIMEOUT);
+    wait_until("its checkpoint is committed", TIMEOUT, || {
+        let committed = Moment::parse(fixture.placement()["checkpoint"]["at"].as_str()?)?;
         let (written, _) = newest(&folder);
         let is_committed = written < UNIX_EPOCH + Duration::from_millis(committed.0 + 1);
         (written > killed && is_committed).then_some(())
     });
     // Both workers are down during the damage, so that no newer checkpoint replaces the damaged one.
-    let at = scene.cluster.worker(&first);
-    scene.cluster.workers[at].kill();
+    let at = fixture.cluster.worker(&first);
+    fixture.cluster.workers[at].kill();
     damage(&newest(&folder).1);
-    let at = scene.cluster.worker(&second);
-    scene.cluster.workers[at].launch();
-    scene.cluster.wait_placed(0, "sums", &first, PATIENCE);
-    let note = scene.placement()["note"].to_string();
+    let at = fixture.cluster.worker(&second);
+    fixture.cluster.workers[at].launch();
+    fixture.cluster.wait_placed(0, "sums", &first, TIMEOUT);
+    let note = fixture.placement()["note"].to_string();
     assert!(note.contains("its newest checkpoint is damaged or missing: resuming from the previous one"), "{note}");
     fs::remove_dir_all(folder).expect("it is ours");
 }
 
 /// Kills the pipeline's worker, waits for the failover and returns the killed worker's name.
-fn kill_worker(scene: &mut Windowed) -> String {
-    let worker = scene.worker();
-    let at = scene.cluster.worker(&worker);
-    scene.cluster.workers[at].kill();
-    scene.cluster.wait_placed(0, "sums", &worker, PATIENCE);
+fn kill_worker(fixture: &mut Windowed) -> String {
+    let worker = fixture.worker();
+    let at = fixture.cluster.worker(&worker);
+    fixture.cluster.workers[at].kill();
+    fixture.cluster.wait_placed(0, "sums", &worker, TIMEOUT);
     worker
 }
 
-fn start_again(scene: &mut Windowed, worker: &str) {
-    let at = scene.cluster.worker(worker);
-    scene.cluster.workers[at].launch();
-    scene.cluster.wait_for_workers(0, 2, PATIENCE);
+fn restart_worker(fixture: &mut Windowed, worker: &str) {
+    let at = fixture.cluster.worker(worker);
+    fixture.cluster.workers[at].launch();
+    fixture.cluster.wait_for_workers(0, 2, TIMEOUT);
 }
 
 /// The newest checkpoint in a store, with its modification time.

@@ -1,6 +1,6 @@
 //! The public HTTP API, tested on real processes.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::rest::Rest;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 #[test]
 fn rest_status_codes_and_error_bodies() {
     let cluster = Cluster::start(&Layout::independent(1, &[]));
-    cluster.wait_for_leader_or_alone();
+    cluster.wait_until_writable();
     let rest = cluster.coordinator(0);
     let spec = group_of(1);
     let answer = rest.post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
@@ -54,8 +54,8 @@ fn rest_status_codes_and_error_bodies() {
 fn slow_clients_do_not_block_others() {
     const EACH: usize = 100;
     let cluster = Cluster::start(&Layout::independent(1, &[0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let half_a_head = "POST /api/v1/cluster/connectors HTTP/1.1\r\nhost: x\r\n";
     let half_a_body = format!("{half_a_head}content-type: application/json\r\ncontent-length: 1000\r\n\r\n{{");
     let never_read = "GET /health HTTP/1.1\r\nhost: x\r\n\r\n".repeat(50);
@@ -71,7 +71,7 @@ fn slow_clients_do_not_block_others() {
     }
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster.deploy(0, 1);
-    cluster.wait_placed(0, "sensor_filter_1", "", PATIENCE);
+    cluster.wait_placed(0, "sensor_filter_1", "", TIMEOUT);
     let of_worker = Rest::at(cluster.workers[0].port).get("/api/v1/pipelines").expect("it answers");
     assert_eq!(of_worker.json()["total"], 1, "{of_worker}");
     drop(held);
@@ -80,7 +80,7 @@ fn slow_clients_do_not_block_others() {
 #[test]
 fn health_responds_without_quorum() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
     cluster.coordinators[1].pause();
     cluster.coordinators[2].pause();
     let began = Instant::now();
@@ -96,7 +96,7 @@ fn health_responds_without_quorum() {
     assert_eq!(ready.status, 503, "{ready}");
     cluster.coordinators[1].resume();
     cluster.coordinators[2].resume();
-    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
 }
 
 #[test]
@@ -105,13 +105,13 @@ fn worker_serves_metrics_on_separate_port() {
     let options = ["--metrics", "--metrics-port", &metrics.to_string()].map(String::from);
     let layout = Layout { worker_options: options.into(), ..Layout::independent(1, &[0]) };
     let cluster = Cluster::start(&layout);
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     for port in [metrics, cluster.workers[0].port] {
         let is_connected = || {
             let answer = Rest::at(port).get("/metrics").ok()?;
             (answer.status == 200 && answer.body.contains("rarog_coordinator_connected 1")).then_some(())
         };
-        wait_until("the worker says that it is connected", PATIENCE, is_connected);
+        wait_until("the worker says that it is connected", TIMEOUT, is_connected);
     }
     assert_eq!(Rest::at(metrics).get("/api/v1/pipelines").expect("it answers").status, 404);
 }
@@ -124,7 +124,7 @@ fn api_key_is_required_and_not_logged() {
         ..Layout::independent(1, &[0])
     };
     let cluster = Cluster::start(&layout);
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let open = cluster.coordinator(0);
     assert_eq!(open.get("/health").expect("it answers").status, 200);
     assert_eq!(open.get("/api/v1/cluster/workers").expect("it answers").status, 401);

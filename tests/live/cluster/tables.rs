@@ -1,8 +1,8 @@
 //! A group's tables across queries, migrations, failovers, rescales, edits and recordings. The broker retains no rows,
 //! so they must move with the state.
 
-use crate::live::cluster::PATIENCE;
-use crate::live::cluster::commands::{ended, rarog};
+use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{rarog, try_rarog};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::redis::Redis;
@@ -37,12 +37,12 @@ struct Plant {
 
 impl Plant {
     fn start(found: &str) -> Plant {
-        let cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]).patient());
-        cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, 3, PATIENCE);
+        let cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]).long_ping_deadline());
+        cluster.wait_until_writable();
+        cluster.wait_for_workers(0, 3, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
-        let answer = cluster.post_decided(0, GROUPS, &group(found, SITES));
-        assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+        let response = cluster.post_with_retry(0, GROUPS, &group(found, SITES));
+        assert_eq!((response.status, &response.json()["status"]), (201, &json!("running")), "{response}");
         let uri = cluster.broker.uri();
         let mut plant = Plant {
             publisher: Publisher::connect(&uri, "plant"),
@@ -50,13 +50,13 @@ impl Plant {
             cluster,
         };
         plant.set_rows(100);
-        plant.shows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
-        plant.finds(0, 100);
+        plant.wait_for_rows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
+        plant.assert_lookups(0, 100);
         plant
     }
 
     fn other_worker(&self) -> &'static str {
-        if self.cluster.place(0, "found").expect("it is placed").0 == "worker-1" { "worker-2" } else { "worker-1" }
+        if self.cluster.placement(0, "found").expect("it is placed").0 == "worker-1" { "worker-2" } else { "worker-1" }
     }
 
     fn set_rows(&mut self, least: u64) {
@@ -69,13 +69,15 @@ impl Plant {
         }
     }
 
-    fn shows(&self, query: &str, rows: Value) {
-        let answer = || self.cluster.coordinator(0).get(&format!("/api/v1/groups/plant/tables/{query}")).ok();
-        wait_until(&format!("{rows} in {query}"), PATIENCE, || answer().filter(|answer| answer.json()["rows"] == rows));
+    fn wait_for_rows(&self, query: &str, rows: Value) {
+        let response = || self.cluster.coordinator(0).get(&format!("/api/v1/groups/plant/tables/{query}")).ok();
+        wait_until(&format!("{rows} in {query}"), TIMEOUT, || {
+            response().filter(|response| response.json()["rows"] == rows)
+        });
     }
 
     #[track_caller]
-    fn finds(&mut self, round: u64, least: impl Into<Option<u64>>) {
+    fn assert_lookups(&mut self, round: u64, least: impl Into<Option<u64>>) {
         let least = least.into();
         for device in 0..DEVICES {
             self.publisher.publish("readings", 1, json!({"round": round, "device": device}).to_string())
@@ -87,7 +89,7 @@ impl Plant {
                 .map(|of| [of["device"].as_u64(), of["most"].as_u64()])
                 .collect()
         };
-        self.observer.wait_until(PATIENCE, |seen| of_round(seen).len() as u64 >= DEVICES);
+        self.observer.wait_until(TIMEOUT, |seen| of_round(seen).len() as u64 >= DEVICES);
         assert_eq!(
             of_round(&self.observer.seen()),
             (0..DEVICES).map(|id| [Some(id), least.map(|least| least + id)]).collect()
@@ -100,28 +102,29 @@ fn rows_survive_migration_failover_and_rescale() {
     let mut plant = Plant::start(&found());
     let worker = plant.other_worker();
     rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
-    plant.finds(1, 100);
+    plant.assert_lookups(1, 100);
 
     let worker = plant.cluster.worker(worker);
     plant.cluster.workers[worker].kill();
-    plant.finds(2, 100);
+    plant.assert_lookups(2, 100);
     for (replicas, round, least) in [("3", 3, 100), ("2", 5, 200)] {
         rarog(&plant.cluster, &["rescale", "found", "--replicas", replicas, "--partition-key", "device", "--wait"]);
-        plant.finds(round, least);
+        plant.assert_lookups(round, least);
         plant.set_rows(least + 100);
-        plant.finds(round + 1, least + 100);
+        plant.assert_lookups(round + 1, least + 100);
     }
     let rows: String =
         (0..DEVICES).map(|id| format!("Device {{ id: {id}, site: \"new\", most: {} }}\n", 400 + id)).collect();
-    let answer = plant.cluster.post_decided(0, &format!("{GROUPS}/plant/inject-batch"), &json!({"events_text": rows}));
-    assert_eq!(answer.json()["events_sent"], DEVICES, "{answer}");
-    plant.finds(7, 400);
-    plant.shows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
-    plant.shows("Sites", json!([{"site": "new", "n": DEVICES}]));
+    let response =
+        plant.cluster.post_with_retry(0, &format!("{GROUPS}/plant/inject-batch"), &json!({"events_text": rows}));
+    assert_eq!(response.json()["events_sent"], DEVICES, "{response}");
+    plant.assert_lookups(7, 400);
+    plant.wait_for_rows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
+    plant.wait_for_rows("Sites", json!([{"site": "new", "n": DEVICES}]));
 
     plant.publisher.publish("devices/0", 1, r#"{"site":"none"}"#);
-    plant.finds(8, None);
-    plant.shows("Sites", json!([]));
+    plant.assert_lookups(8, None);
+    plant.wait_for_rows("Sites", json!([]));
 }
 
 #[test]
@@ -131,11 +134,11 @@ fn rows_are_replicated_to_all_workers() {
         for pipeline in ["found", "sites"] {
             rarog(&plant.cluster, &["rescale", pipeline, "--workers", workers, "--threads", threads, "--wait"]);
         }
-        plant.finds(round, least);
+        plant.assert_lookups(round, least);
         plant.set_rows(least + 100);
-        plant.finds(round + 1, least + 100);
-        plant.shows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": least + 103}]));
-        plant.shows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
+        plant.assert_lookups(round + 1, least + 100);
+        plant.wait_for_rows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": least + 103}]));
+        plant.wait_for_rows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
     }
 }
 
@@ -144,39 +147,39 @@ fn query_tables_and_rebuild_edited_view() {
     let plant = Plant::start(&found());
     let cluster = &plant.cluster;
     let rest = plant.cluster.coordinator(0);
-    plant.shows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": 103}]));
+    plant.wait_for_rows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": 103}]));
     let page = rarog(cluster, &["query", "Devices", "--limit", "2", "--offset", "9"]);
     assert_eq!(page, "id  site  most\n9   s1    109\n10  s0    110\n2 of 12 rows; --limit and --offset show others\n");
     assert!(rarog(cluster, &["query"]).ends_with("plant  Sites    view   site  sites\n"));
     assert_eq!(
-        ended(cluster, &["query", "plant/Sites", "--key", "s&2"]),
+        try_rarog(cluster, &["query", "plant/Sites", "--key", "s&2"]),
         (1, "site  n\nno rows\n".into(), String::new())
     );
-    for (query, status, said) in [
+    for (query, status, message) in [
         ("Device", 404, "Devices"),
         ("Devices?key=x", 400, "is not a valid int"),
         ("Devices?limit=10001", 400, "10000"),
     ] {
-        let answer = rest.get(&format!("/api/v1/groups/plant/tables/{query}")).expect("it answers");
-        assert!(answer.status == status && answer.body.contains(said), "{query}: {answer}");
+        let response = rest.get(&format!("/api/v1/groups/plant/tables/{query}")).expect("it answers");
+        assert!(response.status == status && response.body.contains(message), "{query}: {response}");
     }
 
-    let answer = rest
+    let response = rest
         .put(&format!("{GROUPS}/plant"), &group(&found(), &SITES.replace("n: count()", "most: max(most)")))
         .expect("it answers");
-    assert_eq!(answer.status, 200, "{answer}");
-    plant.shows("Sites", json!([{"site": "s0", "most": 110}, {"site": "s1", "most": 111}]));
+    assert_eq!(response.status, 200, "{response}");
+    plant.wait_for_rows("Sites", json!([{"site": "s0", "most": 110}, {"site": "s1", "most": 111}]));
 }
 
 #[test]
 fn recording_keeps_rows_and_enrich_responses() {
     let mut server = Redis::start();
     server.command(&["HSET", "s0", "team", "early"]);
-    let asking = r#".enrich(teams, key: d.site, fields: [team], timeout: 1m, fallback: "none") .emit(team, enrich_status, enrich_latency_ms, "#;
+    let enrich = r#".enrich(teams, key: d.site, fields: [team], timeout: 1m, fallback: "none") .emit(team, enrich_status, enrich_latency_ms, "#;
     let mut plant = Plant::start(&format!(
         "connector teams = redis(url: \"{}\")\n{}",
         server.url(),
-        found().replace(".emit(", asking)
+        found().replace(".emit(", enrich)
     ));
     let folder = plant.cluster.directory().to_owned();
     let url = format!("http://127.0.0.1:{}", plant.cluster.coordinators[0].port);
@@ -187,23 +190,23 @@ fn recording_keeps_rows_and_enrich_responses() {
         "record",
         &["record", "found", "--limit", &limit, "--output", &case, "--coordinator", &url],
     );
-    recorder.wait_for_stderr("recording", PATIENCE);
-    plant.finds(1, 100);
+    recorder.wait_for_stderr("recording", TIMEOUT);
+    plant.assert_lookups(1, 100);
     server.command(&["HSET", "s0", "team", "late"]);
     plant.set_rows(200);
-    plant.finds(2, 200);
-    assert_eq!(recorder.wait(PATIENCE).code(), Some(0), "{}", recorder.stderr());
+    plant.assert_lookups(2, 200);
+    assert_eq!(recorder.wait(TIMEOUT).code(), Some(0), "{}", recorder.stderr());
     server.stop();
 
     let mut again = Process::rarog(&folder, "again", &["test", &case]);
-    assert_eq!(again.wait(PATIENCE).code(), Some(0), "{}", again.stderr());
+    assert_eq!(again.wait(TIMEOUT).code(), Some(0), "{}", again.stderr());
     let names = ["round", "device", "most", "team", "enrich_status", "enrich_latency_ms"];
     let members = |line: &str| {
         json!(names.map(|name| serde_json::from_str::<Value>(line).expect("it is JSON")["data"][name].take()))
     };
     let expected = std::fs::read_to_string(format!("{case}/expected.jsonl")).expect("it was written");
     let replayed: Value = expected.lines().map(members).collect();
-    assert_eq!(replayed, plant.observer.members(DEVICES as usize..3 * DEVICES as usize, &names, PATIENCE));
+    assert_eq!(replayed, plant.observer.members(DEVICES as usize..3 * DEVICES as usize, &names, TIMEOUT));
     assert_eq!([0, 1, DEVICES as usize].map(|place| &replayed[place][3]), ["early", "none", "late"]);
 }
 
@@ -216,8 +219,8 @@ fn migration_while_table_source_fails() {
     );
     let plant = Plant::start(&(table + &found()));
     let degraded = || {
-        wait_until("it is degraded", PATIENCE, || {
-            plant.cluster.place(0, "found").filter(|(_, status)| status == "degraded")
+        wait_until("it is degraded", TIMEOUT, || {
+            plant.cluster.placement(0, "found").filter(|(_, status)| status == "degraded")
         })
         .0
         .0
@@ -225,6 +228,6 @@ fn migration_while_table_source_fails() {
     degraded();
     let worker = plant.other_worker();
     rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
-    plant.shows("OnDuty", json!([{"site": "s0"}]));
+    plant.wait_for_rows("OnDuty", json!([{"site": "s0"}]));
     assert_eq!(degraded(), worker);
 }

@@ -1,9 +1,9 @@
 //! Topic filters are edited, and move between sessions.
 
-use crate::live::cluster::PATIENCE;
-use crate::live::cluster::commands::{ended, rarog};
+use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{rarog, try_rarog};
 use parking_lot::Mutex;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,21 +57,25 @@ impl Numbers {
     }
 }
 
-struct Scene {
+struct TopicFixture {
     cluster: Cluster,
     observer: Observer,
     /// The broker port used in programs.
     port: u16,
 }
 
-impl Scene {
-    fn start(workers: usize, broker_line: &str) -> (Scene, Numbers) {
+impl TopicFixture {
+    fn start(workers: usize, broker_line: &str) -> (TopicFixture, Numbers) {
         let broker_lines = ["log_type subscribe", "log_type unsubscribe", broker_line].map(String::from).into();
-        let cluster = Cluster::start(&Layout { broker_lines, ..Layout::raft(1, &vec![0; workers]).patient() });
-        cluster.wait_for_workers(0, workers as u64, PATIENCE);
+        let cluster =
+            Cluster::start(&Layout { broker_lines, ..Layout::raft(1, &vec![0; workers]).long_ping_deadline() });
+        cluster.wait_for_workers(0, workers as u64, TIMEOUT);
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
         let publisher = Publisher::direct(&cluster.broker.uri(), "load");
-        (Scene { port: cluster.broker.port(), cluster, observer }, Numbers { publisher, count: 0, is_timed: true })
+        (
+            TopicFixture { port: cluster.broker.port(), cluster, observer },
+            Numbers { publisher, count: 0, is_timed: true },
+        )
     }
 
     /// Writes the program, and returns its folder.
@@ -90,7 +94,7 @@ impl Scene {
     fn apply(&self, filters: &str, streams: &str, settings: &str) -> String {
         let folder = self.write(filters, streams);
         fs::write(format!("{folder}/group.toml"), format!("[pipelines.p]\n{settings}")).expect("it is writable");
-        let (code, stdout, stderr) = ended(&self.cluster, &["apply", &folder, "--wait"]);
+        let (code, stdout, stderr) = try_rarog(&self.cluster, &["apply", &folder, "--wait"]);
         assert_eq!(code, 0, "{stdout}{stderr}\n{}", self.cluster.logs());
         stderr
     }
@@ -118,8 +122,8 @@ impl Scene {
 
     #[track_caller]
     fn wait_for_sessions(&self, wanted: &[&str]) {
-        let tell = || format!("{:?} instead of {wanted:?}\n{}", self.sessions(), self.cluster.logs());
-        wait_until_or_tell(PATIENCE, || (self.sessions() == wanted).then_some(()), tell);
+        let describe = || format!("{:?} instead of {wanted:?}\n{}", self.sessions(), self.cluster.logs());
+        wait_until_with(TIMEOUT, || (self.sessions() == wanted).then_some(()), describe);
     }
 
     /// Publishes a few more messages and asserts that each number was output exactly once.
@@ -135,7 +139,7 @@ impl Scene {
             tally.retain(|_, times| *times != 1);
             tally
         };
-        self.observer.wait_until(PATIENCE, |seen| seen.len() as u64 >= count);
+        self.observer.wait_until(TIMEOUT, |seen| seen.len() as u64 >= count);
         let wrong = tally(&self.observer.seen());
         let logs = self.cluster.logs();
         assert!(wrong.is_empty() && !logs.contains("has lost the session"), "of {count}: {wrong:?}\n{logs}");
@@ -144,125 +148,131 @@ impl Scene {
 
 #[test]
 fn two_workers_keep_the_order_of_untimed_topics() {
-    let (scene, mut numbers) = Scene::start(2, "");
+    let (fixture, mut numbers) = TopicFixture::start(2, "");
     numbers.is_timed = false;
-    let warnings = scene.apply(BOTH, ORDERED, TWO_WORKERS);
-    scene.rarog("pause");
+    let warnings = fixture.apply(BOTH, ORDERED, TWO_WORKERS);
+    fixture.rarog("pause");
     numbers.publish(200);
-    scene.rarog("resume");
-    scene.assert_exact(&mut numbers);
-    let program = scene.write(BOTH, ORDERED) + "/p.vpl";
-    let said = |words: &[&str]| ended(&scene.cluster, words).2;
-    for said in [warnings, said(&["deploy", &program, "--replace"]), said(&["rescale", "p", "--workers", "3"])] {
-        assert!(said.contains("\"in/b/0\" of b stay in one unit") && said.contains("out_of_order"), "{said}");
+    fixture.rarog("resume");
+    fixture.assert_exact(&mut numbers);
+    let program = fixture.write(BOTH, ORDERED) + "/p.vpl";
+    let stderr_of = |words: &[&str]| try_rarog(&fixture.cluster, words).2;
+    for stderr_of in
+        [warnings, stderr_of(&["deploy", &program, "--replace"]), stderr_of(&["rescale", "p", "--workers", "3"])]
+    {
+        assert!(
+            stderr_of.contains("\"in/b/0\" of b stay in one unit") && stderr_of.contains("out_of_order"),
+            "{stderr_of}"
+        );
     }
-    assert!(!said(&["rescale", "p", "--workers", "1"]).contains("one unit"));
+    assert!(!stderr_of(&["rescale", "p", "--workers", "1"]).contains("one unit"));
 }
 
 #[test]
 fn edits_while_paused_are_exact() {
     for (workers, last) in [(1, &["in/a/+ in/b/0 new"][..]), (2, &["in/a/+", "in/b/0", "new"])] {
-        let (mut scene, mut numbers) = Scene::start(workers, "");
+        let (mut fixture, mut numbers) = TopicFixture::start(workers, "");
         let settings = format!("workers = {workers}");
-        scene.apply(BOTH, WINDOW, &settings);
-        scene.rarog("pause");
+        fixture.apply(BOTH, WINDOW, &settings);
+        fixture.rarog("pause");
         numbers.publish(100);
         for filters in ["in/a/#", "in/a/{d} in/b/0 new", "in/#"] {
-            scene.apply(filters, WINDOW, &settings);
+            fixture.apply(filters, WINDOW, &settings);
         }
-        scene.cluster.workers[0].kill();
-        scene.cluster.workers[0].launch();
-        scene.rarog("rollback");
-        scene.rarog("resume");
-        scene.assert_exact(&mut numbers);
-        scene.wait_for_sessions(last);
+        fixture.cluster.workers[0].kill();
+        fixture.cluster.workers[0].launch();
+        fixture.rarog("rollback");
+        fixture.rarog("resume");
+        fixture.assert_exact(&mut numbers);
+        fixture.wait_for_sessions(last);
     }
 }
 
 #[test]
 fn edits_under_traffic_are_exact() {
     for (workers, last) in [(1, &[BOTH][..]), (2, &["in/a/0", "in/b/0"])] {
-        let (scene, mut numbers) = Scene::start(workers, "");
+        let (fixture, mut numbers) = TopicFixture::start(workers, "");
         numbers.publisher.publish_retained("in/a/0", r#"{"event_type":"E","n":0}"#);
         numbers.publisher.finish();
         numbers.count = 1;
         let settings = format!("workers = {workers}");
-        scene.apply(BOTH, COPY, &settings);
+        fixture.apply(BOTH, COPY, &settings);
         numbers.during(|| {
             for filters in ["in/a/+ in/b/#", "in/{d}/0", BOTH, "in/#"] {
-                scene.apply(filters, COPY, &settings);
+                fixture.apply(filters, COPY, &settings);
             }
-            scene.rarog("rollback");
+            fixture.rarog("rollback");
         });
-        scene.assert_exact(&mut numbers);
-        scene.wait_for_sessions(last);
+        fixture.assert_exact(&mut numbers);
+        fixture.wait_for_sessions(last);
     }
 }
 
 #[test]
 fn merged_sessions_keep_backlogs() {
     for (filters, state) in [(BOTH, "memory"), ("in/+/0", "checkpointed")] {
-        let (scene, mut numbers) = Scene::start(2, "");
+        let (fixture, mut numbers) = TopicFixture::start(2, "");
         let settings = format!("{TWO_WORKERS}\nstate = \"{state}\"");
         let door = format!(
             "\nconnector door = http(port: {})\nstream Other = O.from(door)",
             rarog_mqtt_tests::ports::free_port()
         );
-        scene.apply(BOTH, WINDOW, &settings);
-        scene.wait_for_sessions(&["in/a/0", "in/b/0"]);
-        scene.rarog("pause");
+        fixture.apply(BOTH, WINDOW, &settings);
+        fixture.wait_for_sessions(&["in/a/0", "in/b/0"]);
+        fixture.rarog("pause");
         numbers.publish(200);
         // Counts all messages, so the state must survive the handover.
         let counting =
             "stream Out = E.aggregate(c: count(), l: last(n)).where(l == c - 1).emit(n: l).to(b, topic: \"out\")";
-        scene.apply(filters, &(counting.to_owned() + &door), &settings);
-        scene.rarog("resume");
-        scene.assert_exact(&mut numbers);
-        scene.wait_for_sessions(&[filters]);
-        assert!(!scene.cluster.logs().contains("cannot store a checkpoint"), "{}", scene.cluster.logs());
+        fixture.apply(filters, &(counting.to_owned() + &door), &settings);
+        fixture.rarog("resume");
+        fixture.assert_exact(&mut numbers);
+        fixture.wait_for_sessions(&[filters]);
+        assert!(!fixture.cluster.logs().contains("cannot store a checkpoint"), "{}", fixture.cluster.logs());
     }
 }
 
 #[test]
 fn crash_during_handover_repeats_nothing() {
-    let (mut scene, mut numbers) = Scene::start(2, "");
+    let (mut fixture, mut numbers) = TopicFixture::start(2, "");
     let once = "stream Out = E.emit(n).to(b, topic: \"out\", delivery: \"exactly_once\")";
-    scene.apply(BOTH, once, TWO_WORKERS);
+    fixture.apply(BOTH, once, TWO_WORKERS);
     numbers.during(|| {
-        rarog(&scene.cluster, &["pause", "p", "--wait"]);
-        scene.apply("in/+/0", once, TWO_WORKERS);
-        let url = format!("http://127.0.0.1:{}", scene.cluster.coordinators[0].port);
-        let _resume = Process::rarog(scene.cluster.directory(), "resume", &["resume", "p", "--coordinator", &url]);
-        let has_begun = || scene.cluster.broker.log().contains(" in/+/0").then_some(());
-        wait_until_or_tell(PATIENCE, has_begun, || scene.cluster.logs());
-        for worker in &mut scene.cluster.workers {
+        rarog(&fixture.cluster, &["pause", "p", "--wait"]);
+        fixture.apply("in/+/0", once, TWO_WORKERS);
+        let url = format!("http://127.0.0.1:{}", fixture.cluster.coordinators[0].port);
+        let _resume = Process::rarog(fixture.cluster.directory(), "resume", &["resume", "p", "--coordinator", &url]);
+        let has_begun = || fixture.cluster.broker.log().contains(" in/+/0").then_some(());
+        wait_until_with(TIMEOUT, has_begun, || fixture.cluster.logs());
+        for worker in &mut fixture.cluster.workers {
             worker.kill();
         }
-        for worker in &mut scene.cluster.workers {
+        for worker in &mut fixture.cluster.workers {
             worker.launch();
         }
-        let is_joined = || scene.sessions().iter().filter(|of| of.starts_with("in/")).eq(["in/+/0"]).then_some(());
-        wait_until_or_tell(PATIENCE, is_joined, || format!("{:?}\n{}", scene.sessions(), scene.cluster.logs()));
+        let is_joined = || fixture.sessions().iter().filter(|of| of.starts_with("in/")).eq(["in/+/0"]).then_some(());
+        wait_until_with(TIMEOUT, is_joined, || format!("{:?}\n{}", fixture.sessions(), fixture.cluster.logs()));
     });
-    scene.assert_exact(&mut numbers);
+    fixture.assert_exact(&mut numbers);
 }
 
 #[test]
 fn denied_markers_lose_nothing() {
     let acl = rarog_mqtt_tests::broker::fresh_directory().join("acl");
     fs::write(&acl, "topic in/#\ntopic out\ntopic windows\n").expect("it is writable");
-    let (scene, mut numbers) = Scene::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
+    let (fixture, mut numbers) =
+        TopicFixture::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
     fs::remove_dir_all(acl.parent().expect("it is in a folder")).expect("it is ours");
-    scene.apply(BOTH, COPY, TWO_WORKERS);
-    numbers.during(|| _ = scene.apply("in/+/0", COPY, TWO_WORKERS));
-    scene.assert_exact(&mut numbers);
+    fixture.apply(BOTH, COPY, TWO_WORKERS);
+    numbers.during(|| _ = fixture.apply("in/+/0", COPY, TWO_WORKERS));
+    fixture.assert_exact(&mut numbers);
     // Windows also fire while a session is being split.
-    let windows = Observer::subscribe(&scene.cluster.broker.uri(), "windows", "windows", 1);
+    let windows = Observer::subscribe(&fixture.cluster.broker.uri(), "windows", "windows", 1);
     let counts = "stream W = E.window(5ms).aggregate(c: count()).to(b, topic: \"windows\")";
-    scene.apply(BOTH, &format!("{COPY}\n{counts}"), TWO_WORKERS);
-    scene.assert_exact(&mut numbers);
-    windows.wait_for(2, PATIENCE);
-    assert!(scene.cluster.logs().contains("topics cannot move between sessions"), "{}", scene.cluster.logs());
+    fixture.apply(BOTH, &format!("{COPY}\n{counts}"), TWO_WORKERS);
+    fixture.assert_exact(&mut numbers);
+    windows.wait_for(2, TIMEOUT);
+    assert!(fixture.cluster.logs().contains("topics cannot move between sessions"), "{}", fixture.cluster.logs());
 }
 
 /// Forwards a client's packets to the broker, and publishes between any two changes of its subscriptions.
@@ -290,10 +300,10 @@ fn relay(mut client: TcpStream, port: u16, numbers: &Mutex<Numbers>) -> io::Resu
 
 #[test]
 fn runs_and_standalone_workers_remove_edited_filters() {
-    let (mut scene, numbers) = Scene::start(1, "");
+    let (mut fixture, numbers) = TopicFixture::start(1, "");
     let numbers = Arc::new(Mutex::new(numbers));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let broker = std::mem::replace(&mut scene.port, listener.local_addr().expect("it is bound").port());
+    let broker = std::mem::replace(&mut fixture.port, listener.local_addr().expect("it is bound").port());
     let of_relay = numbers.clone();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
@@ -302,19 +312,19 @@ fn runs_and_standalone_workers_remove_edited_filters() {
         }
     });
     for filters in [BOTH, "in/+/0", "in/a/+ in/b/0"] {
-        let program = scene.write(filters, COPY) + "/p.vpl";
-        let mut run = Process::rarog(scene.cluster.directory(), "run", &["run", &program]);
-        run.wait_for_stderr("(in): connected", PATIENCE);
-        scene.assert_exact(&mut numbers.lock());
-        assert_eq!(scene.sessions(), [filters]);
+        let program = fixture.write(filters, COPY) + "/p.vpl";
+        let mut run = Process::rarog(fixture.cluster.directory(), "run", &["run", &program]);
+        run.wait_for_stderr("(in): connected", TIMEOUT);
+        fixture.assert_exact(&mut numbers.lock());
+        assert_eq!(fixture.sessions(), [filters]);
         run.signal("TERM");
-        assert!(run.wait(PATIENCE).success(), "{}", run.stderr());
+        assert!(run.wait(TIMEOUT).success(), "{}", run.stderr());
     }
-    scene.port = broker;
-    let server = format!("http://127.0.0.1:{}", scene.cluster.workers[0].port);
+    fixture.port = broker;
+    let server = format!("http://127.0.0.1:{}", fixture.cluster.workers[0].port);
     for filters in ["in/#", "in/+/0"] {
-        rarog(&scene.cluster, &["apply", &scene.write(filters, COPY), "--server", &server]);
-        scene.wait_for_sessions(&[filters, "in/a/+ in/b/0"]);
+        rarog(&fixture.cluster, &["apply", &fixture.write(filters, COPY), "--server", &server]);
+        fixture.wait_for_sessions(&[filters, "in/a/+ in/b/0"]);
     }
 }
 
@@ -323,8 +333,8 @@ fn runs_and_standalone_workers_remove_edited_filters() {
 fn upgrade_merges_split_sessions() {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     for state in ["checkpointed", "memory"] {
-        let (mut scene, mut numbers) = Scene::start(2, "");
-        let cluster = &mut scene.cluster;
+        let (mut fixture, mut numbers) = TopicFixture::start(2, "");
+        let cluster = &mut fixture.cluster;
         for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
             member.kill();
             member.wipe();
@@ -333,12 +343,12 @@ fn upgrade_merges_split_sessions() {
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
             member.launch();
         }
-        cluster.wait_for_workers(0, 2, PATIENCE);
-        scene.apply(BOTH, ORDERED, &format!("{TWO_WORKERS}\nstate = \"{state}\""));
-        scene.wait_for_sessions(&["in/a/0", "in/b/0"]);
+        cluster.wait_for_workers(0, 2, TIMEOUT);
+        fixture.apply(BOTH, ORDERED, &format!("{TWO_WORKERS}\nstate = \"{state}\""));
+        fixture.wait_for_sessions(&["in/a/0", "in/b/0"]);
         numbers.publish(1);
-        scene.observer.wait_for(1, PATIENCE);
-        let cluster = &mut scene.cluster;
+        fixture.observer.wait_for(1, TIMEOUT);
+        let cluster = &mut fixture.cluster;
         for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
             member.stop();
             member.program = None;
@@ -347,7 +357,7 @@ fn upgrade_merges_split_sessions() {
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
             member.launch();
         }
-        scene.wait_for_sessions(&[BOTH]);
-        scene.assert_exact(&mut numbers);
+        fixture.wait_for_sessions(&[BOTH]);
+        fixture.assert_exact(&mut numbers);
     }
 }

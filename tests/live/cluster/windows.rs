@@ -1,6 +1,6 @@
 //! A fixture that runs a windowed pipeline on a cluster under load and verifies every sum.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::sums::{self, expected, reading, windows};
 use rarog_mqtt_tests::{Observer, Publisher};
@@ -23,8 +23,8 @@ impl Windowed {
     /// Starts the cluster and publishes readings for `seconds`.
     pub fn start(layout: &Layout, seconds: u64) -> Windowed {
         let cluster = Cluster::start(layout);
-        cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
+        cluster.wait_until_writable();
+        cluster.wait_for_workers(0, layout.homes.len() as u64, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "sums", 1);
         let mut program = sums::program("mqtt_1", "in", "sums");
@@ -35,9 +35,9 @@ impl Windowed {
             program = narrow + &program.replace(".from(mqtt_1", ".from(narrow");
         }
         let spec = group(&program);
-        let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
-        assert_eq!(answer.status, 201, "{answer}");
-        cluster.wait_placed(0, "sums", "", PATIENCE);
+        let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
+        assert_eq!(response.status, 201, "{response}");
+        cluster.wait_placed(0, "sums", "", TIMEOUT);
         let uri = cluster.broker.uri();
         let count = seconds * RATE as u64;
         let load = std::thread::spawn(move || {
@@ -51,12 +51,12 @@ impl Windowed {
     }
 
     pub fn worker(&self) -> String {
-        self.cluster.wait_placed(0, "sums", "", PATIENCE).0
+        self.cluster.wait_placed(0, "sums", "", TIMEOUT).0
     }
 
     /// Waits for `count` distinct windows.
     pub fn wait_for_windows(&self, count: usize) {
-        let is_there = self.observer.wait_until(PATIENCE, |seen| windows(seen).0.len() >= count);
+        let is_there = self.observer.wait_until(TIMEOUT, |seen| windows(seen).0.len() >= count);
         assert!(is_there, "{} of {count} windows\n{}", windows(&self.observer.seen()).0.len(), self.cluster.logs());
     }
 
@@ -69,9 +69,9 @@ impl Windowed {
     /// Requests a migration of the pipeline to `target`.
     pub fn migrate(&self, coordinator: usize, target: &str) {
         let path = format!("/api/v1/cluster/pipelines/{}/sums/migrate", self.group);
-        let answer = self.cluster.coordinator(coordinator).post(&path, &json!({"target_worker_id": target}));
-        let answer = answer.expect("it answers");
-        assert_eq!(answer.status, 202, "{answer}");
+        let response = self.cluster.coordinator(coordinator).post(&path, &json!({"target_worker_id": target}));
+        let response = response.expect("it answers");
+        assert_eq!(response.status, 202, "{response}");
     }
 
     /// Returns the pipeline's placement from the REST API.
@@ -81,17 +81,17 @@ impl Windowed {
     }
 
     /// Asserts that all sums are correct and none was repeated.
-    pub fn judge(self) {
-        assert_eq!(self.judge_values(), 0, "repeated");
+    pub fn verify(self) {
+        assert_eq!(self.verify_values(), 0, "repeated");
     }
 
     /// Asserts that all sums are correct and returns the number of identical duplicates.
-    pub fn judge_values(mut self) -> usize {
-        self.judge_windows()
+    pub fn verify_values(mut self) -> usize {
+        self.verify_windows()
     }
 
     /// Like `verify_values`, but keeps the cluster running.
-    pub fn judge_windows(&mut self) -> usize {
+    pub fn verify_windows(&mut self) -> usize {
         let load = self.load.take().expect("called only once");
         assert_eq!(load.join().expect("the load is published"), 0);
         let wanted = expected(self.count);

@@ -10,10 +10,10 @@ use rarog_control::model::names::{client_of, session};
 use rarog_control::model::state::{Phase, Tombstone};
 use rarog_control::wire::InstallOrder;
 use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
+use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::{Broker, Observer, Publisher, ports::free_port, program};
 use std::time::{Duration, Instant};
-use worker::{Authority, PATIENCE, Worker, key, seed};
+use worker::{Authority, TIMEOUT, Worker, key, seed};
 
 #[test]
 fn filter_pipeline_runs_and_stops() {
@@ -29,11 +29,11 @@ fn filter_pipeline_runs_and_stops() {
         publisher.publish("e2e/input/1", (seq % 2) as i32, program::reading(seq));
     }
     publisher.finish();
-    wait_for_distinct(&observer, program::hot(100), PATIENCE);
+    wait_for_distinct(&observer, program::hot(100), TIMEOUT);
     let text = String::from_utf8_lossy(&observer.seen()[0].payload).into_owned();
     assert!(text.starts_with(r#"{"event_type":"HighTemp","timestamp":"20"#), "{text}");
     // The subscriber may receive an output before the engine has counted it.
-    let (metrics, _) = wait_until("all outputs are counted", PATIENCE, || {
+    let (metrics, _) = wait_until("all outputs are counted", TIMEOUT, || {
         let metrics = worker.engine.metrics();
         (metrics.pipelines[0].events_out == program::hot(100) as u64).then_some(metrics)
     });
@@ -50,8 +50,8 @@ fn filter_pipeline_runs_and_stops() {
     publisher.finish();
     let order = seed(&broker, 1, 2);
     worker.install(&order, &authority);
-    wait_for_distinct(&observer, program::hot(101), PATIENCE);
-    judge(&observer.seen(), 101);
+    wait_for_distinct(&observer, program::hot(101), TIMEOUT);
+    verify_outputs(&observer.seen(), 101);
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn broker_restart_loses_nothing() {
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
     let load = worker::publish(&broker, 1, COUNT, 8000.0);
-    wait_for_distinct(&observer, program::hot(2000), PATIENCE);
+    wait_for_distinct(&observer, program::hot(2000), TIMEOUT);
     broker.stop();
     let phase = worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
     assert!(matches!(&phase, Phase::Degraded { reason } if reason.contains("mqtt_1")), "{phase:?}");
     broker.launch();
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
     load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     // Republished readings get new packet ids and therefore new output ids, so only loss is checked.
 }
 
@@ -152,8 +152,8 @@ fn two_pipelines_share_a_connector() {
         publisher.publish(["in/1", "in/2"][seq as usize % 2], 1, program::reading(seq));
     }
     publisher.finish();
-    wait_for_distinct(&observer, program::hot(200), PATIENCE);
-    judge(&observer.seen(), 200);
+    wait_for_distinct(&observer, program::hot(200), TIMEOUT);
+    verify_outputs(&observer.seen(), 200);
     let of_topic = |topic: &str| observer.seen().iter().filter(|seen| &*seen.topic == topic).count();
     assert_eq!(of_topic("out/1") + of_topic("out/2"), program::hot(200));
     worker.engine.stop(&orders[0].pipeline, 1, StopMode::Now).expect("it is there");
@@ -161,7 +161,7 @@ fn two_pipelines_share_a_connector() {
     let seq = (200..).find(|seq| program::is_hot(*seq)).expect("there are hot ones");
     publisher.publish("in/2", 1, program::reading(seq));
     publisher.finish();
-    observer.wait_for(program::hot(200) + 1, PATIENCE);
+    observer.wait_for(program::hot(200) + 1, TIMEOUT);
 }
 
 #[test]
@@ -189,13 +189,13 @@ fn upgrade_unsubscribes_unused_topics() {
     publisher.finish();
     publisher.publish("new", 1, program::reading(hot[1]));
     publisher.finish();
-    observer.wait_for(1, PATIENCE);
+    observer.wait_for(1, TIMEOUT);
     observer.settle(Duration::from_millis(200));
     assert_eq!(observer.seen().iter().map(rarog_mqtt_tests::judge::seq).collect::<Vec<_>>(), [hot[1]]);
 }
 
 /// Removes the source's session as if its connector had moved away from `host`.
-fn bury_moved(worker: &Worker, order: &InstallOrder, host: &str) {
+fn remove_moved_session(worker: &Worker, order: &InstallOrder, host: &str) {
     let clients = worker.engine.clients(order).expect("it can be opened");
     let (id, source) = clients.iter().find(|(_, client)| !client.filters.is_empty()).expect("it has a source");
     let mut connector = source.connector.clone();
@@ -203,8 +203,8 @@ fn bury_moved(worker: &Worker, order: &InstallOrder, host: &str) {
     let name = session(id, &connector);
     let tombstone = Tombstone { connector, moved: source.filters.clone(), pipeline: String::new(), since_ms: 0 };
     worker.engine.remove_session(&name, &tombstone);
-    let buried = worker.wait_for(|event| matches!(event, EngineEvent::SessionRemoved { .. }));
-    assert_eq!(buried, EngineEvent::SessionRemoved { session: name, result: Ok(()) });
+    let removed = worker.wait_for(|event| matches!(event, EngineEvent::SessionRemoved { .. }));
+    assert_eq!(removed, EngineEvent::SessionRemoved { session: name, result: Ok(()) });
 }
 
 #[test]
@@ -222,14 +222,14 @@ fn old_session_is_removed_only_if_broker_differs() {
     worker.wait_for_phase(&new, "running", |phase| *phase == Phase::Running);
     // The same broker under another name: in-flight messages are kept.
     let load = worker::publish(&brokers[1], 1, COUNT, 1000.0);
-    bury_moved(&worker, &new, "localhost");
+    remove_moved_session(&worker, &new, "localhost");
     load.join().expect("the load is published");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     // The old broker queues a message until the session is removed.
     let mut publisher = Publisher::connect(&brokers[0].uri(), "load");
     publisher.publish("e2e/input/1", 1, program::reading(COUNT));
     publisher.finish();
-    bury_moved(&worker, &old, "127.0.0.1");
+    remove_moved_session(&worker, &old, "127.0.0.1");
     let observer = Observer::subscribe(&brokers[0].uri(), "judge", "e2e/output", 1);
     let back = seed(&brokers[0], 1, 3);
     worker.install(&back, &authority);
@@ -254,18 +254,18 @@ fn deleted_pipeline_sessions_are_removed() {
         let tombstone = Tombstone { connector, moved: vec![], pipeline: String::new(), since_ms: 0 };
         worker.engine.remove_session(&session(client, &of.connector), &tombstone);
     }
-    let mut buried = Vec::new();
-    while buried.len() < clients.len() {
+    let mut removed = Vec::new();
+    while removed.len() < clients.len() {
         let EngineEvent::SessionRemoved { session, result } =
             worker.wait_for(|event| matches!(event, EngineEvent::SessionRemoved { .. }))
         else {
             unreachable!("it was waited for")
         };
         assert_eq!(result, Ok(()));
-        buried.push(client_of(&session).to_owned());
+        removed.push(client_of(&session).to_owned());
     }
-    buried.sort();
-    assert!(buried.iter().eq(clients.keys()));
+    removed.sort();
+    assert!(removed.iter().eq(clients.keys()));
     // Messages are no longer queued for a successor.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("e2e/input/1", 1, program::reading(0));

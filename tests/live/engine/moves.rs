@@ -1,7 +1,7 @@
 //! Planned migrations of a stateful pipeline between engines.
 
 use crate::live::engine::replicas;
-use crate::live::engine::worker::{self, Authority, PATIENCE, SlowKeeper, Worker, key};
+use crate::live::engine::worker::{self, Authority, SlowKeeper, TIMEOUT, Worker, key};
 use rarog_control::agent::engine::{Engine, EngineEvent, ReleasedState};
 use rarog_control::model::state::Phase;
 use rarog_control::wire::InstallOrder;
@@ -52,17 +52,17 @@ fn windows_survive_repeated_migrations() {
     });
     for epoch in 2..=5 {
         let wanted = (epoch as usize - 1) * 35;
-        assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted), "{} windows", observer.count());
+        assert!(observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted), "{} windows", observer.count());
         let [old, new] = if epoch % 2 == 0 { [&workers[0], &workers[1]] } else { [&workers[1], &workers[0]] };
         let state = release(old, &order).expect("the pipeline is connected");
         order = sums(broker.port(), epoch);
-        authority.raise(epoch);
+        authority.set_epoch(epoch);
         new.install_with(&order, &authority, Some(state)).expect("the order is good");
         new.wait_for_phase(&order, "running", is_running);
     }
     assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
     let wanted = expected(COUNT);
-    let all = observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());
+    let all = observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len());
     let (got, repeats) = windows(&observer.seen());
     println!("{COUNT} readings, 4 moves: {} windows, {repeats} repeated with the same id", got.len());
     assert!(all, "{} of {} windows", got.len(), wanted.len());
@@ -86,7 +86,7 @@ fn memory_state_needs_no_checkpoint_and_can_migrate() {
     }
     publisher.finish();
     let wanted = expected(2000);
-    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert!(observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
     assert_eq!((windows(&observer.seen()), keeper.count()), ((wanted, 0), 0));
     assert!(!release(&worker, &order).expect("the pipeline is connected").is_empty());
 }
@@ -106,7 +106,7 @@ fn order_sets_checkpoint_interval() {
     publisher.publish_paced("in", 1, 1000.0, (0..=2000).map(reading));
     publisher.finish();
     let wanted = expected(2000);
-    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert!(observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
     assert_eq!(keeper.count(), 0);
 }
 
@@ -142,7 +142,7 @@ fn upgrade_keeps_unchanged_windows() {
     publisher.finish();
     // The last window is not full.
     let wanted = expected(COUNT / 1000 * 1000);
-    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert!(observer.wait_until(TIMEOUT, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
     assert_eq!(windows(&observer.seen()), (wanted, 0));
 }
 

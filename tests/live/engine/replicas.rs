@@ -1,12 +1,12 @@
 //! Replicas of a pipeline, and injected events.
 
-use crate::live::engine::worker::{self, Authority, PATIENCE, Worker, key};
+use crate::live::engine::worker::{self, Authority, TIMEOUT, Worker, key};
 use rarog_control::agent::engine::{Engine, InjectedRecord, Refused, StopMode};
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::model::names::pipeline_id;
 use rarog_control::model::state::Phase;
 use rarog_control::wire::InstallOrder;
-use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
+use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings, ports::free_port, program};
 use serde_json::json;
 use std::future::Future;
@@ -47,9 +47,9 @@ fn replicas_partition_input() {
             publisher.publish("e2e/input/1", 1, program::reading(seq));
         }
         publisher.finish();
-        wait_for_distinct(&observer, program::hot(3000), PATIENCE);
+        wait_for_distinct(&observer, program::hot(3000), TIMEOUT);
         observer.settle(Duration::from_millis(300));
-        assert_eq!(judge(&observer.seen(), 3000).repeated, 0);
+        assert_eq!(verify_outputs(&observer.seen(), 3000).repeated, 0);
         let metrics = workers.each_ref().map(|worker| worker.engine.metrics());
         let shares: Vec<u64> = metrics.iter().flat_map(|of| of.pipelines.iter()).map(|of| of.events_in).collect();
         assert!(shares.len() == 3 && shares.iter().sum::<u64>() == 3000, "{shares:?}");
@@ -58,9 +58,9 @@ fn replicas_partition_input() {
 }
 
 /// Blocks on a future that another thread completes.
-pub fn wait<T>(answer: impl Future<Output = T>) -> T {
+pub fn wait<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("it needs no thread");
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, answer).await }).expect("an answer")
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, future).await }).expect("an answer")
 }
 
 /// Readings as events.
@@ -98,7 +98,7 @@ fn inject_returns_resulting_outputs() {
     let unknown = InjectedRecord { event_type: "Other".into(), fields: serde_json::Map::new() };
     assert_eq!(inject(vec![unknown]), Ok(Vec::new()));
     // The outputs also reach the sink and the output log.
-    wait_for_distinct(&observer, hot(0..50).len(), PATIENCE);
+    wait_for_distinct(&observer, hot(0..50).len(), TIMEOUT);
     let entry = log.try_recv().expect("it was put out");
     let entry: serde_json::Value = serde_json::from_str(&entry).expect("a line of JSON Lines");
     assert_eq!((&entry["event_type"], &entry["data"]["seq"]), (&json!("HighTemp"), &json!(hot(0..50)[0])));

@@ -1,19 +1,19 @@
 //! Takeover of a pipeline by another engine: nothing is lost, and the old owner stops.
 
-use crate::live::engine::worker::{Authority, PATIENCE, Worker, publish, seed};
+use crate::live::engine::worker::{Authority, TIMEOUT, Worker, publish, seed};
 use rarog_control::model::state::Phase;
-use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
+use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
 use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings, program};
 use std::time::{Duration, Instant};
 
-fn unhurried() -> Broker {
+fn unlimited_broker() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
 
 #[test]
 fn takeover_loses_nothing_and_stops_old_owner() {
     const COUNT: u64 = 20_000;
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let workers = [Worker::start(), Worker::start()];
     let authority = Authority::new();
@@ -24,9 +24,9 @@ fn takeover_loses_nothing_and_stops_old_owner() {
     let mut before = first;
     let mut taken = Vec::new();
     for epoch in 2..=5 {
-        wait_for_distinct(&observer, program::hot(COUNT * (epoch - 1) / 8), PATIENCE);
+        wait_for_distinct(&observer, program::hot(COUNT * (epoch - 1) / 8), TIMEOUT);
         let order = seed(&broker, 1, epoch);
-        authority.raise(epoch);
+        authority.set_epoch(epoch);
         let [old, new] = if epoch % 2 == 0 { [&workers[0], &workers[1]] } else { [&workers[1], &workers[0]] };
         let began = Instant::now();
         new.install(&order, &authority);
@@ -36,14 +36,14 @@ fn takeover_loses_nothing_and_stops_old_owner() {
         before = order;
     }
     assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
-    wait_for_distinct(&observer, program::hot(COUNT), PATIENCE);
+    wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    println!("{COUNT} readings, taken over in {taken:.1?}: {:?}", judge(&observer.seen(), COUNT));
+    println!("{COUNT} readings, taken over in {taken:.1?}: {:?}", verify_outputs(&observer.seen(), COUNT));
 }
 
 #[test]
 fn zombie_emits_nothing_and_stops_when_superseded() {
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let zombie = Worker::start();
     let successor = Worker::start();
@@ -54,9 +54,9 @@ fn zombie_emits_nothing_and_stops_when_superseded() {
     let new = seed(&broker, 1, 2);
     zombie.install(&old, &cut_off);
     zombie.wait_for_phase(&old, "running", |phase| *phase == Phase::Running);
-    cut_off.reached(false);
-    cut_off.raise(2);
-    authority.raise(2);
+    cut_off.set_reachable(false);
+    cut_off.set_epoch(2);
+    authority.set_epoch(2);
     successor.install(&new, &authority);
     successor.wait_for_phase(&new, "running", |phase| *phase == Phase::Running);
     let waits = |phase: &Phase| matches!(phase, Phase::Degraded { reason } if reason.contains("waiting for owner confirmation"));
@@ -66,43 +66,43 @@ fn zombie_emits_nothing_and_stops_when_superseded() {
         publisher.publish("e2e/input/1", 1, program::reading(seq));
     }
     publisher.finish();
-    wait_for_distinct(&observer, program::hot(1000), PATIENCE);
+    wait_for_distinct(&observer, program::hot(1000), TIMEOUT);
     observer.settle(Duration::from_millis(300));
-    assert_eq!(judge(&observer.seen(), 1000).repeated, 0);
-    cut_off.reached(true);
+    assert_eq!(verify_outputs(&observer.seen(), 1000).repeated, 0);
+    cut_off.set_reachable(true);
     zombie.wait_for_stop(&old);
 }
 
 #[test]
 fn unconfirmed_owner_waits_without_losing_input() {
-    let broker = unhurried();
+    let broker = unlimited_broker();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
     let worker = Worker::start();
     let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
-    authority.reached(false);
+    authority.set_reachable(false);
     // While its connection stays up, the pipeline needs no ownership check.
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     for seq in 0..100 {
         publisher.publish("e2e/input/1", 1, program::reading(seq));
     }
     publisher.finish();
-    wait_for_distinct(&observer, program::hot(100), PATIENCE);
-    authority.reached(true);
+    wait_for_distinct(&observer, program::hot(100), TIMEOUT);
+    authority.set_reachable(true);
     drop(worker);
     publisher.publish("e2e/input/1", 1, program::reading(100));
     publisher.finish();
-    authority.reached(false);
+    authority.set_reachable(false);
     let worker = Worker::start();
     let order = seed(&broker, 1, 2);
     worker.install(&order, &authority);
     let waits = |phase: &Phase| matches!(phase, Phase::Degraded { reason } if reason.contains("waiting for owner confirmation"));
     worker.wait_for_phase(&order, "waiting", waits);
     assert_eq!(observer.count(), program::hot(100));
-    authority.reached(true);
+    authority.set_reachable(true);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
-    wait_for_distinct(&observer, program::hot(101), PATIENCE);
-    judge(&observer.seen(), 101);
+    wait_for_distinct(&observer, program::hot(101), TIMEOUT);
+    verify_outputs(&observer.seen(), 101);
 }

@@ -21,33 +21,33 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake ownership check that knows the newest epoch and can be made unreachable.
 pub struct Authority {
     newest: AtomicU64,
-    reached: AtomicBool,
+    reachable: AtomicBool,
 }
 
 impl Authority {
     /// Starts at epoch 1.
     pub fn new() -> Arc<Authority> {
-        Arc::new(Authority { newest: AtomicU64::new(1), reached: AtomicBool::new(true) })
+        Arc::new(Authority { newest: AtomicU64::new(1), reachable: AtomicBool::new(true) })
     }
 
     /// Sets the newest epoch.
-    pub fn raise(&self, epoch: EpochNumber) {
+    pub fn set_epoch(&self, epoch: EpochNumber) {
         self.newest.store(epoch, Ordering::SeqCst);
     }
 
-    pub fn reached(&self, reached: bool) {
-        self.reached.store(reached, Ordering::SeqCst);
+    pub fn set_reachable(&self, reached: bool) {
+        self.reachable.store(reached, Ordering::SeqCst);
     }
 }
 
 impl OwnershipCheck for Authority {
     fn owner(&self, _: &PipelineKey, epoch: EpochNumber) -> Pending<'static, OwnershipVerdict> {
-        let verdict = match (self.reached.load(Ordering::SeqCst), epoch >= self.newest.load(Ordering::SeqCst)) {
+        let verdict = match (self.reachable.load(Ordering::SeqCst), epoch >= self.newest.load(Ordering::SeqCst)) {
             (false, _) => OwnershipVerdict::Unknown,
             (true, true) => OwnershipVerdict::Owner,
             (true, false) => OwnershipVerdict::Superseded,
@@ -127,7 +127,7 @@ impl Worker {
     /// Returns the next event that matches `wanted`, skipping others.
     pub fn wait_for(&self, wanted: impl Fn(&EngineEvent) -> bool) -> EngineEvent {
         let events = self.events.lock().expect("no test panics within");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut passed = Vec::new();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

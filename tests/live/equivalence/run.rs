@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The longest real wait for one step. It exceeds the default `idle`.
 const MAX_WAIT_MS: i64 = 12_000;
 /// How far event time may lag behind the wall clock. It is below the `idle` of tables.
@@ -51,7 +51,7 @@ struct Run<'c> {
 /// Runs a case. On failure, panics and keeps the cluster's directory.
 pub fn check(case: &Case, servers: &SharedServers) {
     let workers = case.layouts().map(|layout| layout.workers).max().unwrap();
-    let layout = cluster::Layout::independent(1, &vec![0; workers]).patient();
+    let layout = cluster::Layout::independent(1, &vec![0; workers]).long_ping_deadline();
     let cluster = Cluster::start(&layout);
     println!("seed {} runs in {}", case.seed, cluster.directory().display());
     let mut run = Run {
@@ -75,7 +75,7 @@ pub fn check(case: &Case, servers: &SharedServers) {
     for step in case.steps() {
         journal += &format!("{step:?}\n");
         fs::write(run.path("steps.txt"), &journal).unwrap();
-        run.take(step);
+        run.apply(step);
     }
     let end = run.flush();
     run.compare(end);
@@ -112,7 +112,7 @@ impl Run<'_> {
         format!("connector results = {broker}\nconnector echoes = {broker}\n{program}")
     }
 
-    fn take(&mut self, step: Step) {
+    fn apply(&mut self, step: Step) {
         match step {
             Step::Advance(time) => self.advance(time),
             Step::Publish(records) => {
@@ -125,7 +125,7 @@ impl Run<'_> {
             Step::Network(fault) => {
                 let relay = self.topics.relay.as_ref().unwrap();
                 self.is_cut = fault.is_some();
-                if self.is_cut { relay.cut() } else { relay.mend() }
+                if self.is_cut { relay.cut() } else { relay.heal() }
             }
             Step::Record => self.is_recorded = true,
         }
@@ -173,7 +173,7 @@ impl Run<'_> {
     fn wait_until_read(&mut self) {
         let mut unread: BTreeSet<u64> = self.unread.drain(..).map(|record| record.id as u64).collect();
         let mut checked = 0;
-        self.observer.wait_until(PATIENCE, |seen| {
+        self.observer.wait_until(TIMEOUT, |seen| {
             for output in seen[checked..].iter().map(Seen::json) {
                 if output["event_type"].as_str().unwrap().starts_with("Seen") {
                     unread.retain(|id| output["id"] != *id);
@@ -191,8 +191,8 @@ impl Run<'_> {
         for worker in self.cluster.workers.iter_mut().filter(|worker| !worker.is_up()) {
             worker.launch();
         }
-        self.cluster.wait_for_sockets(0, self.cluster.workers.len() as u64, PATIENCE);
-        self.cluster.wait_for_workers(0, self.cluster.workers.len() as u64, PATIENCE);
+        self.cluster.wait_for_sockets(0, self.cluster.workers.len() as u64, TIMEOUT);
+        self.cluster.wait_for_workers(0, self.cluster.workers.len() as u64, TIMEOUT);
         if self.shutdown.take() == Some(Shutdown::Pause) {
             rarog(&self.cluster, &["resume", "p"]);
         }
@@ -209,9 +209,9 @@ impl Run<'_> {
     /// The initial load of a table is not merged with events, and is repeated until a checkpoint has it.
     fn wait_until_loaded(&self) {
         if self.case.topics.iter().any(|topic| topic.is_table) {
-            wait_until("the table is loaded", PATIENCE, || {
-                let answer = self.cluster.coordinator(0).get("/api/v1/groups/p/tables/Rows").ok()?;
-                (answer.json()["loading"] == false).then_some(())
+            wait_until("the table is loaded", TIMEOUT, || {
+                let response = self.cluster.coordinator(0).get("/api/v1/groups/p/tables/Rows").ok()?;
+                (response.json()["loading"] == false).then_some(())
             });
             rarog(&self.cluster, &["checkpoint", "p", "-o", &self.path("loaded.checkpoint")]);
         }
@@ -231,22 +231,22 @@ impl Run<'_> {
                 worker.stop();
             }
         }
-        self.cluster.wait_for_sockets(0, 0, PATIENCE);
+        self.cluster.wait_for_sockets(0, 0, TIMEOUT);
     }
 
     fn start_recording(&mut self) {
-        self.cluster.wait_placed(0, "p", "", PATIENCE);
+        self.cluster.wait_placed(0, "p", "", TIMEOUT);
         let url = format!("http://127.0.0.1:{}", self.cluster.coordinators[0].port);
         let arguments = ["record", "p", "-o", &self.path("recording"), "--coordinator", &url];
         let mut recorder = Process::rarog(self.cluster.directory(), "record", &arguments);
-        recorder.wait_for_stderr("recording", PATIENCE);
+        recorder.wait_for_stderr("recording", TIMEOUT);
         self.recorder = Some(recorder);
     }
 
     fn replay_recording(&mut self) {
         let Some(mut recorder) = self.recorder.take() else { return };
         recorder.signal("INT");
-        if !recorder.wait(PATIENCE).success() {
+        if !recorder.wait(TIMEOUT).success() {
             return assert!(recorder.stderr().contains("received no records"), "{}", recorder.stderr());
         }
         self.run_locally(&["test", &self.path("recording")]);
@@ -255,7 +255,7 @@ impl Run<'_> {
 
     fn run_locally(&self, arguments: &[&str]) -> String {
         let mut process = Process::rarog(self.cluster.directory(), arguments[0], arguments);
-        assert!(process.wait(PATIENCE).success(), "{}{}", process.stdout(), process.stderr());
+        assert!(process.wait(TIMEOUT).success(), "{}{}", process.stdout(), process.stderr());
         process.stdout()
     }
 
@@ -280,11 +280,12 @@ impl Run<'_> {
         let dead = self.path("dead.jsonl");
         fs::write(&input, &self.input).unwrap();
         let printed = self.run_locally(&["run", &self.path("p.vpl"), "--input", &input, "--dead-letters", &dead]);
-        let letters = json_lines(&fs::read_to_string(dead).unwrap_or_default());
-        let expected = Outcome::new(json_lines(&printed), &letters, end);
+        let dead_letters = json_lines(&fs::read_to_string(dead).unwrap_or_default());
+        let expected = Outcome::new(json_lines(&printed), &dead_letters, end);
         let results = |seen: &[Seen]| seen.iter().map(Seen::json).collect();
-        self.observer
-            .wait_until(PATIENCE, |seen| expected.missing_from(&Outcome::new(results(seen), &letters, end)).is_empty());
+        self.observer.wait_until(TIMEOUT, |seen| {
+            expected.missing_from(&Outcome::new(results(seen), &dead_letters, end)).is_empty()
+        });
         self.shut_down(Shutdown::Pause);
         let shown: Value = rarog(&self.cluster, &["dlq", "show", "p", "--json", "--limit=1000"]).parse().unwrap();
         let actual = Outcome::new(results(&self.observer.seen()), shown["entries"].as_array().unwrap(), end);

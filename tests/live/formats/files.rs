@@ -1,6 +1,6 @@
 //! File sinks with per-record paths, and sources that follow files.
 
-use super::{Directory, PATIENCE, stop, wait_for_data};
+use super::{Directory, TIMEOUT, stop, wait_for_data};
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use serde_json::json;
@@ -28,7 +28,7 @@ fn routed_files_are_exactly_once_across_kills() {
     for day in [0, 2, 4, 6] {
         // The first kill precedes the first checkpoint.
         let mut process = directory.start(ROUTED, &options.replace("20ms", if day == 0 { "1h" } else { "20ms" }));
-        wait_until("a new file", PATIENCE, || directory.path(&format!("out/{day}/s7.csv")).exists().then_some(()));
+        wait_until("a new file", TIMEOUT, || directory.path(&format!("out/{day}/s7.csv")).exists().then_some(()));
         process.kill();
     }
     directory.run(ROUTED, options);
@@ -108,7 +108,7 @@ fn follow_survives_rotation_truncation_and_restarts() {
 fn followed_file_and_routed_outputs_survive_a_failover() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     let directory = Directory::new();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     let program = r#"connector log = file(path: "DIR/in.log", follow: true)
         connector o = file(paths: "DIR/out/{k}")
         stream S = R.from(log).to(o, body: n)"#;
@@ -117,12 +117,12 @@ fn followed_file_and_routed_outputs_survive_a_failover() {
     let log = |key: &str, n: u64| {
         append(&directory, "in.log", &format!("{}\n", json!({"k": key, "n": n})));
         let has_it = || directory.read(format!("out/{key}")).ends_with(&format!("{n}\n")).then_some(());
-        wait_until("the line", PATIENCE, has_it);
+        wait_until("the line", TIMEOUT, has_it);
     };
     log("a", 1);
-    wait_until("a checkpoint", PATIENCE, || cluster.checkpoint(0, "logs"));
+    wait_until("a checkpoint", TIMEOUT, || cluster.checkpoint(0, "logs"));
     log("b", 2);
-    let index = cluster.worker(&cluster.wait_placed(0, "logs", "", PATIENCE).0);
+    let index = cluster.worker(&cluster.wait_placed(0, "logs", "", TIMEOUT).0);
     cluster.workers[index].kill();
     log("a", 3);
     log("b", 4);
@@ -154,7 +154,7 @@ fn globs_are_merged_by_event_time_across_checkpoints() {
     let program = r#"connector parts = file(path: "DIR/part?.csv")
         connector o = file(path: "DIR/numbers")
         stream S = R.from(parts).emit(n).to(o, format: "text")"#;
-    directory.run_in_pieces(program, "--workers 2 --batch-rows 200");
+    directory.run_with_restarts(program, "--workers 2 --batch-rows 200");
     assert_eq!(directory.read("numbers"), (0..900).map(|n| format!("{n}\n")).collect::<String>());
     directory.write("part?.csv", "n\n7\n");
     directory.write("numbers", "");

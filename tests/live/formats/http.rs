@@ -1,8 +1,8 @@
 //! Paths, headers, bodies and order of HTTP requests.
 
-use super::{Directory, PATIENCE, documented, stop, wait_for_data};
+use super::{Directory, TIMEOUT, documented, stop, wait_for_data};
 use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::web::{Parcel, Web, post, read};
+use rarog_mqtt_tests::web::{HttpMessage, Web, post, read};
 use serde_json::json;
 use std::sync::Barrier;
 
@@ -18,8 +18,8 @@ fn send(directory: &Directory, web: &Web, operators: &str, lines: impl IntoItera
 }
 
 #[track_caller]
-fn assert_request(request: &Parcel, first: &str, headers: &[&str], body: &str) {
-    assert_eq!((&*request.first, &*request.body), (&*format!("{first} HTTP/1.1"), body));
+fn assert_request(request: &HttpMessage, first: &str, headers: &[&str], body: &str) {
+    assert_eq!((&*request.start_line, &*request.body), (&*format!("{first} HTTP/1.1"), body));
     for header in headers {
         assert!(request.headers.lines().any(|line| line == *header), "{header}: {request:?}");
     }
@@ -118,9 +118,9 @@ fn posted_bodies_are_decoded_by_their_format() {
          stream B = Raw.from(door, path: \"/raw\", format: \"bytes\").emit(value)"
     );
     let mut process = directory.start(&program, "");
-    process.wait_for_stderr("(in): listening", PATIENCE);
+    process.wait_for_stderr("(in): listening", TIMEOUT);
     for (path, body) in [("/write", "a v=1i\nb v=\nc v=\"x\""), ("/raw", "{}")] {
-        assert_eq!(read(&mut post(port, path, body)).expect("it is answered").first, "HTTP/1.1 200 OK");
+        assert_eq!(read(&mut post(port, path, body)).expect("it is answered").start_line, "HTTP/1.1 200 OK");
     }
     let expected =
         [json!({"measurement": "a", "v": 1}), json!({"measurement": "c", "v": "x"}), json!({"value": [123, 125]})];

@@ -1,7 +1,7 @@
 //! Line protocol against Debian's InfluxDB.
 
-use super::{Directory, PATIENCE, documented, stop, wait_for_data};
-use rarog_mqtt_tests::cluster::{wait_until, wait_until_or_tell};
+use super::{Directory, TIMEOUT, documented, stop, wait_for_data};
+use rarog_mqtt_tests::cluster::{wait_until, wait_until_with};
 use rarog_mqtt_tests::ports::free_port;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -42,7 +42,7 @@ impl InfluxDb {
             .stderr(log);
         let server = InfluxDb { process: command.spawn().expect("InfluxDB is installed"), directory, port };
         let log = || server.directory.read("influxdb.log");
-        wait_until_or_tell(PATIENCE, || server.try_query("CREATE DATABASE plant"), log);
+        wait_until_with(TIMEOUT, || server.try_query("CREATE DATABASE plant"), log);
         server
     }
 
@@ -93,9 +93,9 @@ fn special_characters_round_trip_through_influxdb() {
          stream S = Point.from(door, path: \"/write\", format: \"influx\").emit(measurement, room, note, battery, celsius, ok)"
     );
     let mut subscriber = server.directory.start(&program, "");
-    subscriber.wait_for_stderr("(in): listening", PATIENCE);
+    subscriber.wait_for_stderr("(in): listening", TIMEOUT);
     server.rows(&format!("CREATE SUBSCRIPTION s ON plant.autogen DESTINATIONS ALL 'http://127.0.0.1:{port}'"));
-    wait_until("the subscription", PATIENCE, || {
+    wait_until("the subscription", TIMEOUT, || {
         server.directory.read("influxdb.log").contains("new subscription").then_some(())
     });
     server.rows("SELECT * INTO copy FROM climate GROUP BY *");

@@ -7,7 +7,7 @@ mod influx;
 mod mqtt;
 mod sparkplug;
 
-use super::directory::{Directory, PATIENCE, data, json_lines, stop, wait_for_data, with_broker};
+use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};
 use std::process::Command;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/formats");

@@ -1,6 +1,6 @@
 //! Payload formats over an MQTT broker.
 
-use super::{Directory, HERE, PATIENCE, documented, from_hex, python, stop, with_broker};
+use super::{Directory, HERE, TIMEOUT, documented, from_hex, python, stop, with_broker};
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 fn messages(observer: &Observer, count: usize) -> Vec<String> {
-    observer.wait_for(count, PATIENCE);
+    observer.wait_for(count, TIMEOUT);
     observer.seen().iter().map(|seen| format!("{} {}", seen.topic, String::from_utf8_lossy(&seen.payload))).collect()
 }
 
@@ -58,7 +58,7 @@ fn null_body_clears_a_retained_message() {
 #[test]
 fn deploy_includes_schema_and_tap_shows_payload() {
     let cluster = Cluster::start(&Layout::independent(1, &[0]));
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let directory = Directory::new();
     fs::copy(format!("{HERE}/plant.proto"), directory.path("plant.proto")).expect("it can be copied");
     let streams = r#"stream S = R.from(broker, topic: "in", format: "protobuf", schema: "plant.proto", message: "Reading")
@@ -74,7 +74,7 @@ fn deploy_includes_schema_and_tap_shows_payload() {
         publisher.publish("in", 1, payload.clone());
         tap.stdout().contains("RUNNING 3").then_some(())
     };
-    rarog_mqtt_tests::cluster::wait_until_or_tell(PATIENCE, is_tapped, || tap.stdout() + &tap.stderr());
+    rarog_mqtt_tests::cluster::wait_until_with(TIMEOUT, is_tapped, || tap.stdout() + &tap.stderr());
     assert_eq!(messages(&observer, 1)[0], "out RUNNING 3");
 }
 
@@ -96,7 +96,7 @@ fn look_proposes_the_format_of_each_topic() {
     publisher.finish();
     let url = format!("mqtt://127.0.0.1:{}", broker.port());
     let mut look = Process::rarog(&directory.0, "look", &["look", &url, "#", "--count", "5", "--program"]);
-    assert_eq!(look.wait(PATIENCE).code(), Some(0), "{}", look.stderr());
+    assert_eq!(look.wait(TIMEOUT).code(), Some(0), "{}", look.stderr());
     let program = look.stdout();
     for part in ["format: \"cbor\"", "format: \"msgpack\"", "format: \"influx\"", "format: \"sparkplug\"", "protobuf"] {
         assert!(program.contains(part), "{part}:\n{program}");

@@ -1,7 +1,7 @@
 //! Sparkplug B, with payloads from Python's `protobuf`.
 
 use super::{
-    Directory, PATIENCE, data, documented, from_hex, json_lines, python, stop, to_hex, wait_for_data, with_broker,
+    Directory, TIMEOUT, data, documented, from_hex, json_lines, python, stop, to_hex, wait_for_data, with_broker,
 };
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -99,7 +99,7 @@ fn aliases_follow_rebirths_across_workers_and_checkpoints() {
     directory.run(program, "--workers 3 --batch-rows 7");
     assert_eq!(directory.read("names"), expected);
     directory.write("names", "");
-    directory.run_in_pieces(program, "--workers 2 --batch-rows 60");
+    directory.run_with_restarts(program, "--workers 2 --batch-rows 60");
     assert_eq!(directory.read("names"), expected);
 }
 
@@ -113,7 +113,7 @@ fn requests_rebirth_and_keeps_aliases_across_restart() {
     let commands = Observer::subscribe(&broker.uri(), "node", "spBv1.0/plant/NCMD/edge1", 1);
     let process = directory.connect(&program, "--checkpoint-dir DIR/state");
     publish(&broker, &[("DDATA/edge1/oven", &sent[0])]);
-    commands.wait_for(1, PATIENCE);
+    commands.wait_for(1, TIMEOUT);
     let command = python(&[&format!("from_sparkplug(bytes.fromhex('{}'))", to_hex(&commands.seen()[0].payload))]);
     let metric = &serde_json::from_str::<Value>(&command[0]).expect("JSON")["metrics"][0];
     assert_eq!(
@@ -133,7 +133,7 @@ fn requests_rebirth_and_keeps_aliases_across_restart() {
 #[test]
 fn aliases_survive_replay_failover_and_rescale() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     let streams =
         format!("{METRICS}.to(broker, topic: \"out\", body: f\"{{name}}={{value}}\", delivery: \"exactly_once\")");
     let file = cluster.directory().join("metrics.vpl");
@@ -142,19 +142,19 @@ fn aliases_survive_replay_failover_and_rescale() {
     rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
     let sent = python(&[BIRTH, &temperature(1, 1.5), &temperature(2, 2.5), &temperature(255, 0.5)]);
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[3]), ("DBIRTH/edge1/oven", &sent[0])]);
-    observer.wait_for(1, PATIENCE);
+    observer.wait_for(1, TIMEOUT);
     rarog(&cluster, &["dlq", "replay", "metrics"]);
-    observer.wait_for(2, PATIENCE);
-    let (worker, _) = cluster.wait_placed(0, "metrics", "", PATIENCE);
+    observer.wait_for(2, TIMEOUT);
+    let (worker, _) = cluster.wait_placed(0, "metrics", "", TIMEOUT);
     let index = cluster.worker(&worker);
     cluster.workers[index].kill();
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[1])]);
-    observer.wait_for(3, PATIENCE);
+    observer.wait_for(3, TIMEOUT);
     cluster.workers[index].launch();
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     rarog(&cluster, &["rescale", "metrics", "--replicas", "2", "--partition-key", "device", "--wait"]);
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[2])]);
-    observer.wait_for(4, PATIENCE);
+    observer.wait_for(4, TIMEOUT);
     let payloads: Vec<Vec<u8>> = observer.seen().into_iter().map(|seen| seen.payload).collect();
     assert_eq!(payloads, ["180.5", "0.5", "1.5", "2.5"].map(|value| format!("Temperature={value}").into_bytes()));
 }

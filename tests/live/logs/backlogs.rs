@@ -2,7 +2,7 @@
 
 use super::{T0, column};
 use crate::live::cluster::commands::rarog;
-use crate::live::directory::{Directory, PATIENCE, stop, wait_for_data, with_broker};
+use crate::live::directory::{Directory, TIMEOUT, stop, wait_for_data, with_broker};
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::log_servers::LogServer;
 use rarog_mqtt_tests::relay::Relay;
@@ -25,8 +25,8 @@ fn produce(kafka: &LogServer, topic: &str, partitions: u64, values: Vec<Value>) 
 }
 
 fn start_cluster(workers: usize) -> Cluster {
-    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).patient());
-    cluster.wait_for_workers(0, workers as u64, PATIENCE);
+    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).long_ping_deadline());
+    cluster.wait_for_workers(0, workers as u64, TIMEOUT);
     cluster
 }
 
@@ -123,10 +123,10 @@ stream Steps = In.partition_by(k).remember(step: n - (prev(n) ?? (k - 2))).emit(
         kafka.address
     );
     deploy_on_all_workers(&cluster, &streams);
-    steps.wait_for(EVENTS as usize, PATIENCE);
+    steps.wait_for(EVENTS as usize, TIMEOUT);
     assert_eq!(column(&outputs(&steps), "step"), json!(vec![2; EVENTS as usize]));
     let expected: Vec<u64> = (0..EVENTS).filter(|n| n % 10 < 2).collect();
-    firsts.wait_for(expected.len(), PATIENCE);
+    firsts.wait_for(expected.len(), TIMEOUT);
     assert_eq!(column(&outputs(&firsts), "n"), json!(expected));
 }
 
@@ -153,7 +153,7 @@ fn outage_longer_than_idle_causes_no_late_events() {
     publisher.finish();
     // The outage lasts longer than `idle`.
     std::thread::sleep(Duration::from_secs(3));
-    relay.mend();
-    counts.wait_for(WINDOWS as usize, PATIENCE);
+    relay.heal();
+    counts.wait_for(WINDOWS as usize, TIMEOUT);
     assert_eq!(column(&outputs(&counts), "n"), json!(vec![TOPICS; WINDOWS as usize]));
 }

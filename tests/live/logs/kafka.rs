@@ -1,7 +1,7 @@
 //! Partitions, offsets, transactions and records. `KAFKA_BROKERS` runs these against a cluster.
 
 use super::super::cluster::commands::rarog;
-use super::super::directory::{Directory, PATIENCE, data, json_lines, stop, wait_for_data};
+use super::super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data};
 use super::sums::Sums;
 use super::{T0, column, wait_for};
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -56,8 +56,8 @@ impl Kafka {
 
     /// Deploys streams as the pipeline `copy` on a new cluster with two workers.
     pub fn deploy(&self, streams: &str, replicas: &str) -> Cluster {
-        let cluster = Cluster::start(&Layout::independent(1, &[0, 0]).patient());
-        cluster.wait_for_workers(0, 2, PATIENCE);
+        let cluster = Cluster::start(&Layout::independent(1, &[0, 0]).long_ping_deadline());
+        cluster.wait_for_workers(0, 2, TIMEOUT);
         let file = cluster.directory().join("copy.vpl");
         std::fs::write(&file, self.program("", streams)).expect("it is writable");
         rarog(&cluster, &["deploy", &file.to_string_lossy(), "--replicas", replicas, "--wait"]);
@@ -154,7 +154,7 @@ fn offset_out_of_range_is_reported() {
     kafka.produce("in", (0..10).map(|v| record(0, v)));
     kafka.call("delete_before", "in", json!([0, 7]));
     let mut process = kafka.directory.start(&kafka.program("", VALUES), CHECKPOINTS);
-    assert!(!process.wait(PATIENCE).success() && data(&process).is_empty());
+    assert!(!process.wait(TIMEOUT).success() && data(&process).is_empty());
     let gap = "in[0]: offset 0 is out of range, which is 7 to 10: 7 records were deleted before they were read";
     assert!(process.stderr().contains(&format!("{gap}; set out_of_range: \"earliest\"")), "{}", process.stderr());
     let process = kafka.directory.connect(&kafka.program(", out_of_range: \"earliest\"", VALUES), CHECKPOINTS);
@@ -259,8 +259,8 @@ fn tombstones_delete_rows_and_streams_skip_them() {
         assert_eq!(column(&wait_for_data(&process, 5), "most"), json!([null, null, null, 40, 50]));
         assert!(stop(process).contains("has tombstones, which streams skip"));
     }
-    let letters = json_lines(&kafka.directory.read("dead.jsonl"));
-    assert_eq!([column(&letters, "partition"), column(&letters, "position")], [json!([0, 0]), json!([8, 8])]);
+    let dead_letters = json_lines(&kafka.directory.read("dead.jsonl"));
+    assert_eq!([column(&dead_letters, "partition"), column(&dead_letters, "position")], [json!([0, 0]), json!([8, 8])]);
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn outbox_keeps_keys_headers_and_java_partitioning() {
     .to(k, topic: "%out", key: user, headers: {"trace": trace})"#;
     let program = kafka.program(r#", start: "earliest", transactional_id: "%tx", compression_type: "zstd""#, streams);
     let mut cut = kafka.directory.start(&program, &format!("{CHECKPOINTS} --checkpoint-cut"));
-    assert_eq!(cut.wait(PATIENCE).code(), Some(86));
+    assert_eq!(cut.wait(TIMEOUT).code(), Some(86));
     let _process = kafka.directory.connect(&program, CHECKPOINTS);
     for output in kafka.wait_for_records("out", 40) {
         let value = &output["value"];
@@ -352,7 +352,7 @@ fn second_producer_fences_the_first() {
     let _second = other.connect(&program, CHECKPOINTS);
     kafka.produce("in", [record(0, 1)]);
     assert!(
-        !first.wait(PATIENCE).success() && first.stderr().contains("has taken over the transactional id"),
+        !first.wait(TIMEOUT).success() && first.stderr().contains("has taken over the transactional id"),
         "{}",
         first.stderr()
     );
@@ -421,7 +421,7 @@ fn lag_is_reported_under_backpressure() {
     };
     wait_for(Some((60_000, true)), || total(&top()["pipelines"][0]["partitions"][1]));
     assert!(rarog(&cluster, &["top", "--once"]).contains("PARTITION"));
-    let worker = Rest::at(cluster.workers[cluster.worker(&cluster.place(0, "copy").expect("it is placed").0)].port);
+    let worker = Rest::at(cluster.workers[cluster.worker(&cluster.placement(0, "copy").expect("it is placed").0)].port);
     let text = |path: &str| worker.get(path).expect("it answers").body;
     let id = worker.get("/api/v1/flows").expect("it answers").json()["pipelines"][0]["pipeline_id"].take();
     let metrics = text("/metrics");

@@ -1,6 +1,6 @@
 //! Several brokers, leader changes and injected errors, on librdkafka's mock cluster.
 
-use super::super::directory::{Directory, PATIENCE, data, stop};
+use super::super::directory::{Directory, TIMEOUT, data, stop};
 use super::wait_for;
 use rarog_mqtt_tests::Process;
 use rdkafka::mocking::MockCluster;
@@ -59,8 +59,8 @@ fn leader_changes_and_broker_failures_lose_nothing() {
     assert_eq!(test.wait_for_all(200), 200);
     test.cluster.broker_down(1).expect("it exists");
     test.write(200..300);
-    test.process.wait_for_stderr("(in): not connected", PATIENCE);
-    test.process.wait_for_stderr("(out): not connected", PATIENCE);
+    test.process.wait_for_stderr("(in): not connected", TIMEOUT);
+    test.process.wait_for_stderr("(out): not connected", TIMEOUT);
     for partition in 0..3 {
         test.cluster.partition_leader("t", partition, Some(2)).expect("it exists");
     }
@@ -75,13 +75,13 @@ fn failed_fetch_is_reported_and_retried() {
     let mut test = Loop::start("", "");
     test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
     test.write(0..50);
-    test.process.wait_for_stderr("authorization failed", PATIENCE);
+    test.process.wait_for_stderr("authorization failed", TIMEOUT);
     assert_eq!(test.wait_for_all(50), 50);
     // Only the first of consecutive failures is logged.
     wait_for(true, || test.process.stderr().rsplit("(in): not connected").next().unwrap().contains("(in): connected"));
     test.cluster.request_errors(Api::OffsetCommit, &[Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED]);
     test.write(50..60);
-    test.process.wait_for_stderr("grant the user Read on the group", PATIENCE);
+    test.process.wait_for_stderr("grant the user Read on the group", TIMEOUT);
     assert_eq!(test.wait_for_all(60), 60);
 }
 
@@ -90,13 +90,13 @@ fn transactions_continue_after_errors_and_an_outage() {
     let mut test = Loop::start(", exactly_once: true", "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
     test.cluster.request_errors(Api::AddPartitionsToTxn, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
     test.write(0..50);
-    test.process.wait_for_stderr("(out): not connected", PATIENCE);
+    test.process.wait_for_stderr("(out): not connected", TIMEOUT);
     assert_eq!(test.wait_for_all(50), 50);
     for broker in 1..=3 {
         test.cluster.broker_down(broker).expect("it exists");
     }
     test.write(50..100);
-    test.process.wait_for_stderr("(in): not connected", PATIENCE);
+    test.process.wait_for_stderr("(in): not connected", TIMEOUT);
     for broker in 1..=3 {
         test.cluster.broker_up(broker).expect("it exists");
     }

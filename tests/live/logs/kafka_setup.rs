@@ -1,7 +1,7 @@
 //! TLS, logins, access policies, and the errors for a misconfigured connector.
 
-use super::super::cluster::commands::{ended, rarog};
-use super::super::directory::{Directory, PATIENCE, data, wait_for_data};
+use super::super::cluster::commands::{rarog, try_rarog};
+use super::super::directory::{Directory, TIMEOUT, data, wait_for_data};
 use super::kafka::{Kafka, record};
 use super::{assert_fails_at, command};
 use rarog_mqtt_tests::broker::tls_file;
@@ -16,14 +16,14 @@ fn own_kafka() -> Kafka {
     kafka
 }
 
-fn front(kafka: &Kafka, certificate: Option<&str>, advertised: Option<u16>) -> Value {
+fn start_proxy(kafka: &Kafka, certificate: Option<&str>, advertised: Option<u16>) -> Value {
     kafka.server.call("start_front", json!([kafka.server.port, certificate.map(tls_file), advertised]))
 }
 
 #[test]
 fn tls_and_sasl_mechanisms_work() {
     let kafka = own_kafka();
-    let port = front(&kafka, Some("server"), None);
+    let port = start_proxy(&kafka, Some("server"), None);
     kafka.directory.write("password", "secret\n");
     for (index, mechanism) in ["PLAIN", "SCRAM-SHA-256", "scram-sha-512"].into_iter().enumerate() {
         let program = format!(
@@ -40,10 +40,10 @@ fn tls_and_sasl_mechanisms_work() {
 fn misconfiguration_reports_step_and_fix() {
     let kafka = own_kafka();
     let plain = kafka.server.port;
-    let secure = front(&kafka, Some("server"), None);
+    let secure = start_proxy(&kafka, Some("server"), None);
     let closed = free_port();
-    let other_name = front(&kafka, Some("elsewhere"), None);
-    let misdirected = front(&kafka, None, Some(closed));
+    let other_name = start_proxy(&kafka, Some("elsewhere"), None);
+    let misdirected = start_proxy(&kafka, None, Some(closed));
     let ca = format!("ca_file: {:?}", tls_file("ca.pem"));
     let login = |password: &str| format!("sasl_username: \"user\", sasl_password: \"{password}\"");
     for (port, parameters, step, cause) in [
@@ -67,8 +67,8 @@ fn misconfiguration_reports_step_and_fix() {
     // A name with an empty label fails without a query.
     assert_fails_at("kafka(brokers: \"no..such\", topic: \"in\")", "name", "check the host name");
     assert_fails_at(&format!("kafka(url: \"127.0.0.1:{plain}\", topic: \"inn\")"), "topic", "topic inn does not exist");
-    let (code, said) = command(&kafka.directory, &["connectors", "test", &format!("kafka://127.0.0.1:{plain}/in")]);
-    assert_eq!((code, &*said), (Some(0), "name        ok\nconnection  ok\nrights      ok\ntopic       ok\n"));
+    let (code, output) = command(&kafka.directory, &["connectors", "test", &format!("kafka://127.0.0.1:{plain}/in")]);
+    assert_eq!((code, &*output), (Some(0), "name        ok\nconnection  ok\nrights      ok\ntopic       ok\n"));
 }
 
 #[test]
@@ -89,34 +89,34 @@ fn ignored_or_unsafe_settings_are_rejected() {
             "connector k = kafka(url: \"127.0.0.1:{port}\", topic: \"t\", {parameters})\nstream S = E.from(k).to(k)"
         );
         let mut process = directory.start(&program, "");
-        assert!(!process.wait(PATIENCE).success() && process.stderr().contains(cause), "{}", process.stderr());
+        assert!(!process.wait(TIMEOUT).success() && process.stderr().contains(cause), "{}", process.stderr());
     }
 }
 
 #[test]
 fn allowed_hosts_apply_to_advertised_brokers() {
     let kafka = own_kafka();
-    let port = front(&kafka, None, Some(kafka.server.port));
+    let port = start_proxy(&kafka, None, Some(kafka.server.port));
     let worker_options = vec!["--allow-hosts".into(), format!("127.0.0.1:{port}")];
-    let cluster = Cluster::start(&Layout { worker_options, ..Layout::independent(1, &[0]).patient() });
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    let cluster = Cluster::start(&Layout { worker_options, ..Layout::independent(1, &[0]).long_ping_deadline() });
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     rarog(&cluster, &["connectors", "add", "k", &format!("kafka://127.0.0.1:{port}/in")]);
-    let (code, said, _) = ended(&cluster, &["connectors", "test", "k"]);
+    let (code, output, _) = try_rarog(&cluster, &["connectors", "test", "k"]);
     let refusal = format!("connecting to {} is not allowed on this worker", kafka.server.address);
-    assert!(code == 1 && said.contains("from worker") && said.contains(&refusal), "{said}");
+    assert!(code == 1 && output.contains("from worker") && output.contains(&refusal), "{output}");
     rarog(&cluster, &["connectors", "add", "secret", &format!("kafka://user:wrong-password@{}", kafka.server.address)]);
-    let (code, said, _) = ended(&cluster, &["connectors", "test", "secret"]);
-    assert!(code == 1 && said.contains("cannot test it") && said.contains(&refusal), "{said}");
+    let (code, output, _) = try_rarog(&cluster, &["connectors", "test", "secret"]);
+    assert!(code == 1 && output.contains("cannot test it") && output.contains(&refusal), "{output}");
     assert!(!rarog(&cluster, &["connectors", "ls", "--json"]).contains("wrong-password"));
 }
 
 #[test]
 fn look_generates_runnable_program() {
     let kafka = own_kafka();
-    let (code, said) =
+    let (code, output) =
         command(&kafka.directory, &["look", &format!("kafka://{}", kafka.server.address), "--count", "1", "--program"]);
     let program = kafka.directory.read("command.out");
-    assert!(code == Some(0) && program.contains(".from(broker, topic: \"in\")"), "{said}");
+    assert!(code == Some(0) && program.contains(".from(broker, topic: \"in\")"), "{output}");
     let process = kafka.directory.connect(&program, "");
     kafka.produce("in", [record(0, 2)]);
     assert_eq!(wait_for_data(&process, 1)[0]["v"], 2);
@@ -132,13 +132,13 @@ fn recording_replays_keys_and_broker_times() {
     let case = kafka.directory.path("case");
     let words = ["record", "copy", "--coordinator", &url, "--limit", "2", "--output", &case.to_string_lossy()];
     let mut recorder = rarog_mqtt_tests::Process::rarog(&kafka.directory.0, "record", &words);
-    recorder.wait_for_stderr("recording", PATIENCE);
+    recorder.wait_for_stderr("recording", TIMEOUT);
     kafka.produce(
         "in",
         [json!("a"), json!({"hex": "ff00"})]
             .map(|key| json!({"key": key, "time": super::T0, "headers": {"h": "x"}, "value": {}})),
     );
-    assert!(recorder.wait(PATIENCE).success(), "{}", recorder.stderr());
+    assert!(recorder.wait(TIMEOUT).success(), "{}", recorder.stderr());
     let replayed = data(&kafka.directory.run(&kafka.program("", STREAMS), "--input DIR/case/input.evt"));
     let expected = |(k, o)| json!({"k": k, "h": "x", "o": o, "at": "2026-01-31T08:00:00Z"});
     assert_eq!(replayed, [("a", 1), ("ff00", 2)].map(expected));

@@ -15,9 +15,9 @@ mod registry;
 mod stored;
 mod sums;
 
-use super::directory::{Directory, PATIENCE};
+use super::directory::{Directory, TIMEOUT};
 use rarog_mqtt_tests::Process;
-use rarog_mqtt_tests::cluster::wait_until_or_tell;
+use rarog_mqtt_tests::cluster::wait_until_with;
 use serde_json::Value;
 use std::fmt::Debug;
 
@@ -26,11 +26,7 @@ const T0: u64 = 1_769_846_400_000;
 
 #[track_caller]
 fn wait_for<T: PartialEq + Debug>(expected: T, actual: impl Fn() -> T) {
-    wait_until_or_tell(
-        PATIENCE,
-        || (actual() == expected).then_some(()),
-        || format!("{:?} is not {expected:?}", actual()),
-    );
+    wait_until_with(TIMEOUT, || (actual() == expected).then_some(()), || format!("{:?} is not {expected:?}", actual()));
 }
 
 fn column(records: &[Value], name: &str) -> Value {
@@ -40,7 +36,7 @@ fn column(records: &[Value], name: &str) -> Value {
 /// Runs a command to completion and returns its exit code and combined output.
 fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
     let mut process = Process::rarog(&directory.0, "command", words);
-    (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+    (process.wait(TIMEOUT).code(), process.stdout() + &process.stderr())
 }
 
 /// Asserts that testing a connector fails at `step`, and that a run reports the same cause.
@@ -48,12 +44,12 @@ fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
 fn assert_fails_at(connector: &str, step: &str, cause: &str) {
     let directory = Directory::new();
     let mut process = directory.start(&format!("connector c = {connector}\nstream S = E.from(c).emit(v)"), "");
-    let (code, said) = command(
+    let (code, output) = command(
         &directory,
         &["connectors", "test", "c", "--program", &directory.path("program.vpl").to_string_lossy()],
     );
-    let last = said.lines().last().unwrap_or_default();
-    assert!(code == Some(1) && last.starts_with(step) && last.contains(cause), "{connector}:\n{said}");
-    process.wait_for_stderr(cause, PATIENCE);
-    assert!(!process.stderr().contains("(in): connected") && !(said + &process.stderr()).contains("wrong-password"));
+    let last = output.lines().last().unwrap_or_default();
+    assert!(code == Some(1) && last.starts_with(step) && last.contains(cause), "{connector}:\n{output}");
+    process.wait_for_stderr(cause, TIMEOUT);
+    assert!(!process.stderr().contains("(in): connected") && !(output + &process.stderr()).contains("wrong-password"));
 }

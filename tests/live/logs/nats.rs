@@ -1,6 +1,6 @@
 //! Core NATS and JetStream.
 
-use super::super::directory::{Directory, PATIENCE, data, stop, wait_for_data};
+use super::super::directory::{Directory, TIMEOUT, data, stop, wait_for_data};
 use super::sums::Sums;
 use super::{assert_fails_at, column, command, wait_for};
 use rarog_mqtt_tests::broker::tls_file;
@@ -64,7 +64,7 @@ fn queue_group_shares_messages_and_reconnects() {
     let program = program(&server, ", queue_group: \"g\"", VALUES);
     let processes = directories.each_ref().map(|directory| directory.connect(&program, ""));
     server.stop();
-    server.start_again();
+    server.restart();
     for process in &processes {
         wait_for(2, || process.stderr().matches("(in): connected").count());
     }
@@ -95,7 +95,7 @@ fn jetstream_resumes_from_acks_and_reports_gaps() {
     server.call("api", json!(["STREAM.PURGE.in", {"keep": 1}]));
     let mut process = directory.start(&program(&server, JETSTREAM, VALUES), "--checkpoint-dir DIR/state");
     assert!(
-        !process.wait(PATIENCE).success() && process.stderr().contains("2 records were deleted"),
+        !process.wait(TIMEOUT).success() && process.stderr().contains("2 records were deleted"),
         "{}",
         process.stderr()
     );
@@ -191,10 +191,10 @@ fn look_generates_runnable_program() {
     let server = with_streams(&["in"]);
     let directory = Directory::new();
     publish(&server, true, [("in.north.level", 1), ("in.south.level", 2)]);
-    let (code, said) =
+    let (code, output) =
         command(&directory, &["look", &format!("jetstream://{}", server.address), "--count", "2", "--program"]);
     let program = directory.read("command.out");
-    assert!(code == Some(0) && program.contains("topic: \"in.{device}.level\""), "{said}");
+    assert!(code == Some(0) && program.contains("topic: \"in.{device}.level\""), "{output}");
     let process = directory.connect(&program, "");
     publish(&server, true, [("in.west.level", 3)]);
     assert_eq!(wait_for_data(&process, 1), [json!({"device": "west", "v": 3})]);

@@ -1,6 +1,6 @@
 //! Avro and schema registry framing, verified with fastavro.
 
-use super::super::directory::{PATIENCE, stop, wait_for_data};
+use super::super::directory::{TIMEOUT, stop, wait_for_data};
 use super::column;
 use super::kafka::{EARLIEST, Kafka};
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ fn decodes_all_framed_formats_and_versions() {
     kafka.server.call("set_registry_up", json!([false]));
     let streams = "stream S = E.from(k, topic: \"%in\", format: \"avro\").emit(v, unit, name: key())";
     let mut process = kafka.directory.start(&kafka.program(&parameters, streams), "");
-    process.wait_for_stderr("it answered 503", PATIENCE);
+    process.wait_for_stderr("it answered 503", TIMEOUT);
     kafka.server.call("set_registry_up", json!([true]));
     let results = wait_for_data(&process, 6);
     assert_eq!(column(&results, "v"), json!([1, 2, 3, 4, 5, 6]));

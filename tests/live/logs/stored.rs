@@ -2,7 +2,7 @@
 
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
-use crate::live::directory::PATIENCE;
+use crate::live::directory::TIMEOUT;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::log_servers::LogServer;
 use rarog_mqtt_tests::{Broker, Observer, Seen};
@@ -30,8 +30,9 @@ fn assert_resumes(read: u64, delivered: u64, restore: impl FnOnce(&mut Cluster))
         ("RAROG_SECRET_KAFKA".into(), kafka.address.clone()),
         ("RAROG_SECRET_BROKER".into(), format!("mqtt://127.0.0.1:{}", broker.port())),
     ];
-    let mut cluster = Cluster::start(&Layout { worker_environment, ..Layout::independent(1, &[0, 0]).patient() });
-    cluster.wait_for_workers(0, 2, PATIENCE);
+    let mut cluster =
+        Cluster::start(&Layout { worker_environment, ..Layout::independent(1, &[0, 0]).long_ping_deadline() });
+    cluster.wait_for_workers(0, 2, TIMEOUT);
     restore(&mut cluster);
     produce(read..READINGS);
 
@@ -42,7 +43,7 @@ fn assert_resumes(read: u64, delivered: u64, restore: impl FnOnce(&mut Cluster))
         pairs
     };
     let expected: Vec<[u64; 2]> = (delivered..READINGS).map(|n| [n, (n % 4..=n).step_by(4).sum()]).collect();
-    observer.wait_until(PATIENCE, |seen| totals(seen).len() >= expected.len());
+    observer.wait_until(TIMEOUT, |seen| totals(seen).len() >= expected.len());
     assert_eq!(totals(&observer.seen()), expected, "{}", cluster.logs());
 }
 

@@ -1,9 +1,9 @@
 //! A windowed pipeline through kills, restarts of the server, failover and rescaling.
 
 use super::super::cluster::commands::rarog;
-use super::super::directory::{Directory, PATIENCE, stop};
+use super::super::directory::{Directory, TIMEOUT, stop};
 use super::{T0, wait_for};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::log_servers::LogServer;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ impl Sums {
 
     fn wait_for_row(&self, number: u64, log: impl Fn() -> String) {
         let has_arrived = || self.values("rows", "v").contains(&number).then_some(());
-        wait_until_or_tell(PATIENCE, has_arrived, || format!("row {number} is missing:\n{}", log()));
+        wait_until_with(TIMEOUT, has_arrived, || format!("row {number} is missing:\n{}", log()));
     }
 
     /// Asserts that the first `count` readings, and their windows, are there exactly once.
@@ -74,9 +74,9 @@ impl Sums {
                 self.server.stop();
                 if self.forgets_producers {
                     // The sink then starts a new producer.
-                    process.wait_for_stderr("(out): not connected", PATIENCE);
+                    process.wait_for_stderr("(out): not connected", TIMEOUT);
                 }
-                self.server.start_again();
+                self.server.restart();
                 // This process has to reconnect.
                 continue;
             }
@@ -88,7 +88,7 @@ impl Sums {
             if round % 4 == 0 {
                 // Crash between a checkpoint and the delivery of its outputs.
                 assert_eq!(
-                    directory.start(&program, &format!("{options} --checkpoint-cut")).wait(PATIENCE).code(),
+                    directory.start(&program, &format!("{options} --checkpoint-cut")).wait(TIMEOUT).code(),
                     Some(86)
                 );
             }
@@ -101,20 +101,20 @@ impl Sums {
 
     pub fn survive_a_failover_and_rescaling(self) {
         let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
-        cluster.wait_for_workers(0, 2, PATIENCE);
+        cluster.wait_for_workers(0, 2, TIMEOUT);
         let file = cluster.directory().join("sums.vpl");
         std::fs::write(&file, self.program()).expect("it is writable");
         rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
         self.publish(0..700);
         self.wait_for_row(699, || cluster.logs());
         // A worker that hangs, unlike one that dies, keeps its connections and resumes later.
-        let index = cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
+        let index = cluster.worker(&cluster.wait_placed(0, "sums", "", TIMEOUT).0);
         self.publish(700..1200);
         cluster.workers[index].pause();
         self.publish(1200..1700);
         self.wait_for_row(1699, || cluster.logs());
         cluster.workers[index].resume();
-        cluster.wait_for_workers(0, 2, PATIENCE);
+        cluster.wait_for_workers(0, 2, TIMEOUT);
         for (replicas, first) in [("3", 1700), ("2", 4600)] {
             self.publish(first..first + 2200);
             rarog(&cluster, &["rescale", "sums", "--replicas", replicas, "--partition-key", "k", "--wait"]);
@@ -126,7 +126,7 @@ impl Sums {
             self.publish(first + 800..first + 1500);
         }
         self.wait_for_row(11_999, || cluster.logs());
-        let secondary = 1 - cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
+        let secondary = 1 - cluster.worker(&cluster.wait_placed(0, "sums", "", TIMEOUT).0);
         self.publish(12_000..12_500);
         cluster.workers[secondary].kill();
         self.publish(12_500..13_000);

@@ -1,9 +1,9 @@
 //! The pages of processes that have no coordinator: a worker, `rarog run --ui`, `rarog demo`.
 
-use crate::live::pages::PATIENCE;
+use crate::live::pages::TIMEOUT;
 use crate::live::pages::plant::{self, MARKUP, SECRET};
 use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::wait_until_or_tell;
+use rarog_mqtt_tests::cluster::wait_until_with;
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::{Broker, Observer, Process, program};
@@ -13,9 +13,9 @@ use std::thread;
 /// Waits until a page contains all of `parts` and returns it.
 #[track_caller]
 pub fn page_with(rest: &Rest, path: &str, parts: &[&str]) -> String {
-    let page = || rest.get(path).map(|answer| answer.body).unwrap_or_default();
-    let look = || Some(page()).filter(|page| parts.iter().all(|part| page.contains(part)));
-    let page = wait_until_or_tell(PATIENCE, look, || format!("{path} with {parts:?}:\n{}", page())).0;
+    let page = || rest.get(path).map(|response| response.body).unwrap_or_default();
+    let poll = || Some(page()).filter(|page| parts.iter().all(|part| page.contains(part)));
+    let page = wait_until_with(TIMEOUT, poll, || format!("{path} with {parts:?}:\n{}", page())).0;
     assert!(!page.contains(SECRET) && !page.contains(MARKUP), "{page}");
     page
 }
@@ -28,13 +28,13 @@ pub fn after<'p>(page: &'p str, begins: &str) -> &'p str {
 }
 
 /// Returns a client for the UI address that the process logs.
-fn announced(process: &mut Process) -> Rest {
-    process.wait_for_stderr("watch it in a browser: http://127.0.0.1:", PATIENCE);
+fn ui_client(process: &mut Process) -> Rest {
+    process.wait_for_stderr("watch it in a browser: http://127.0.0.1:", TIMEOUT);
     Rest::at(after(&process.stderr(), "browser: http://127.0.0.1:").parse().expect("it is a port"))
 }
 
 /// Checks all pages of the only pipeline.
-fn look_around(rest: &Rest, broker: &Broker) {
+fn check_pipeline_pages(rest: &Rest, broker: &Broker) {
     let overview = page_with(rest, "/", &["All is well", "Finds hot ovens &lt;img", ">running<"]);
     let pipeline = format!("/ui/pipelines/{}", after(&overview, "href=\"/ui/pipelines/"));
     plant::with_readings(broker, || {
@@ -48,11 +48,11 @@ fn look_around(rest: &Rest, broker: &Broker) {
     page_with(rest, &format!("{pipeline}/tables/Latest?key=hot"), &["1 row with this key"]);
     page_with(rest, "/ui/connectors", &[">connected<"]);
     plant::publish_unusable(broker);
-    let letters = format!("{pipeline}/dead-letters");
-    let page = page_with(rest, &letters, &["bad_field", ">Replay</button>"]);
+    let dlq_path = format!("{pipeline}/dead-letters");
+    let page = page_with(rest, &dlq_path, &["bad_field", ">Replay</button>"]);
     let form = format!("token={}&id={}", after(&page, "name=\"token\" value=\""), after(&page, "name=\"id\" value=\""));
     let click = || {
-        rest.raw("POST", &letters, &[], form.as_bytes(), PATIENCE)
+        rest.raw("POST", &dlq_path, &[], form.as_bytes(), TIMEOUT)
             .expect("it answers")
             .header("location")
             .map(String::from)
@@ -60,7 +60,7 @@ fn look_around(rest: &Rest, broker: &Broker) {
     let mut outcomes =
         thread::scope(|scope| [scope.spawn(click), scope.spawn(click)].map(|it| it.join().expect("it ends")));
     outcomes.sort();
-    let once = [0, 1].map(|sent| Some(format!("{letters}?sent={sent}&dead_again={sent}&has_more=false")));
+    let once = [0, 1].map(|sent| Some(format!("{dlq_path}?sent={sent}&dead_again={sent}&has_more=false")));
     assert_eq!(outcomes, once, "concurrent clicks replay only once");
     page_with(rest, "/", &["could not process 2 events"]);
 }
@@ -73,19 +73,19 @@ fn run_ui_requires_key() {
     let state = broker.directory().join("state").display().to_string();
     let options = ["run", "--ui", &path, "--ui-address", "0", "--ui-key", SECRET, "--checkpoint-dir", &state];
     let mut run = Process::rarog(broker.directory(), "run", &options);
-    let stranger = announced(&mut run);
+    let anonymous = ui_client(&mut run);
     for path in ["/", "/api/v1/overview"] {
-        assert_eq!(stranger.get(path).expect("it answers").status, 401, "{path}");
+        assert_eq!(anonymous.get(path).expect("it answers").status, 401, "{path}");
     }
-    look_around(&Rest { key: Some(SECRET.into()), ..stranger }, &broker);
+    check_pipeline_pages(&Rest { key: Some(SECRET.into()), ..anonymous }, &broker);
     run.signal("TERM");
-    assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
+    assert_eq!(run.wait(TIMEOUT).code(), Some(0), "{}", run.stderr());
 }
 
 #[test]
 fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     let directory = fresh_directory();
-    let asking = format!(
+    let enriching = format!(
         "connector load = generator(rate: 50)\nconnector erp = http(url: \"http://127.0.0.1:{}/{SECRET}\")\n\
          stream Owned = SensorReading\n    .from(load)\n    .enrich(erp, key: sensor_id, fields: [owner], fallback: \"nobody\")\n    \
          .emit(owner)\n",
@@ -94,11 +94,11 @@ fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     let lines = directory.join("lines.jsonl");
     std::fs::write(&lines, "{\"x\":1}\n{broken\n{\"x\":2}\n").expect("the temporary directory is writable");
     let short = format!("connector lines = file(path: {lines:?})\nstream All = E\n    .from(lines)\n    .emit(x)\n");
-    let paths = [("asking", asking), ("short", short)]
+    let paths = [("asking", enriching), ("short", short)]
         .map(|(name, text)| program::write(&directory, name, &text).display().to_string());
     let mut run =
         Process::rarog(&directory, "run", &["run", &paths[0], &paths[1], "--ui-address", "0", "--output", "none"]);
-    let rest = announced(&mut run);
+    let rest = ui_client(&mut run);
     page_with(
         &rest,
         "/",
@@ -126,14 +126,14 @@ fn worker_ui_shows_pipelines() {
     page_with(&rest, "/", &["0 pipelines on worker ", "rarog apply"]);
     let deployed = rest.post("/api/v1/pipelines", &json!({"name": "ovens", "source": plant::program(&broker, "int")}));
     assert_eq!(deployed.expect("it answers").status, 201);
-    look_around(&rest, &broker);
+    check_pipeline_pages(&rest, &broker);
 }
 
 #[test]
 fn demo_ui_is_ready_when_announced() {
     let directory = fresh_directory();
     let mut demo = Process::rarog(&directory, "demo", &["demo", "--rate", "200", "--ui-address", "0"]);
-    let rest = announced(&mut demo);
+    let rest = ui_client(&mut demo);
     let first = rest.get("/").expect("it answers at once");
     assert!(first.status == 200 && first.body.contains("Reads the temperatures of 20 sensors"), "{first}");
     let overview = page_with(&rest, "/", &["hot-readings could not process "]);
@@ -145,8 +145,8 @@ fn demo_ui_is_ready_when_announced() {
     page_with(&rest, "/ui/tables", &["LastAlert"]);
 
     // Clients of its broker rely on these topics and types.
-    let said = demo.stderr();
-    let address = said
+    let stderr = demo.stderr();
+    let address = stderr
         .split_once("broker on ")
         .and_then(|(_, rest)| rest.split(',').next())
         .expect("the broker address is logged");
@@ -154,7 +154,7 @@ fn demo_ui_is_ready_when_announced() {
         [("e2e/input/1", "SensorReading"), ("e2e/output", "HighTemp"), ("demo/alerts", "Overheating")]
     {
         let observer = Observer::subscribe(&format!("tcp://{address}"), event_type, topic, 1);
-        assert_eq!(observer.members(0..1, &["event_type"], PATIENCE), json!([[event_type]]));
+        assert_eq!(observer.members(0..1, &["event_type"], TIMEOUT), json!([[event_type]]));
     }
     drop(demo);
     _ = std::fs::remove_dir_all(directory);

@@ -14,7 +14,7 @@ const RUN_AXE: &str = "const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa',
 pub fn audit(browser: &Browser) {
     let url = browser.evaluate("return location.href");
     browser.wait_until("body", "all regions are there", |text| !text.contains("Loading…"));
-    assert_eq!(browser.complaints(), [""; 0], "{url}");
+    assert_eq!(browser.console_errors(), [""; 0], "{url}");
     let page = browser.evaluate("return document.documentElement.outerHTML").to_string();
     assert!(!page.contains(SECRET), "{url}: {page}");
     assert_eq!(browser.evaluate("return document.querySelectorAll('main img, [onerror], [style]').length"), 0, "{url}");

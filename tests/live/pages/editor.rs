@@ -1,6 +1,6 @@
 //! The editor: in a browser on a cluster, and its trials on a file.
 
-use crate::live::pages::PATIENCE;
+use crate::live::pages::TIMEOUT;
 use crate::live::pages::alone::{after, page_with};
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR, VIEWER};
@@ -44,7 +44,7 @@ fn edit_trial_deploy_and_explain() {
     deploy(&browser, "+# edited", "kept");
     let viewer = Rest { key: Some(VIEWER.into()), ..cluster.coordinator(0) };
     let trial = viewer.post("/api/v1/editor/trials", &json!({"source": ""}));
-    assert_eq!([trial, viewer.get("/ui/editor")].map(|answer| answer.expect("it answers").status), [403, 403]);
+    assert_eq!([trial, viewer.get("/ui/editor")].map(|response| response.expect("it answers").status), [403, 403]);
 }
 
 fn write_and_try(browser: &Browser, broker: &Broker) {
@@ -98,12 +98,12 @@ fn trials_are_sandboxed_and_limited() {
     let command = [&limit, RAROG, "run", &path, "--input", &input, "--threads", "1", "--ui-address", "0"];
     let environment = [("MIMALLOC_ARENA_RESERVE", Path::new("32MiB"))];
     let mut run = Process::of(Path::new("prlimit"), &directory, "run", &command, &environment);
-    run.wait_for_stderr("/ui/editor", PATIENCE);
+    run.wait_for_stderr("/ui/editor", TIMEOUT);
     let rest = Rest::at(after(&run.stderr(), "http://127.0.0.1:").parse().expect("a port"));
     page_with(&rest, "/ui/editor", &["(x &gt; 1)", "2 events in, 1 result out"]);
     let trial = |source: &str| {
         let body = json!({"source": source, "events": "{\"x\": 7}\n".repeat(2000)}).to_string();
-        rest.raw("POST", "/api/v1/editor/trials", &[("content-type", "application/json")], body.as_bytes(), PATIENCE)
+        rest.raw("POST", "/api/v1/editor/trials", &[("content-type", "application/json")], body.as_bytes(), TIMEOUT)
             .expect("it answers")
     };
     let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -123,7 +123,7 @@ fn trials_are_sandboxed_and_limited() {
         assert!(refused.status == 409 && refused.body.contains(limit), "{refused}");
     }
     run.signal("TERM");
-    assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
+    assert_eq!(run.wait(TIMEOUT).code(), Some(0), "{}", run.stderr());
     _ = std::fs::remove_dir_all(directory);
 }
 
@@ -131,7 +131,7 @@ fn trials_are_sandboxed_and_limited() {
 fn trial_limits_memory_before_reading_request() {
     let mut trial =
         Command::new(RAROG).arg("trial").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
-    wait_until("the limit is set", PATIENCE, || {
+    wait_until("the limit is set", TIMEOUT, || {
         let limits = std::fs::read_to_string(format!("/proc/{}/limits", trial.id())).expect("it runs");
         limits.lines().any(|line| line.starts_with("Max data size") && line.contains(" 1073741824 ")).then_some(())
     });

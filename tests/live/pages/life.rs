@@ -1,6 +1,6 @@
 //! A cluster's lifecycle, observed only through the coordinator's UI.
 
-use crate::live::pages::PATIENCE;
+use crate::live::pages::TIMEOUT;
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR};
 use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
@@ -26,7 +26,7 @@ fn deploy_failover_and_dead_letter_replay() {
         see_records_flow(&browser);
         look_up_a_row(&browser);
         kill_a_worker(&browser, &mut cluster);
-        send_a_dead_letter_again(&browser, &cluster, &broker);
+        replay_dead_letter(&browser, &cluster, &broker);
     });
     lose_the_broker(&browser, &mut broker);
     lose_the_coordinator(&browser, &mut cluster);
@@ -52,8 +52,9 @@ fn deploy(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     browser.evaluate("window.isTheSame = true");
     plant::deploy(cluster, &plant::program(broker, "int"));
     let listed = browser.wait_for("#busiest", "running");
-    let said = ["kitchen/ovens", &format!("Finds hot ovens {MARKUP}"), "reads mqtt ovens/in", "writes mqtt ovens/hot"];
-    assert!(said.iter().all(|part| listed.contains(part)), "{listed}");
+    let expected =
+        ["kitchen/ovens", &format!("Finds hot ovens {MARKUP}"), "reads mqtt ovens/in", "writes mqtt ovens/hot"];
+    assert!(expected.iter().all(|part| listed.contains(part)), "{listed}");
     browser.wait_for("#timeline", "kitchen/ovens: deployed");
     browser.wait_until(EVENTS_IN, "events flow", flows);
     browser.wait_for("#servers", "kitchen/ovens");
@@ -133,13 +134,13 @@ fn kill_a_worker(browser: &Browser, cluster: &mut Cluster) {
     browser.wait_for("#timeline", &format!("resolved: worker {dies} is unhealthy"));
 }
 
-fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broker) {
+fn replay_dead_letter(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     let observer = Observer::subscribe(&broker.uri(), "judge", "ovens/hot", 1);
     plant::publish_unusable(broker);
     browser.wait_for("#unusable", "For example: seq of Reading is declared int");
     browser.click("#unusable a");
-    let letter = browser.wait_for("#entries", "bad_field");
-    assert!(letter.contains("seq of Reading is declared int") && letter.contains(MARKUP), "{letter}");
+    let dead_letter = browser.wait_for("#entries", "bad_field");
+    assert!(dead_letter.contains("seq of Reading is declared int") && dead_letter.contains(MARKUP), "{dead_letter}");
     browser.click("#entries button");
     browser.wait_for("#outcome", "1 dead letter failed again");
     audit(browser);
@@ -151,7 +152,7 @@ fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broke
     browser.click("#reasons button");
     browser.wait_for("#outcome", "Replayed 1 dead letter");
     browser.wait_for("#letters", "No dead letters are stored");
-    assert!(observer.wait_until(PATIENCE, |seen| seen.iter().any(|output| output.json()["seq"] == 0.5)));
+    assert!(observer.wait_until(TIMEOUT, |seen| seen.iter().any(|output| output.json()["seq"] == 0.5)));
 }
 
 fn lose_the_broker(browser: &Browser, broker: &mut Broker) {

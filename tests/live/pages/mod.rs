@@ -1,8 +1,8 @@
 //! The UI of coordinators, workers and runs, tested in a real browser and over plain HTTP.
 
+mod access;
 mod alone;
 mod audit;
-mod doors;
 mod editor;
 mod life;
 mod many;
@@ -11,4 +11,4 @@ mod plant;
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);

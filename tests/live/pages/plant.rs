@@ -1,6 +1,6 @@
 //! Fixtures: a cluster with API keys, and a program with secrets and with HTML in its text and events.
 
-use crate::live::pages::PATIENCE;
+use crate::live::pages::TIMEOUT;
 use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use rarog_mqtt_tests::rest::Rest;
@@ -30,8 +30,8 @@ pub fn cluster(workers: usize, secure: bool) -> Cluster {
     let coordinator_options = vec!["--api-keys".into(), file.display().to_string()];
     let worker_options = vec!["--api-key".into(), ADMIN.into()];
     let layout = Layout { secure, coordinator_options, worker_options, ..Layout::raft(1, &vec![0; workers]) };
-    let cluster = Cluster::start(&layout.patient());
-    cluster.wait_for_workers(0, workers as u64, PATIENCE);
+    let cluster = Cluster::start(&layout.long_ping_deadline());
+    cluster.wait_for_workers(0, workers as u64, TIMEOUT);
     cluster
 }
 
@@ -72,8 +72,8 @@ table Latest = Input
 pub fn deploy(cluster: &Cluster, source: &str) {
     let group = json!({"name": "kitchen", "pipelines": [{"name": "ovens", "source": source}]});
     let rest = Rest { key: Some(ADMIN.into()), ..cluster.coordinator(0) };
-    let answer = rest.post("/api/v1/cluster/pipeline-groups?replace=true", &group).expect("it answers");
-    assert!(matches!(answer.status, 200 | 201), "{answer}");
+    let response = rest.post("/api/v1/cluster/pipeline-groups?replace=true", &group).expect("it answers");
+    assert!(matches!(response.status, 200 | 201), "{response}");
 }
 
 /// Publishes a reading that is invalid if `seq` is declared as an int.
@@ -86,24 +86,24 @@ pub fn publish_unusable(broker: &Broker) {
 /// Runs `meanwhile` while publishing about 40 readings per second, from the sensors `cold`, `hot` and one whose name is
 /// markup.
 pub fn with_readings(broker: &Broker, meanwhile: impl FnOnce()) {
-    struct Ends<'f>(&'f AtomicBool);
-    impl Drop for Ends<'_> {
+    struct StopOnDrop<'f>(&'f AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Release);
         }
     }
-    let is_over = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     let uri = broker.uri();
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut publisher = Publisher::connect(&uri, "sensors");
             let sensors = [("cold", 20.0), ("hot", 80.0), ("cold", 21.0), (MARKUP, 60.0)].into_iter().cycle();
-            for (seq, (sensor, celsius)) in sensors.enumerate().take_while(|_| !is_over.load(Ordering::Acquire)) {
+            for (seq, (sensor, celsius)) in sensors.enumerate().take_while(|_| !done.load(Ordering::Acquire)) {
                 publisher.publish("ovens/in", 1, json!({"sensor": sensor, "celsius": celsius, "seq": seq}).to_string());
                 thread::sleep(Duration::from_millis(25));
             }
         });
-        let _ends = Ends(&is_over);
+        let _ends = StopOnDrop(&done);
         meanwhile();
     });
 }

@@ -2,7 +2,7 @@
 //!
 //! With `idle: 1h`, a source with timestamps advances only by its events, so no test races against a deadline.
 
-use crate::live::run::{PATIENCE, run, stop};
+use crate::live::run::{TIMEOUT, run, stop};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -44,7 +44,7 @@ impl Home {
     fn deliver(&mut self, process: &mut Process, messages: &[(&str, Value)]) {
         self.publish(messages);
         self.publish(&[("door/last", json!({"open": false, "ts": PAST + 10}))]);
-        process.wait_for_stderr("door last", PATIENCE);
+        process.wait_for_stderr("door last", TIMEOUT);
     }
 }
 
@@ -81,7 +81,7 @@ fn backlog_cancels_absences_and_starts_runs_on_arrival() {
     home.publish(&[("door/c", json!({"open": true})), ("door/b", json!({"open": false}))]);
     let restarted = std::time::Instant::now();
     let process = home.run("5", &program, true);
-    assert_eq!(home.out.members(0..2, &["name"], PATIENCE), json!([["a"], ["c"]]));
+    assert_eq!(home.out.members(0..2, &["name"], TIMEOUT), json!([["a"], ["c"]]));
     assert!(home.out.seen()[1].at - restarted >= Duration::from_secs(2));
     assert!(stop(process, 0).contains("late 0"));
     assert_eq!(home.out.count(), 2);
@@ -101,7 +101,7 @@ fn absences_wait_for_backlog_beyond_inflight_limit() {
         home.publish(&vec![("door/other", json!({"open": false})); 99]);
         home.publish(&[("door/b", json!({"open": false}))]);
         let process = home.run("3.1.1", &program, true);
-        assert_eq!(home.out.members(0..1, &["name"], PATIENCE), json!([["a"]]), "{watermark}");
+        assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["a"]]), "{watermark}");
         let log = stop(process, 0);
         assert!(
             log.contains("backlog read: 100 messages after a downtime of up to ") && log.contains("late 0"),
@@ -121,21 +121,21 @@ fn backlog_cancels_absences_after_second_restart() {
         other.port()
     );
     let mut process = home.run("5", &program, true);
-    process.wait_for_stderr(&format!(":{} (in): connected", home.broker.port()), PATIENCE);
-    process.wait_for_stderr(&format!(":{} (in): connected", other.port()), PATIENCE);
+    process.wait_for_stderr(&format!(":{} (in): connected", home.broker.port()), TIMEOUT);
+    process.wait_for_stderr(&format!(":{} (in): connected", other.port()), TIMEOUT);
     home.deliver(&mut process, &two_open_doors());
     stop(process, 0);
     other.stop();
     home.publish(&[("door/b", json!({"open": false}))]);
     let mut process = home.run("5", &program, true);
-    process.wait_for_stderr(BACKLOG_READ, PATIENCE);
+    process.wait_for_stderr(BACKLOG_READ, TIMEOUT);
     assert!(stop(process, 0).contains("out 0"), "the other broker's backlog is unread");
     other.launch();
     let mut publisher = Publisher::connect(&other.uri(), "load");
     publisher.publish("door/other", 1, r#"{"open":false}"#);
     publisher.finish();
     let _process = home.run("5", &program, true);
-    assert_eq!(home.out.members(0..1, &["name"], PATIENCE), json!([["a"]]));
+    assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["a"]]));
 }
 
 #[test]
@@ -145,15 +145,15 @@ fn overdue_absences_fire_without_further_messages() {
         let program = doors(watermark, TO_OUT);
         let mut process = home.run("5", &program, true);
         home.publish(&[("door/last", json!({"open": true, "ts": ts}))]);
-        process.wait_for_stderr("door last", PATIENCE);
+        process.wait_for_stderr("door last", TIMEOUT);
         stop(process, 0);
         // The downtime is longer than `within`.
         std::thread::sleep(Duration::from_secs(3));
         let mut process = home.run("5", &program, true);
-        process.wait_for_stderr(BACKLOG_READ, PATIENCE);
+        process.wait_for_stderr(BACKLOG_READ, TIMEOUT);
         // This would cancel the alarm if the wait had begun again.
         home.publish(&[("door/last", json!({"open": false, "ts": PAST + 1}))]);
-        assert_eq!(home.out.members(0..1, &["name"], PATIENCE), json!([["last"]]), "{watermark}");
+        assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["last"]]), "{watermark}");
     }
 }
 
@@ -167,7 +167,7 @@ stream Still = Motions as m -> not Motions .within(200ms) .emit(what: "still") .
 "#;
     let _process = home.run("5", program, false);
     home.publish(&[("door", json!({})), ("motion", json!({}))]);
-    home.out.wait_for(2, PATIENCE);
+    home.out.wait_for(2, TIMEOUT);
     let mut results: Vec<String> = home.out.seen().iter().map(|seen| seen.json()["what"].to_string()).collect();
     results.sort();
     assert_eq!(results, [r#""entry""#, r#""still""#]);
@@ -192,7 +192,7 @@ stream Rows = Devices.changes() .print("row", key)
         let reading = |at: u64| ("in", json!({"id": "a", "at": at}));
         let mut process = home.run("5", &program, has_checkpoints);
         home.publish(&[row(0)]);
-        process.wait_for_stderr("row a", PATIENCE);
+        process.wait_for_stderr("row a", TIMEOUT);
         stop(process, 0);
         home.publish(&[
             row(1),
@@ -203,11 +203,11 @@ stream Rows = Devices.changes() .print("row", key)
             reading(PAST + 2),
         ]);
         let mut process = home.run("5", &program, has_checkpoints);
-        process.wait_for_stderr(BACKLOG_READ, PATIENCE);
+        process.wait_for_stderr(BACKLOG_READ, TIMEOUT);
         // This row is not part of the backlog, so the late event after it sees the version at its own event time.
         home.publish(&[row(4), reading(PAST + 3), reading(now_ms() + 40_000), reading(now_ms() + 50_000)]);
         let expected = json!([[1, 2], [2, 4], [null, null], [null, null], [4, 8]]);
-        let found = home.out.members(0..5, &["most", "twice"], PATIENCE);
+        let found = home.out.members(0..5, &["most", "twice"], TIMEOUT);
         assert_eq!(found, expected, "out_of_order {out_of_order}, checkpoints {has_checkpoints}");
     }
 }

@@ -14,6 +14,6 @@ stream Out = Reading
 "#;
     let url = format!("broker=mqtt://127.0.0.1:{}", broker.port());
     let process = run(&broker, "elsewhere", text, &["--connector", &url]);
-    let said = stop(process, 0);
-    assert!(said.contains(&format!("127.0.0.1:{} (out): connected", broker.port())), "{said}");
+    let stderr = stop(process, 0);
+    assert!(stderr.contains(&format!("127.0.0.1:{} (out): connected", broker.port())), "{stderr}");
 }

@@ -1,6 +1,6 @@
 //! `.enrich` with real servers.
 
-use crate::live::run::{PATIENCE, run, stop};
+use crate::live::run::{TIMEOUT, run, stop};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::postgres::Postgres;
 use rarog_mqtt_tests::redis::Redis;
@@ -28,11 +28,11 @@ stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: 
         1,
         keys.iter().map(|&id| json!({"id": Into::<Value>::into(id)})).collect::<Value>().to_string(),
     );
-    (observer.members(0..outputs, &["id", "name", "enrich_status"], PATIENCE), stop(process, 0))
+    (observer.members(0..outputs, &["id", "name", "enrich_status"], TIMEOUT), stop(process, 0))
 }
 
 /// Starts a server that responds only once `requests` requests are pending.
-fn gathering(requests: usize) -> (Web, String) {
+fn barrier_server(requests: usize) -> (Web, String) {
     let port = free_port();
     let all = Barrier::new(requests);
     let web = Web::start(port, move |_| {
@@ -44,26 +44,26 @@ fn gathering(requests: usize) -> (Web, String) {
 
 #[test]
 fn requests_are_concurrent_and_deduplicated() {
-    let (web, connector) = gathering(3);
+    let (web, connector) = barrier_server(3);
     let (outputs, _) = enriched(&connector, "cache_ttl: 1h, timeout: 1m", &[1, 2, 1, 3], 4);
     assert_eq!(outputs, json!([[1, "x", "ok"], [2, "x", "ok"], [1, "x", "cached"], [3, "x", "ok"]]));
-    let mut asked: Vec<String> = web.requests().into_iter().map(|request| request.first).collect();
-    asked.sort();
-    assert_eq!(asked, [1, 2, 3].map(|key| format!("GET /names?key={key} HTTP/1.1")));
+    let mut requests: Vec<String> = web.requests().into_iter().map(|request| request.start_line).collect();
+    requests.sort();
+    assert_eq!(requests, [1, 2, 3].map(|key| format!("GET /names?key={key} HTTP/1.1")));
 }
 
 #[test]
 fn whole_floats_are_sent_as_integers() {
-    let (web, connector) = gathering(2);
+    let (web, connector) = barrier_server(2);
     enriched(&connector, "timeout: 1m", &[1.0, 2.5], 2);
-    let mut asked: Vec<String> = web.requests().into_iter().map(|request| request.first).collect();
-    asked.sort();
-    assert_eq!(asked, ["1", "2.5"].map(|key| format!("GET /names?key={key} HTTP/1.1")));
+    let mut requests: Vec<String> = web.requests().into_iter().map(|request| request.start_line).collect();
+    requests.sort();
+    assert_eq!(requests, ["1", "2.5"].map(|key| format!("GET /names?key={key} HTTP/1.1")));
 }
 
 #[test]
 fn timeout_uses_fallback() {
-    let (_web, connector) = gathering(100);
+    let (_web, connector) = barrier_server(100);
     assert_eq!(enriched(&connector, r#"timeout: 200ms, fallback: "?""#, &[1], 1).0, json!([[1, "?", "timeout"]]));
 }
 
@@ -85,7 +85,7 @@ fn miss_without_fallback_is_dead_letter() {
     let server = Redis::start();
     server.command(&["HSET", "1", "name", "hash"]);
     server.command(&["SET", "3", r#"{"name":"text"}"#]);
-    let (outputs, said) = enriched(&format!(r#"redis(url: "{}")"#, server.url()), "timeout: 1m", &[1, 2, 3], 2);
+    let (outputs, stderr) = enriched(&format!(r#"redis(url: "{}")"#, server.url()), "timeout: 1m", &[1, 2, 3], 2);
     assert_eq!(outputs, json!([[1, "hash", "ok"], [3, "text", "ok"]]));
-    assert!(said.contains("dead letters no_answer: 1"), "{said}");
+    assert!(stderr.contains("dead letters no_answer: 1"), "{stderr}");
 }

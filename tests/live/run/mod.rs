@@ -13,15 +13,15 @@ use rarog_mqtt_tests::{Broker, Process};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Stops a run with SIGTERM, checks its exit code and returns its stderr.
 fn stop(mut process: Process, code: i32) -> String {
     process.signal("TERM");
-    let status = process.wait(PATIENCE);
-    let said = process.stderr();
-    assert_eq!(status.code(), Some(code), "{said}");
-    said
+    let status = process.wait(TIMEOUT);
+    let stderr = process.stderr();
+    assert_eq!(status.code(), Some(code), "{stderr}");
+    stderr
 }
 
 /// Starts a program as `name` and waits until it has subscribed.
@@ -29,6 +29,6 @@ fn run(broker: &Broker, name: &str, program: &str, options: &[&str]) -> Process 
     let path = rarog_mqtt_tests::program::write(broker.directory(), name, program);
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(broker.directory(), name, &[&["run", path], options].concat());
-    process.wait_for_stderr("(in): connected", PATIENCE);
+    process.wait_for_stderr("(in): connected", TIMEOUT);
     process
 }

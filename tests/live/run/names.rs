@@ -1,6 +1,6 @@
 //! Runs with the same name: the same program takes over, and a different one is rejected.
 
-use crate::live::run::{PATIENCE, stop};
+use crate::live::run::{TIMEOUT, stop};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, program};
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -20,7 +20,7 @@ fn start(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process 
 
 fn running(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
     let mut process = start(broker, name, path, options);
-    process.wait_for_stderr("(in): connected", PATIENCE);
+    process.wait_for_stderr("(in): connected", TIMEOUT);
     process
 }
 
@@ -41,16 +41,16 @@ fn different_program_with_same_name_is_rejected() {
     let text = fs::read_to_string(&other).expect("it was written");
     fs::write(&other, text.replace("127.0.0.1", "localhost")).expect("it can be written");
     let mut second = start(&broker, "second", &other, &[]);
-    assert_eq!(second.wait(PATIENCE).code(), Some(4), "{}", second.stderr());
-    let said = second.stderr();
+    assert_eq!(second.wait(TIMEOUT).code(), Some(4), "{}", second.stderr());
+    let stderr = second.stderr();
     let names = [&format!("process {} ", first.pid()), "named hot", "--name"];
-    assert!(names.iter().all(|name| said.contains(*name)) && !said.contains("connected"), "{said}");
+    assert!(names.iter().all(|name| stderr.contains(*name)) && !stderr.contains("connected"), "{stderr}");
     publish(&broker, 0..100);
-    observer.wait_for(program::hot(100), PATIENCE);
+    observer.wait_for(program::hot(100), TIMEOUT);
     // The program can run under another name, or under the same one once it is free.
     stop(running(&broker, "named", &other, &["--name", "mine"]), 0);
-    let said = stop(first, 0);
-    assert!(said.contains("in 100, "), "{said}");
+    let stderr = stop(first, 0);
+    assert!(stderr.contains("in 100, "), "{stderr}");
     stop(running(&broker, "third", &other, &[]), 0);
 }
 
@@ -63,7 +63,7 @@ fn same_program_takes_over_via_symlink() {
     // Replace the file, as an editor does when saving.
     fs::rename(hot(&broker, "new"), &path).expect("it can be renamed");
     let second = running(&broker, "second", &broker.directory().join("link/hot.vpl"), &[]);
-    assert_eq!(first.wait(PATIENCE).code(), Some(4), "{}", first.stderr());
+    assert_eq!(first.wait(TIMEOUT).code(), Some(4), "{}", first.stderr());
     stop(second, 0);
 }
 

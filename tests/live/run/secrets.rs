@@ -1,6 +1,6 @@
 //! Secret references in programs are resolved where they are used and never displayed.
 
-use crate::live::run::{PATIENCE, stop};
+use crate::live::run::{TIMEOUT, stop};
 use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::cluster::wait_until;
 use rarog_mqtt_tests::ports::free_port;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Distinctive enough not to occur in a file by chance.
 const PASSWORD: &str = "Geheim-7fa3c1";
 
-fn guarded() -> Broker {
+fn broker_with_password() -> Broker {
     let user = Some(("falcon".to_owned(), PASSWORD.to_owned()));
     Broker::with(&Settings { user, ..Settings::default() })
 }
@@ -29,7 +29,7 @@ fn between_topics(connector: &str) -> String {
 
 #[test]
 fn passwords_come_from_variables_and_files() {
-    let broker = guarded();
+    let broker = broker_with_password();
     let file = broker.directory().join("word");
     fs::write(&file, format!("{PASSWORD}\n")).expect("it is writable");
     let connector = |password: &str| {
@@ -44,18 +44,18 @@ fn passwords_come_from_variables_and_files() {
         ("file", format!("password_file: \"{}\"", file.display())),
     ] {
         let mut process = start(broker.directory(), name, &connector(&password), &environment);
-        process.wait_for_stderr("(in): connected", PATIENCE);
-        let said = stop(process, 0);
-        assert!(said.contains("${RAROG_TEST_HOST}:") && !said.contains("127.0.0.1"), "{said}");
+        process.wait_for_stderr("(in): connected", TIMEOUT);
+        let output = stop(process, 0);
+        assert!(output.contains("${RAROG_TEST_HOST}:") && !output.contains("127.0.0.1"), "{output}");
     }
     for (name, password, missing) in [
         ("no-variable", "password: \"${RAROG_TEST_NONE}\"", "RAROG_TEST_NONE is not set"),
         ("no-file", "password_file: \"no/such/file\"", "no/such/file"),
     ] {
         let mut process = start(broker.directory(), name, &connector(password), &environment);
-        assert_eq!(process.wait(PATIENCE).code(), Some(2), "{}", process.stderr());
-        let said = process.stderr();
-        assert!(said.contains("connector broker: password") && said.contains(missing), "{said}");
+        assert_eq!(process.wait(TIMEOUT).code(), Some(2), "{}", process.stderr());
+        let output = process.stderr();
+        assert!(output.contains("connector broker: password") && output.contains(missing), "{output}");
     }
 }
 
@@ -68,12 +68,12 @@ fn topics_mix_variables_and_fields() {
         broker.port()
     );
     let mut process = start(broker.directory(), "site", &text, &[("RAROG_TEST_SITE", Path::new("plant/hall"))]);
-    process.wait_for_stderr("(in): connected", PATIENCE);
+    process.wait_for_stderr("(in): connected", TIMEOUT);
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("plant/hall/s1", 1, r#"{"celsius":20}"#);
     publisher.finish();
-    observer.wait_for(1, PATIENCE);
+    observer.wait_for(1, TIMEOUT);
     assert_eq!(&*observer.seen()[0].topic, "out/plant/hall/s1");
     stop(process, 0);
 }
@@ -89,12 +89,15 @@ fn url_secret_is_not_logged() {
         web.port
     );
     let mut process = start(&directory, "hook", &text, &[("RAROG_TEST_WORD", Path::new(PASSWORD))]);
-    process.wait_for_stderr("listening", PATIENCE);
-    let answer = read(&mut post(port, "/", r#"{"event_type":"Reading","n":1}"#)).expect("it answers");
-    assert!(answer.first.contains("200"), "{answer:?}");
-    assert!(web.requests()[0].first.starts_with(&format!("POST /{PASSWORD}/in ")), "{:?}", web.requests());
-    let said = stop(process, 0);
-    assert!(said.contains("/${RAROG_TEST_WORD}/in: the server answered 404") && !said.contains(PASSWORD), "{said}");
+    process.wait_for_stderr("listening", TIMEOUT);
+    let response = read(&mut post(port, "/", r#"{"event_type":"Reading","n":1}"#)).expect("it answers");
+    assert!(response.start_line.contains("200"), "{response:?}");
+    assert!(web.requests()[0].start_line.starts_with(&format!("POST /{PASSWORD}/in ")), "{:?}", web.requests());
+    let output = stop(process, 0);
+    assert!(
+        output.contains("/${RAROG_TEST_WORD}/in: the server answered 404") && !output.contains(PASSWORD),
+        "{output}"
+    );
     fs::remove_dir_all(directory).expect("it is there");
 }
 
@@ -114,7 +117,7 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
 
 #[test]
 fn secrets_stay_on_workers() {
-    let broker = guarded();
+    let broker = broker_with_password();
     let directory = fresh_directory();
     let secrets = fresh_directory();
     fs::write(secrets.join("plant"), PASSWORD).expect("it is writable");
@@ -133,11 +136,11 @@ fn secrets_stay_on_workers() {
     let worker = Process::rarog_with(&directory, "worker", &server, &environment);
     let call = |name: &str, arguments: &[&str]| {
         let mut process = Process::rarog(&directory, name, &[arguments, &["--coordinator", &url]].concat());
-        (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+        (process.wait(TIMEOUT).code(), process.stdout() + &process.stderr())
     };
-    wait_until("the worker is ready", PATIENCE, || {
-        let (code, said) = call("workers", &["workers"]);
-        (code == Some(0) && said.contains("ready")).then_some(())
+    wait_until("the worker is ready", TIMEOUT, || {
+        let (code, output) = call("workers", &["workers"]);
+        (code == Some(0) && output.contains("ready")).then_some(())
     });
 
     let address = format!("mqtt://falcon:${{RAROG_SECRET_WORD}}@127.0.0.1:{}", broker.port());
@@ -151,26 +154,26 @@ fn secrets_stay_on_workers() {
     {
         let path = program::write(&directory, name, &text);
         let path = path.to_str().expect("text");
-        let (code, said) = call(name, &["deploy", path, "--group", name, "--wait"]);
-        assert_eq!(code, Some(0), "{said}\n{}", worker.stdout());
+        let (code, output) = call(name, &["deploy", path, "--group", name, "--wait"]);
+        assert_eq!(code, Some(0), "{output}\n{}", worker.stdout());
     }
     let (_, shown) = call("shown", &["connectors", "--json"]);
     assert!(shown.contains("${RAROG_SECRET_WORD}"), "{shown}");
     let answers = ["/api/v1/cluster/connectors", "/api/v1/cluster/pipeline-groups"]
         .map(|path| Rest::at(coordinator).get(path).expect("it answers").body);
-    assert!(answers.iter().all(|answer| !answer.contains(PASSWORD)), "{answers:?}");
+    assert!(answers.iter().all(|response| !response.contains(PASSWORD)), "{answers:?}");
 
     // Secrets that a deployed program may not read.
-    for (name, password, why) in [
+    for (name, password, reason) in [
         ("other", "password: \"${RAROG_TEST_WORD}\"", "RAROG_SECRET_"),
         ("outside", "password_file: \"../worker.out\"", "--secrets-dir"),
     ] {
         let text =
             between_topics(&format!("connector broker = mqtt(host: \"127.0.0.1\", username: \"u\", {password})"));
         let path = program::write(&directory, name, &text);
-        let (code, said) =
+        let (code, output) =
             call(name, &["deploy", path.to_str().expect("text"), "--group", name, "--wait", "--timeout", "20s"]);
-        assert!(code == Some(1) && said.contains(why), "{code:?} {said}");
+        assert!(code == Some(1) && output.contains(reason), "{code:?} {output}");
     }
     assert_eq!(files_with(&directory, PASSWORD), Vec::<PathBuf>::new());
     for folder in &[directory, secrets] {

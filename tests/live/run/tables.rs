@@ -1,6 +1,6 @@
 //! Tables that are fed by a broker, a file, a database and a URL.
 
-use crate::live::run::{PATIENCE, run, stop};
+use crate::live::run::{TIMEOUT, run, stop};
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::postgres::Postgres;
 use rarog_mqtt_tests::web::Web;
@@ -43,10 +43,10 @@ table Devices = Device {rest}
     }
 
     #[track_caller]
-    fn finds(&mut self, id: &str, most: Option<u32>) {
+    fn assert_lookup(&mut self, id: &str, most: Option<u32>) {
         let before = self.found.count();
         self.publisher.publish(&format!("readings/{id}"), 1, "{}");
-        assert_eq!(self.found.members(before..before + 1, &["id", "most"], PATIENCE), json!([[id, most]]));
+        assert_eq!(self.found.members(before..before + 1, &["id", "most"], TIMEOUT), json!([[id, most]]));
     }
 }
 
@@ -62,13 +62,13 @@ fn retained_rows_load_first_and_empty_payloads_delete() {
         let state = plant.broker.directory().join("state").display().to_string();
         let options: &[&str] = if has_checkpoints { &["--checkpoint-dir", &state] } else { &[] };
         let process = run(&plant.broker, "retained", &program, options);
-        plant.finds("d499", Some(499));
+        plant.assert_lookup("d499", Some(499));
         for (id, payload, most) in [("d1", "", None), ("d2", "null", None), ("d1", r#"{"most":7}"#, Some(7))] {
             plant.publisher.publish_retained(&format!("devices/{id}"), payload);
-            plant.finds(id, most);
+            plant.assert_lookup(id, most);
         }
         plant.publisher.publish("devices/unretained", 1, r#"{"most":8}"#);
-        plant.finds("unretained", Some(8));
+        plant.assert_lookup("unretained", Some(8));
         let stderr = stop(process, 0);
         assert!(stderr.contains("dead 0") && !stderr.contains("without rows"), "{stderr}");
 
@@ -76,28 +76,28 @@ fn retained_rows_load_first_and_empty_payloads_delete() {
         plant.publisher.publish("readings/d400", 1, "{}");
         plant.publisher.finish();
         let _process = run(&plant.broker, "retained", &program, options);
-        assert_eq!(plant.found.members(5..6, &["id", "most"], PATIENCE), json!([["d400", 400]]));
-        plant.finds("d2", None);
-        plant.finds("unretained", has_checkpoints.then_some(8));
+        assert_eq!(plant.found.members(5..6, &["id", "most"], TIMEOUT), json!([["d400", 400]]));
+        plant.assert_lookup("d2", None);
+        plant.assert_lookup("unretained", has_checkpoints.then_some(8));
     }
 }
 
 /// Asserts that a table follows its source from a = 1, b = 2, c = 3 to a = 1, b = 4 after `edit`. A view sees each
 /// refresh as one step.
-fn is_followed(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
+fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
     let program =
         plant.program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = {connector}"));
     let mut process = run(&plant.broker, "fetched", &program, &[]);
-    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), PATIENCE);
-    plant.finds("c", Some(3));
+    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), TIMEOUT);
+    plant.assert_lookup("c", Some(3));
     edit();
-    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[6], [5]]));
+    assert_eq!(plant.sums.members(0..2, &["total"], TIMEOUT), json!([[6], [5]]));
     assert_eq!(
-        plant.changes.members(0..5, &["id", "most"], PATIENCE),
+        plant.changes.members(0..5, &["id", "most"], TIMEOUT),
         json!([["a", 1], ["b", 2], ["c", 3], ["b", 4], ["c", null]])
     );
-    plant.finds("b", Some(4));
-    plant.finds("c", None);
+    plant.assert_lookup("b", Some(4));
+    plant.assert_lookup("c", None);
     assert!(stop(process, 0).contains("out 10, late 0"));
 }
 
@@ -108,28 +108,28 @@ fn file_table_refreshes() {
     fs::write(&path, "id,most\na,1\nb,2\nc,3\n")
         .and(fs::write(&new, "most;id\n9;b\n4;b\n1;a\n"))
         .expect("they can be written");
-    is_followed(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
+    assert_refreshes(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
 }
 
 #[test]
 fn database_table_refreshes_across_restart() {
     let mut server = Postgres::start();
     server.sql("create table devices (id text, most int); insert into devices values ('a', 1), ('b', 2), ('c', 3)");
-    is_followed(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
+    assert_refreshes(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
         server.stop();
-        server.start_again();
+        server.restart();
         server.sql("update devices set most = 4 where id = 'b'; delete from devices where id = 'c'");
     });
 }
 
 #[test]
 fn http_table_keeps_rows_on_bad_responses() {
-    let answer = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
+    let response = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
     let port = free_port();
-    let given = answer.clone();
+    let given = response.clone();
     let web =
         Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("not poisoned") });
-    is_followed(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
+    assert_refreshes(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
         for next in [
             "500 Broken",
             "200 OK",
@@ -139,9 +139,9 @@ fn http_table_keeps_rows_on_bad_responses() {
             "200 OK\n\n<html>\n<p>Sorry, log in</p>\n</html>",
             "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":\"b\",\"most\":4}]",
         ] {
-            *answer.lock().expect("not poisoned") = next;
+            *response.lock().expect("not poisoned") = next;
             let before = web.requests().len();
-            web.wait_until(PATIENCE, |requests| requests.len() > before + 1);
+            web.wait_until(TIMEOUT, |requests| requests.len() > before + 1);
         }
     });
 }
@@ -155,7 +155,7 @@ fn lookups_continue_after_load_timeout() {
         ".from(rows, load: 300ms) .key(id)\nconnector rows = http(url: \"http://127.0.0.1:{port}\")"
     ));
     let process = run(&plant.broker, "unloaded", &program, &[]);
-    plant.finds("a", None);
+    plant.assert_lookup("a", None);
     assert!(stop(process, 0).contains("table Devices is not loaded after 300ms"));
 }
 
@@ -169,7 +169,7 @@ fn rows_expire_while_idle() {
         &[],
     );
     plant.publisher.publish("devices/a", 1, r#"{"most":1}"#);
-    assert_eq!(plant.changes.members(0..2, &["id", "most"], PATIENCE), json!([["a", 1], ["a", null]]));
+    assert_eq!(plant.changes.members(0..2, &["id", "most"], TIMEOUT), json!([["a", 1], ["a", null]]));
 }
 
 #[test]
@@ -185,13 +185,13 @@ fn retained_rows_reload_after_edit_or_qos_0() {
     plant.publisher.finish();
     for (condition, most) in [(".where(most > 5)", None), ("", Some(1))] {
         let process = start(&plant, condition, u8::from(most.is_none()));
-        plant.finds("a", most);
+        plant.assert_lookup("a", most);
         assert_eq!(stop(process, 0).contains("arrived with QoS 0"), most.is_some());
     }
     plant.publisher.publish_retained("devices/a", r#"{"most":2}"#);
     plant.publisher.finish();
     let _process = start(&plant, "", 0);
-    assert_eq!(plant.changes.members(0..2, &["most"], PATIENCE), json!([[1], [2]]));
+    assert_eq!(plant.changes.members(0..2, &["most"], TIMEOUT), json!([[1], [2]]));
 }
 
 #[test]
@@ -207,9 +207,9 @@ fn change_intervals_fire_despite_old_rows() {
     let program =
         plant.program(&format!(".from(rows, refresh: 100ms) .key(id)\nconnector rows = file(path: {path:?})"));
     let _process = run(&plant.broker, "old", &program.replace("Total.changes()", "Total.changes().every(100ms)"), &[]);
-    plant.sums.wait_for(1, PATIENCE);
+    plant.sums.wait_for(1, TIMEOUT);
     write("b,2,2023-01-02T00:00:00Z\n");
-    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[3], [2]]));
+    assert_eq!(plant.sums.members(0..2, &["total"], TIMEOUT), json!([[3], [2]]));
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn empty_table_warns_only_on_first_load() {
     let program = plant.program(r#".from(broker, topic: "devices/{id}") .key(id)"#);
     for warnings in [1, 0] {
         let process = run(&plant.broker, "empty", &program, &["--checkpoint-dir", &state]);
-        plant.finds("a", None);
+        plant.assert_lookup("a", None);
         let stderr = stop(process, 0);
         assert_eq!(stderr.matches("table Devices: it was loaded without rows").count(), warnings, "{stderr}");
     }
@@ -232,15 +232,15 @@ fn clear_survives_restart() {
     let program = plant.program(r#".from(broker, topic: "devices") .key(id) .clear_when(most == 0)"#);
     let process = run(&plant.broker, "clear", &program, &["--checkpoint-dir", &state]);
     plant.publisher.publish("devices", 1, r#"{"id":"a","most":1}"#);
-    plant.finds("a", Some(1));
+    plant.assert_lookup("a", Some(1));
     plant.publisher.publish("devices", 1, r#"{"most":0}"#);
-    plant.finds("a", None);
+    plant.assert_lookup("a", None);
     stop(process, 0);
     let _process = run(&plant.broker, "clear", &program, &["--checkpoint-dir", &state]);
     plant.publisher.publish("devices", 1, r#"{"id":"b","most":2,"ts":"2020-01-01T00:00:00Z"}"#);
     plant.publisher.publish("devices", 1, r#"{"id":"c","most":3}"#);
     for (id, most) in [("a", None), ("b", None), ("c", Some(3))] {
-        plant.finds(id, most);
+        plant.assert_lookup(id, most);
     }
 }
 
@@ -255,10 +255,10 @@ fn future_dated_rows_are_kept() {
             .replace("most: int", "most: int, until: timestamp")
             .replace("Total.changes()", "Total.changes().every(100ms)");
         let process = run(&plant.broker, "future", &program, &[]);
-        plant.finds("a", Some(1));
-        assert_eq!(plant.sums.members(0..1, &["total"], PATIENCE), json!([[1]]));
+        plant.assert_lookup("a", Some(1));
+        assert_eq!(plant.sums.members(0..1, &["total"], TIMEOUT), json!([[1]]));
         plant.publisher.publish("devices/a", 1, r#"{"most":2,"until":"2201-01-01T00:00:00Z"}"#);
-        plant.finds("a", Some(renewed));
+        plant.assert_lookup("a", Some(renewed));
         let stderr = stop(process, 0);
         assert!(stderr.contains("late 0, dead 0"), "{stderr}");
         assert_eq!(stderr.matches("until of Device is in the future").count(), usize::from(timestamp.is_empty()));
@@ -279,13 +279,13 @@ fn refresh_replaces_future_rows_and_keeps_scheduled_versions() {
     let program = plant
         .program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = file(path: {path:?})"));
     let mut process = run(&plant.broker, "scheduled", &program, &[]);
-    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), PATIENCE);
-    plant.finds("a", Some(1));
-    plant.finds("b", Some(2));
+    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), TIMEOUT);
+    plant.assert_lookup("a", Some(1));
+    plant.assert_lookup("b", Some(2));
     write("3,2201", 4, 1);
-    assert_eq!(plant.changes.members(3..5, &["id", "most"], PATIENCE), json!([["a", 3], ["z", 1]]));
-    plant.finds("a", Some(3));
-    plant.finds("b", Some(4));
+    assert_eq!(plant.changes.members(3..5, &["id", "most"], TIMEOUT), json!([["a", 3], ["z", 1]]));
+    plant.assert_lookup("a", Some(3));
+    plant.assert_lookup("b", Some(4));
 }
 
 #[test]
@@ -310,15 +310,15 @@ stream D = Declared.changes() .emit(key, after) .to(broker, topic: "found")
     );
     let process = run(&plant.broker, "columns", &program, &[]);
     let data = json!({"id": 77, "ts": 5});
-    let any = plant.changes.members(0..1, &["after"], PATIENCE)[0][0].take();
+    let any = plant.changes.members(0..1, &["after"], TIMEOUT)[0][0].take();
     let columns = ["id", "event_type", "type", "data"].map(|name| &any[name]);
     assert_eq!(json!(columns), json!([1, "install", "Open", data]));
     assert_eq!(
-        plant.found.members(0..1, &["after"], PATIENCE),
+        plant.found.members(0..1, &["after"], TIMEOUT),
         json!([[{"id": 1, "data": data, "type": "Open", "sim": "89882280666027595366"}]])
     );
     server.sql("delete from t");
-    assert_eq!(plant.found.members(1..2, &["key", "after"], PATIENCE), json!([[1, null]]));
+    assert_eq!(plant.found.members(1..2, &["key", "after"], TIMEOUT), json!([[1, null]]));
     let stderr = stop(process, 0);
     assert!(stderr.contains("dead 0") && stderr.contains("table Any: sim has whole numbers"), "{stderr}");
     assert_eq!(stderr.matches("lose digits").count(), 1, "{stderr}");

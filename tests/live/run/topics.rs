@@ -1,6 +1,6 @@
 //! Output topic templates, filled in from the record.
 
-use crate::live::run::{PATIENCE, run, stop};
+use crate::live::run::{TIMEOUT, run, stop};
 use rarog_mqtt_tests::{Broker, Observer, Publisher};
 use serde_json::Value;
 use std::fs;
@@ -36,7 +36,7 @@ fn templated_topics_with_retain() {
         &broker,
         &[r#""sensor":"a","floor":1"#, r#""sensor":"küche 2","floor":-1"#, r#""sensor":"a","floor":1,"again":true"#],
     );
-    observer.wait_for(3, PATIENCE);
+    observer.wait_for(3, TIMEOUT);
     let seen = observer.seen();
     let topics: Vec<&str> = seen.iter().map(|seen| &*seen.topic).collect();
     assert_eq!(topics, ["alerts/1/a", "alerts/-1/küche 2", "alerts/1/a"]);
@@ -44,13 +44,13 @@ fn templated_topics_with_retain() {
     assert_eq!(seen[2].json()["again"], true);
     // A later subscriber receives the last retained message of each topic.
     let late = Observer::subscribe(&broker.uri(), "late", "alerts/#", 1);
-    late.wait_for(2, PATIENCE);
+    late.wait_for(2, TIMEOUT);
     let mut kept: Vec<(String, Value)> =
         late.seen().iter().map(|seen| (seen.topic.to_string(), seen.json()["again"].clone())).collect();
     kept.sort_by(|a, b| a.0.cmp(&b.0));
     assert_eq!(kept, [("alerts/-1/küche 2".into(), Value::Null), ("alerts/1/a".into(), true.into())]);
-    let said = stop(process, 0);
-    assert!(said.contains("in 3, out 3, late 0, dead 0"), "{said}");
+    let stderr = stop(process, 0);
+    assert!(stderr.contains("in 3, out 3, late 0, dead 0"), "{stderr}");
 }
 
 #[test]
@@ -73,28 +73,28 @@ fn invalid_topic_value_is_dead_lettered() {
             r#""sensor":"last""#,
         ],
     );
-    observer.wait_for(1, PATIENCE);
+    observer.wait_for(1, TIMEOUT);
     assert_eq!(observer.seen()[0].topic.as_ref(), "last/state");
-    let said = stop(process, 0);
-    assert!(said.contains("dead letters undeliverable: 7") && !said.contains("not confirmed"), "{said}");
-    let letters: Vec<Value> = fs::read_to_string(&dead)
+    let stderr = stop(process, 0);
+    assert!(stderr.contains("dead letters undeliverable: 7") && !stderr.contains("not confirmed"), "{stderr}");
+    let dead_letters: Vec<Value> = fs::read_to_string(&dead)
         .expect("dead letters are written")
         .lines()
         .map(|line| serde_json::from_str(line).expect("a dead letter is JSON"))
         .collect();
-    let details: Vec<&str> = letters.iter().map(|letter| letter["detail"].as_str().expect("a text")).collect();
-    let whys = ["sensor is null", r#""a/b""#, "'+'", "'#'", r"'\0'", r"'\n'", "reserved for the broker"];
-    assert_eq!(details.len(), whys.len(), "{details:?}");
-    for (detail, why) in details.iter().zip(whys) {
-        assert!(detail.starts_with("to {sensor}/state: ") && detail.contains(why), "{detail}");
+    let details: Vec<&str> = dead_letters.iter().map(|letter| letter["detail"].as_str().expect("a text")).collect();
+    let reasons = ["sensor is null", r#""a/b""#, "'+'", "'#'", r"'\0'", r"'\n'", "reserved for the broker"];
+    assert_eq!(details.len(), reasons.len(), "{details:?}");
+    for (detail, reason) in details.iter().zip(reasons) {
+        assert!(detail.starts_with("to {sensor}/state: ") && detail.contains(reason), "{detail}");
     }
-    assert_eq!(letters[1]["raw"].as_str().map(|raw| raw.contains(r#""sensor":"a/b""#)), Some(true));
+    assert_eq!(dead_letters[1]["raw"].as_str().map(|raw| raw.contains(r#""sensor":"a/b""#)), Some(true));
     // Everything was acknowledged, so nothing is redelivered.
     let process = run(&broker, "refused", &program(&broker, "{sensor...}/state"), &options);
     publish(&broker, &[r#""sensor":"a/b""#]);
     let deep = Observer::subscribe(&broker.uri(), "deep", "a/#", 1);
-    deep.wait_for(1, PATIENCE);
+    deep.wait_for(1, TIMEOUT);
     assert_eq!(deep.seen()[0].topic.as_ref(), "a/b/state");
-    let said = stop(process, 0);
-    assert!(said.contains("in 1, out 1, late 0, dead 0"), "{said}");
+    let stderr = stop(process, 0);
+    assert!(stderr.contains("in 1, out 1, late 0, dead 0"), "{stderr}");
 }

@@ -1,6 +1,6 @@
 //! Live runs that receive only invalid messages.
 
-use crate::live::run::{PATIENCE, run, stop};
+use crate::live::run::{TIMEOUT, run, stop};
 use rarog_mqtt_tests::{Broker, Publisher, program};
 
 #[test]
@@ -14,9 +14,12 @@ fn only_invalid_input_exits_with_code_1() {
     };
     let mut process = run(&broker, "unusable", &text, &[]);
     publish(r#"{"event_type":"SensorReading","temperature":"hot"}"#);
-    process.wait_for_stderr("dead letter bad_field", PATIENCE);
-    let said = stop(process, 1);
-    assert!(said.contains("cannot use the event received: temperature") && said.contains("sensor_id: str"), "{said}");
+    process.wait_for_stderr("dead letter bad_field", TIMEOUT);
+    let stderr = stop(process, 1);
+    assert!(
+        stderr.contains("cannot use the event received: temperature") && stderr.contains("sensor_id: str"),
+        "{stderr}"
+    );
     // A run that received nothing has not failed.
     stop(run(&broker, "unusable", &text, &[]), 0);
 }

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long the worker may take to start, and all pipelines to connect.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Delay between the last connection and the first measurement, so that resources used for installation are released.
 const SETTLE: Duration = Duration::from_secs(12);
 
@@ -39,7 +39,7 @@ fn main() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let worker = Worker::start(&broker, pipelines);
     let empty = worker.usage();
-    let (answers, until_running) = worker.install(&broker, pipelines);
+    let (response_times, until_running) = worker.install(&broker, pipelines);
     thread::sleep(SETTLE);
     let before = worker.usage();
     let began = Instant::now();
@@ -48,7 +48,8 @@ fn main() {
     let elapsed = began.elapsed();
 
     let each = |total: f64| total / pipelines as f64;
-    let at = |part: f64| answers[((answers.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1e3;
+    let at =
+        |part: f64| response_times[((response_times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1e3;
     println!("{pipelines} idle pipelines on one worker, and what it costs without any:");
     println!("| what | all | without | each |\n|---|---|---|---|");
     let memory = after.resident_mib - empty.resident_mib;
@@ -89,10 +90,10 @@ impl Worker {
         let state = broker.directory().join("worker");
         let state = state.to_str().expect("temporary paths are text");
         let port_text = port.to_string();
-        let most = pipelines.to_string();
-        let options = ["server", "--port", &port_text, "--state-dir", state, "--max-pipelines", &most];
+        let max_pipelines = pipelines.to_string();
+        let options = ["server", "--port", &port_text, "--state-dir", state, "--max-pipelines", &max_pipelines];
         let worker = Worker { process: Process::rarog(broker.directory(), "worker", &options), rest: Rest::at(port) };
-        wait_until("the worker", PATIENCE, || worker.rest.get("/health").ok());
+        wait_until("the worker", TIMEOUT, || worker.rest.get("/health").ok());
         worker
     }
 
@@ -102,20 +103,20 @@ impl Worker {
         let deploy = |number: usize| {
             let source = program::seed("broker", broker.port(), &format!("in/{number}"), &format!("out/{number}"));
             let name = format!("idle-{number}");
-            let asked = Instant::now();
-            let answer = self.rest.post("/api/v1/pipelines", &json!({"name": name, "source": source}));
-            let answer = answer.expect("the worker answers");
-            assert_eq!(answer.status, 201, "{answer}");
-            asked.elapsed()
+            let sent_at = Instant::now();
+            let response = self.rest.post("/api/v1/pipelines", &json!({"name": name, "source": source}));
+            let response = response.expect("the worker answers");
+            assert_eq!(response.status, 201, "{response}");
+            sent_at.elapsed()
         };
-        let mut answers: Vec<Duration> = (0..pipelines).map(deploy).collect();
-        answers.sort_unstable();
+        let mut response_times: Vec<Duration> = (0..pipelines).map(deploy).collect();
+        response_times.sort_unstable();
         let all_run = format!("varpulis_active_streams {pipelines}\n");
-        wait_until("all pipelines", PATIENCE, || {
-            let answer = self.rest.get("/metrics").ok()?;
-            answer.body.contains(&all_run).then_some(())
+        wait_until("all pipelines", TIMEOUT, || {
+            let response = self.rest.get("/metrics").ok()?;
+            response.body.contains(&all_run).then_some(())
         });
-        (answers, began.elapsed())
+        (response_times, began.elapsed())
     }
 
     fn usage(&self) -> Usage {

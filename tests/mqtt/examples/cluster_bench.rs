@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RATE: f64 = 250.0;
 /// Pause between faults, after the cluster has recovered.
-const REST: Duration = Duration::from_millis(700);
+const PAUSE: Duration = Duration::from_millis(700);
 const PIPELINE: &str = "sensor_filter_1";
 /// Whether coordinators, workers and clients use TLS.
 static SECURE: AtomicBool = AtomicBool::new(false);
@@ -59,19 +59,19 @@ fn started() -> Cluster {
     let secure = SECURE.load(Ordering::Acquire);
     let layout = Layout { know_all: true, secure, ..Layout::raft(3, &[0, 1, 2]) };
     let cluster = Cluster::start(&layout);
-    cluster.wait_for_leader(PATIENCE);
-    whole(&cluster);
+    cluster.wait_for_leader(TIMEOUT);
+    wait_healthy(&cluster);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster.deploy(0, 1);
-    cluster.wait_placed(0, PIPELINE, "", PATIENCE);
+    cluster.wait_placed(0, PIPELINE, "", TIMEOUT);
     cluster
 }
 
 /// Waits for a leader and all workers.
-fn whole(cluster: &Cluster) {
-    cluster.wait_for_leader(PATIENCE);
+fn wait_healthy(cluster: &Cluster) {
+    cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 3, PATIENCE);
+        cluster.wait_for_workers(coordinator, 3, TIMEOUT);
     }
 }
 
@@ -85,13 +85,13 @@ fn under_load(name: &str, rounds: usize, fault: impl Fn(&mut Cluster) -> Round) 
         let load = &mut load;
         let publishing = scope.spawn(|| load.publish_paced(RATE, &[1], |_| stop.load(Ordering::Acquire)));
         for _ in 0..rounds {
-            thread::sleep(REST);
+            thread::sleep(PAUSE);
             let began = Instant::now();
             measured.push(fault(&mut cluster));
-            whole(&cluster);
+            wait_healthy(&cluster);
             at.push((began, Instant::now()));
         }
-        thread::sleep(REST);
+        thread::sleep(PAUSE);
         stop.store(true, Ordering::Release);
         publishing.join().expect("the load does not panic");
     });
@@ -109,7 +109,7 @@ fn under_load(name: &str, rounds: usize, fault: impl Fn(&mut Cluster) -> Round) 
     row(name, "output gap", goal, gaps);
     println!(
         "| {name} | of {} outputs: lost {}, repeated {}, repeated without known id {}, invented {} | | | | | 0, -, 0, 0 |",
-        tally.expected, tally.lost, tally.repeated, tally.repeated_without_id, tally.invented
+        tally.expected, tally.lost, tally.repeated, tally.repeated_without_id, tally.spurious
     );
 }
 
@@ -121,8 +121,8 @@ fn row(name: &str, what: &str, goal: &str, mut times: Vec<Duration>) {
 
 /// Returns the indexes of the pipeline's worker and of the leader.
 fn owner(cluster: &Cluster) -> (usize, usize) {
-    let leader = cluster.wait_for_leader(PATIENCE);
-    let (worker, _) = cluster.wait_placed(leader, PIPELINE, "", PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
+    let (worker, _) = cluster.wait_placed(leader, PIPELINE, "", TIMEOUT);
     (cluster.worker(&worker), leader)
 }
 
@@ -130,7 +130,7 @@ fn owner(cluster: &Cluster) -> (usize, usize) {
 fn detected(cluster: &Cluster, coordinator: usize, worker: usize, began: Instant) -> Duration {
     let name = cluster.workers[worker].name.clone();
     while cluster.worker_status(coordinator, &name).as_deref() == Some("ready") {
-        assert!(began.elapsed() < PATIENCE, "{name} is still reported as ready");
+        assert!(began.elapsed() < TIMEOUT, "{name} is still reported as ready");
     }
     began.elapsed()
 }
@@ -140,8 +140,8 @@ fn kill(cluster: &mut Cluster) -> Round {
     let began = Instant::now();
     cluster.workers[worker].kill();
     let detected = detected(cluster, leader, worker, began);
-    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), PATIENCE);
-    thread::sleep(REST);
+    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), TIMEOUT);
+    thread::sleep(PAUSE);
     cluster.workers[worker].launch();
     vec![("detected", "10 / 50", detected)]
 }
@@ -151,14 +151,14 @@ fn hang(cluster: &mut Cluster) -> Round {
     let began = Instant::now();
     cluster.workers[worker].pause();
     let detected = detected(cluster, leader, worker, began);
-    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), PATIENCE);
-    thread::sleep(REST);
+    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), TIMEOUT);
+    thread::sleep(PAUSE);
     cluster.workers[worker].resume();
     vec![("detected", "1000 / 1500", detected)]
 }
 
 fn leader(cluster: &mut Cluster) -> Round {
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     let other = cluster.coordinator((leader + 1) % 3);
     let began = Instant::now();
     cluster.coordinators[leader].kill();
@@ -167,16 +167,16 @@ fn leader(cluster: &mut Cluster) -> Round {
         number += 1;
         let params = json!({"host": "127.0.0.1", "port": format!("{}", 1000 + (began.elapsed().as_nanos() % 60_000))});
         let body = json!({"name": "written", "connector_type": "mqtt", "params": params});
-        let answer = match number {
-            _ if other.get("/api/v1/cluster/connectors/written").is_ok_and(|answer| answer.status == 200) => {
+        let response = match number {
+            _ if other.get("/api/v1/cluster/connectors/written").is_ok_and(|response| response.status == 200) => {
                 other.put("/api/v1/cluster/connectors/written", &body)
             }
             _ => other.post("/api/v1/cluster/connectors", &body),
         };
-        if answer.is_ok_and(|answer| matches!(answer.status, 200 | 201)) {
+        if response.is_ok_and(|response| matches!(response.status, 200 | 201)) {
             break began.elapsed();
         }
-        assert!(began.elapsed() < PATIENCE, "no write succeeds");
+        assert!(began.elapsed() < TIMEOUT, "no write succeeds");
     };
     cluster.coordinators[leader].launch();
     vec![("a write succeeds", "500 / 900 (goal 300 / 700)", written)]
@@ -188,9 +188,9 @@ fn planned_move(cluster: &mut Cluster) -> Round {
     let id = cluster.group_id(leader, "group_1").expect("the group is listed");
     let began = Instant::now();
     let path = format!("/api/v1/cluster/pipelines/{id}/{PIPELINE}/migrate");
-    let answer = cluster.coordinator(leader).post(&path, &json!({"target_worker_id": target})).expect("it answers");
-    assert_eq!(answer.status, 202, "{answer}");
-    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), PATIENCE);
+    let response = cluster.coordinator(leader).post(&path, &json!({"target_worker_id": target})).expect("it answers");
+    assert_eq!(response.status, 202, "{response}");
+    cluster.wait_placed(leader, PIPELINE, &cluster.workers[worker].name.clone(), TIMEOUT);
     vec![("moved", "", began.elapsed())]
 }
 
@@ -200,7 +200,7 @@ fn cold(rounds: usize) {
     for n in 2..=3 {
         assert_eq!(cluster.register_connector(0, n).status, 201);
         cluster.deploy(0, n);
-        cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", PATIENCE);
+        cluster.wait_placed(0, &format!("sensor_filter_{n}"), "", TIMEOUT);
     }
     let mut load = Load::connect(&cluster.broker.uri());
     let mut times = Vec::new();
@@ -214,9 +214,9 @@ fn cold(rounds: usize) {
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
             member.launch();
         }
-        wait_until("all pipelines produce", PATIENCE, || (load.tally().lost == 0).then_some(()));
+        wait_until("all pipelines produce", TIMEOUT, || (load.tally().lost == 0).then_some(()));
         times.push(began.elapsed());
-        whole(&cluster);
+        wait_healthy(&cluster);
     }
     row("cold restart", "every pipeline produces", "5000", times);
     let tally = load.account();
@@ -229,7 +229,7 @@ fn cold(rounds: usize) {
 /// Counts false alarms in a fault-free cluster.
 fn quiet(time: Duration) {
     let cluster = started();
-    let leader = cluster.wait_for_leader(PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
     let term = |index: usize| {
         let metrics = cluster.coordinator(index).get("/raft/metrics").ok()?.json();
         metrics["current_term"].as_u64()

@@ -29,7 +29,7 @@ const RECORDS: u64 = 500_000;
 const IN_FLIGHT: u64 = 20_000;
 const ROUNDS: usize = 3;
 const PARTITIONS: i32 = 4;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum System {
@@ -193,7 +193,7 @@ impl Load {
             paused.filter(|_| seq == RECORDS).inspect(|pid| signal(*pid, "CONT"));
             let allowed = if seq == RECORDS { 0 } else { paused.map_or(IN_FLIGHT, |_| RECORDS) };
             while answered + allowed < seq {
-                answered += self.arrivals.recv_timeout(PATIENCE).map(|_| step)?;
+                answered += self.arrivals.recv_timeout(TIMEOUT).map(|_| step)?;
             }
         }
         Ok(())
@@ -208,7 +208,7 @@ impl Load {
             sent.push(Instant::now());
             (self.publish)(record(seq, true).as_bytes(), None)?;
         }
-        let latency = |_| self.arrivals.recv_timeout(PATIENCE).map(|(seq, at)| at - sent[seq as usize]);
+        let latency = |_| self.arrivals.recv_timeout(TIMEOUT).map(|(seq, at)| at - sent[seq as usize]);
         let mut latencies = sent.iter().map(latency).collect::<std::result::Result<Vec<_>, _>>()?;
         latencies.sort();
         Ok([50, 99].map(|percent| latencies[latencies.len() * percent / 100]))

@@ -17,15 +17,15 @@ use serde_json::json;
 use std::thread;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Duration of a rate sample, which begins after a command has had `START` to start up.
-const TIME: Duration = Duration::from_millis(500);
+const SAMPLE_TIME: Duration = Duration::from_millis(500);
 const START: Duration = Duration::from_millis(300);
 const PROGRAM: &str = "connector load = generator()\nstream Hot = SensorReading\n    .from(load)\n    \
                        .where(temperature > 50.0)\n    .emit(sensor_id, temperature)\n";
 const STATEFUL: &str = "connector load = generator()\nstream Mean = SensorReading\n    .from(load)\n    \
                         .partition_by(sensor_id)\n    .window(100)\n    .aggregate(t: avg(temperature))\n    .emit(t)\n";
-const LOOKS: [(&str, &[&str]); 3] = [
+const INSPECTIONS: [(&str, &[&str]); 3] = [
     ("graph --live", &["graph", "hot", "--live"]),
     ("tap", &["tap", "hot"]),
     ("tap --where", &["tap", "hot", "--where", "temperature > 1000.0"]),
@@ -40,18 +40,18 @@ fn main() {
         return;
     }
     let cluster = running(PROGRAM, Vec::new());
-    let mut shares = LOOKS.map(|_| Vec::new());
-    let mut alone = vec![rate(&cluster)];
+    let mut shares = INSPECTIONS.map(|_| Vec::new());
+    let mut baseline = vec![rate(&cluster)];
     for _ in 0..rounds {
-        for (index, (_, command)) in LOOKS.iter().enumerate() {
-            let looked_at = rate_beside(&cluster, command);
-            let before = alone[alone.len() - 1];
-            alone.push(rate(&cluster));
-            shares[index].push(2.0 * looked_at / (before + alone[alone.len() - 1]));
+        for (index, (_, command)) in INSPECTIONS.iter().enumerate() {
+            let inspected = rate_during(&cluster, command);
+            let before = baseline[baseline.len() - 1];
+            baseline.push(rate(&cluster));
+            shares[index].push(2.0 * inspected / (before + baseline[baseline.len() - 1]));
         }
     }
-    println!("nobody looks: {:.2} M events/s", median(&mut alone) / 1e6);
-    for ((name, _), mut shares) in LOOKS.iter().zip(shares) {
+    println!("nobody looks: {:.2} M events/s", median(&mut baseline) / 1e6);
+    for ((name, _), mut shares) in INSPECTIONS.iter().zip(shares) {
         let middle = 100.0 * median(&mut shares);
         let [low, high] = interval(&shares).map(|share| 100.0 * share);
         println!("{name}: {middle:.1} % of that ({low:.1} to {high:.1})");
@@ -59,13 +59,13 @@ fn main() {
 }
 
 fn running(program: &str, worker_options: Vec<String>) -> Cluster {
-    let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(1, &[0]) }.patient());
-    cluster.wait_for_leader(PATIENCE);
-    cluster.wait_for_workers(0, 1, PATIENCE);
+    let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(1, &[0]) }.long_ping_deadline());
+    cluster.wait_for_leader(TIMEOUT);
+    cluster.wait_for_workers(0, 1, TIMEOUT);
     let group = json!({"name": "looked-at", "pipelines": [{"name": "hot", "source": program}]});
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
-    assert!(matches!(answer.status, 200 | 201), "{answer}");
-    cluster.wait_placed(0, "hot", "", PATIENCE);
+    let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+    assert!(matches!(response.status, 200 | 201), "{response}");
+    cluster.wait_placed(0, "hot", "", TIMEOUT);
     cluster
 }
 
@@ -86,25 +86,25 @@ fn compare_retention(name: &str, program: &str, rounds: usize) {
     println!("{name}: {off:.2} M events/s without retention, {middle:.1} % of that with it ({low:.1} to {high:.1})");
 }
 
-fn rate_beside(cluster: &Cluster, command: &[&str]) -> f64 {
+fn rate_during(cluster: &Cluster, command: &[&str]) -> f64 {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
-    let mut looking = Process::rarog(cluster.directory(), "look", &[command, &["--coordinator", &url]].concat());
+    let mut inspector = Process::rarog(cluster.directory(), "look", &[command, &["--coordinator", &url]].concat());
     let rate = rate(cluster);
-    assert!(looking.is_running(), "{command:?} has ended: {}", looking.stderr());
+    assert!(inspector.is_running(), "{command:?} has ended: {}", inspector.stderr());
     rate
 }
 
 /// Returns events per second, measured with the worker's clock.
 fn rate(cluster: &Cluster) -> f64 {
-    let look = || {
+    let sample = || {
         let flows = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
         let number = |name: &str| flows["pipelines"][0][name].as_u64().expect("the pipeline runs") as f64;
         (number("events_in"), number("at_ns"))
     };
     thread::sleep(START);
-    let before = look();
-    thread::sleep(TIME);
-    let now = look();
+    let before = sample();
+    thread::sleep(SAMPLE_TIME);
+    let now = sample();
     (now.0 - before.0) / (now.1 - before.1) * 1e9
 }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, thread};
 
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const ROWS: u64 = 1_000_000;
 const ROUNDS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS r; CREATE TABLE r (at timestamptz, sensor text, celsius float8, seq bigint)";
@@ -34,8 +34,8 @@ fn latency(server: &Postgres, directory: &Path, options: &[&str]) -> std::io::Re
     fs::write(&program, format!("{connectors}\nstream S = L.from(lines).emit(sent).to(db, table: \"l\")"))?;
     let words = ["run", &program.to_string_lossy(), "--output", "none"];
     let mut process = Process::rarog(directory, "run", &[&words, options].concat());
-    process.wait_for_stderr("(out): connected", PATIENCE);
-    let (mut lines, _) = wait_until("it listens", PATIENCE, || TcpStream::connect(("127.0.0.1", port)).ok());
+    process.wait_for_stderr("(out): connected", TIMEOUT);
+    let (mut lines, _) = wait_until("it listens", TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok());
     lines.set_nodelay(true)?;
     let started = Instant::now();
     for line in 0..LINES {
@@ -43,9 +43,7 @@ fn latency(server: &Postgres, directory: &Path, options: &[&str]) -> std::io::Re
         let sent = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
         lines.write_all(format!("{{\"sent\":{sent}}}\n").as_bytes())?;
     }
-    wait_until("all is written", PATIENCE, || {
-        (server.sql("SELECT count(*) FROM l") == LINES.to_string()).then_some(())
-    });
+    wait_until("all is written", TIMEOUT, || (server.sql("SELECT count(*) FROM l") == LINES.to_string()).then_some(()));
     Ok(server
         .sql(
             "SELECT percentile_disc(ARRAY[0.5, 0.99]) WITHIN GROUP \
@@ -61,7 +59,7 @@ fn main() -> std::io::Result<()> {
     server.sql("ALTER SYSTEM SET shared_buffers = '128MB'");
     server.sql("ALTER SYSTEM SET track_commit_timestamp = on");
     server.stop();
-    server.start_again();
+    server.restart();
     let path = |name: &str| directory.join(name).display().to_string();
     server.write("rows", rows(|at, sensor, celsius, seq| format!("{at}\t{sensor}\t{celsius}\t{seq}\n")).as_bytes());
     let json = |at, sensor, celsius, seq| {
@@ -78,7 +76,7 @@ fn main() -> std::io::Result<()> {
         );
         fs::write(path("p.vpl"), program).expect("the directory is writable");
         let mut process = Process::rarog(&directory, "run", &[&["run", &path("p.vpl")], options].concat());
-        assert!(process.wait(PATIENCE).success(), "{}", process.stderr());
+        assert!(process.wait(TIMEOUT).success(), "{}", process.stderr());
     };
     let ways: [(&str, &str, &dyn Fn()); 4] = [
         ("COPY from a file", "", &|| drop(server.sql("COPY r FROM 'rows'"))),

@@ -9,13 +9,13 @@
 //! it with `RAROG_BIN`.
 
 use rarog_mqtt_tests::Publisher;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const TOPICS: usize = 6;
 const LIVE_SECONDS: usize = 8;
 
@@ -96,17 +96,20 @@ impl Workload {
 }
 
 fn started(workers: usize) -> Cluster {
-    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).patient());
-    cluster.wait_for_workers(0, workers as u64, PATIENCE);
+    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).long_ping_deadline());
+    cluster.wait_for_workers(0, workers as u64, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster
 }
 
 fn deploy(cluster: &Cluster, source: &str, mut pipeline: Value) {
     (pipeline["name"], pipeline["source"]) = ("bench".into(), source.into());
-    let answer =
-        cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &json!({"name": "bench", "pipelines": [pipeline]}));
-    assert_eq!(answer.status, 201, "{answer}");
+    let response = cluster.post_with_retry(
+        0,
+        "/api/v1/cluster/pipeline-groups",
+        &json!({"name": "bench", "pipelines": [pipeline]}),
+    );
+    assert_eq!(response.status, 201, "{response}");
 }
 
 fn delete(cluster: &Cluster) {
@@ -123,7 +126,7 @@ fn wait_for_events(cluster: &Cluster, count: usize) -> Value {
         sleep(Duration::from_millis(50));
         Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64))
     };
-    wait_until_or_tell(PATIENCE, has_read, || format!("{} of {count}\n{}", flow(cluster), cluster.logs())).0
+    wait_until_with(TIMEOUT, has_read, || format!("{} of {count}\n{}", flow(cluster), cluster.logs())).0
 }
 
 /// Returns the CPU seconds that each worker uses during `work`.
@@ -138,7 +141,7 @@ fn subscribed(workload: &Workload, workers: usize, filters: impl Iterator<Item =
     let sources: Vec<String> = filters.map(|filter| format!("mqtt_1, topic: \"in/{filter}\"")).collect();
     let cluster = started(workers);
     deploy(&cluster, &(workload.reading(&sources) + "    .to(mqtt_1, topic: \"out\")\n"), json!({"workers": workers}));
-    cluster.wait_placed(0, "bench", "", PATIENCE);
+    cluster.wait_placed(0, "bench", "", TIMEOUT);
     cluster
 }
 

@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Heartbeat interval.
 const BEAT: Duration = Duration::from_millis(5);
 /// Approximate state per key in bytes, excluding its text.
@@ -87,17 +87,17 @@ fn row(what: &str, state: &str, mut times: Vec<Duration>) {
 
 fn started() -> Cluster {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]));
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster
 }
 
 fn deploy(cluster: &Cluster, program: &str) {
     let group = json!({"name": "bench", "pipelines": [{"name": "bench", "source": program}]});
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
-    assert_eq!(answer.status, 201, "{answer}");
-    cluster.wait_placed(0, "bench", "", PATIENCE);
+    let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+    assert_eq!(response.status, 201, "{response}");
+    cluster.wait_placed(0, "bench", "", TIMEOUT);
 }
 
 /// Number of distinct keys in the file.
@@ -129,13 +129,13 @@ fn throughput(events: usize, rounds: usize) {
         let before = observer.count();
         let began = Instant::now();
         let group = json!({"name": "bench", "pipelines": [pipeline]});
-        let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
-        assert_eq!(answer.status, 201, "{answer}");
-        observer.wait_for(before + 1, PATIENCE);
+        let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+        assert_eq!(response.status, 201, "{response}");
+        observer.wait_for(before + 1, TIMEOUT);
         times[round % 2].push(began.elapsed());
         let id = cluster.group_id(0, "bench").expect("the group is listed");
-        let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{id}"));
-        assert!(answer.expect("it answers").status < 300);
+        let response = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{id}"));
+        assert!(response.expect("it answers").status < 300);
     }
     let [with, without] = times;
     let ratio = |at: usize| without[at].as_secs_f64() / with[at].as_secs_f64();
@@ -173,7 +173,7 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
     deploy(&cluster, &format!("{}{}stream Out = {reads}\n    .to(mqtt_1, topic: \"out\")\n", source("A"), source("B")));
     if is_first {
         // Raise the worker's priority to approximate a dedicated host.
-        let (worker, _) = cluster.wait_placed(0, "bench", "", PATIENCE);
+        let (worker, _) = cluster.wait_placed(0, "bench", "", TIMEOUT);
         let pid = cluster.workers[cluster.worker(&worker)].pid().to_string();
         let renice = Command::new("renice").args(["-n", "-10", "-p", &pid]).output().expect("it is installed");
         assert!(renice.status.success(), "raising the priority requires root");
@@ -189,7 +189,7 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
     let event = |v: u64| format!(r#"{{"type":"A","k":{},"v":{v}}}"#, v * 7919 % KEYS).into_bytes();
     publisher.publish_paced("in", 1, f64::INFINITY, (0..KEYS).map(event));
     let is_in = |count: u64| (metric("varpulis_events_processed{") >= count as f64).then_some(());
-    wait_until("all keys are there", PATIENCE, || is_in(KEYS));
+    wait_until("all keys are there", TIMEOUT, || is_in(KEYS));
     let name = "rarog_checkpoint_pause_seconds";
     let counts = || (metric(&format!("{name}_sum")), metric(&format!("{name}_count")));
     let stop = AtomicBool::new(false);
@@ -211,7 +211,7 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
             pauses
         });
         publisher.publish_paced("in", 1, RATE as f64, (KEYS..KEYS + RATE * SECONDS).map(event));
-        wait_until("all events are in", PATIENCE, || is_in(KEYS + RATE * SECONDS));
+        wait_until("all events are in", TIMEOUT, || is_in(KEYS + RATE * SECONDS));
         stop.store(true, Ordering::Release);
         watch.join().expect("it has nothing to fail at")
     });
@@ -257,7 +257,7 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
         scope.spawn(|| beat(&uri, &stop));
         // The whole file has been read once checkpoints are small again.
         let much = megabytes as u64 * 500_000;
-        wait_until("the state is there", PATIENCE, || (checkpoint(&cluster)?.0 > much.min(1_000_000)).then_some(()));
+        wait_until("the state is there", TIMEOUT, || (checkpoint(&cluster)?.0 > much.min(1_000_000)).then_some(()));
         thread::sleep(Duration::from_secs(3 + megabytes as u64 / 25));
         for round in 0..rounds {
             if what.contains('3') {
@@ -265,7 +265,7 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
                 continue;
             }
             thread::sleep(Duration::from_secs(2));
-            let (owner, _) = cluster.wait_placed(0, "bench", "", PATIENCE);
+            let (owner, _) = cluster.wait_placed(0, "bench", "", TIMEOUT);
             let at = cluster.worker(&owner);
             let began = Instant::now();
             if what == "kill" {
@@ -274,15 +274,15 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
                 let id = cluster.group_id(0, "bench").expect("the group is listed");
                 let target = cluster.workers[(at + 1) % 3].name.clone();
                 let path = format!("/api/v1/cluster/pipelines/{id}/bench/migrate");
-                let answer = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target}));
-                assert_eq!(answer.expect("it answers").status, 202);
+                let response = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target}));
+                assert_eq!(response.expect("it answers").status, 202);
             }
-            cluster.wait_placed(0, "bench", &owner, PATIENCE);
+            cluster.wait_placed(0, "bench", &owner, TIMEOUT);
             wait_for_beats(&observer);
             gaps.push(longest_gap(&observer, began));
             if what == "kill" {
                 cluster.workers[at].launch();
-                cluster.wait_for_workers(0, 3, PATIENCE);
+                cluster.wait_for_workers(0, 3, TIMEOUT);
             }
         }
         stop.store(true, Ordering::Release);
@@ -291,8 +291,8 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
 }
 
 fn wait_for_beats(observer: &Observer) {
-    let is_heard = || observer.seen().last().is_some_and(|last| last.at.elapsed() < BEAT * 4).then_some(());
-    wait_until("beats are heard again", PATIENCE, is_heard);
+    let is_recent = || observer.seen().last().is_some_and(|last| last.at.elapsed() < BEAT * 4).then_some(());
+    wait_until("beats are heard again", TIMEOUT, is_recent);
 }
 
 /// Waits until the pipeline runs on `count` workers and returns them.
@@ -303,14 +303,14 @@ fn wait_for_spread(cluster: &Cluster, count: usize) -> serde_json::Value {
         let workers = placement["spread"]["workers"].clone();
         (placement["status"] == "running" && workers.as_array()?.len() == count).then_some(workers)
     };
-    wait_until("it runs on its workers", PATIENCE, spread).0
+    wait_until("it runs on its workers", TIMEOUT, spread).0
 }
 
 fn gap_with_several_workers(cluster: &mut Cluster, observer: &Observer, what: &str, round: usize) -> Duration {
     let rescale = |cluster: &Cluster, workers: usize| {
-        let answer =
+        let response =
             cluster.coordinator(0).put("/api/v1/cluster/pipelines/bench/bench/replicas", &json!({"workers": workers}));
-        assert_eq!(answer.expect("it answers").status, 200);
+        assert_eq!(response.expect("it answers").status, 200);
         wait_for_spread(cluster, workers)
     };
     let workers = rescale(cluster, if what == "2-to-3" { 2 } else { 3 });
@@ -371,14 +371,14 @@ fn rescale(megabytes: usize, rounds: usize) {
     let mut gaps = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| beat(&uri, &stop));
-        wait_until("beats are heard", PATIENCE, || observer.seen().last().map(drop));
+        wait_until("beats are heard", TIMEOUT, || observer.seen().last().map(drop));
         for replicas in [3, 1].into_iter().cycle().take(rounds) {
             thread::sleep(Duration::from_secs(3));
             let began = Instant::now();
             let body = json!({"replicas": replicas, "partition_key": "id"});
-            let answer = cluster.coordinator(0).put("/api/v1/cluster/pipelines/bench/bench/replicas", &body);
-            assert_eq!(answer.expect("it answers").status, 200);
-            wait_until("the new replicas run", PATIENCE, || {
+            let response = cluster.coordinator(0).put("/api/v1/cluster/pipelines/bench/bench/replicas", &body);
+            assert_eq!(response.expect("it answers").status, 200);
+            wait_until("the new replicas run", TIMEOUT, || {
                 let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
                 let running = topology["groups"][0]["pipelines"].as_array()?.clone();
                 (running.len() == replicas && running.iter().all(|it| it["status"] == "running")).then_some(())
@@ -396,8 +396,8 @@ fn coordinator(pipelines: usize) {
     let layout = Layout::raft(1, &[0, 0, 0]);
     let more = ["--max-pipelines", "1024"].map(str::to_owned);
     let cluster = Cluster::start(&Layout { worker_options: [&layout.worker_options[..], &more].concat(), ..layout });
-    cluster.wait_for_leader_or_alone();
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let program = "stream Sums = Reading\n    .from(mqtt_1, topic: \"in\")\n    .partition_by(k)\n    .window(10s)\n    \
                    .aggregate(k: k, total: sum(v))\n    .to(mqtt_1, topic: \"sums\")\n";
@@ -405,10 +405,10 @@ fn coordinator(pipelines: usize) {
         let count = (pipelines - group * 200).min(200);
         let list: Vec<_> = (0..count).map(|n| json!({"name": format!("p{n}"), "source": program})).collect();
         let spec = json!({"name": format!("bench{group}"), "pipelines": list});
-        let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
+        assert_eq!(response.status, 201, "{response}");
     }
-    wait_until("all run", PATIENCE, || {
+    wait_until("all run", TIMEOUT, || {
         let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
         let groups = topology["groups"].as_array()?.clone();
         let running = groups.iter().filter_map(|group| group["pipelines"].as_array()).flatten();
@@ -443,7 +443,7 @@ fn http(requests: usize) {
         ),
     );
     let connect = || TcpStream::connect(("127.0.0.1", port)).ok();
-    let (mut stream, _) = wait_until("it listens", PATIENCE, connect);
+    let (mut stream, _) = wait_until("it listens", TIMEOUT, connect);
     stream.set_nodelay(true).expect("it is a socket");
     let mut times = Vec::new();
     for v in 0..requests {
@@ -454,14 +454,14 @@ fn http(requests: usize) {
         );
         let began = Instant::now();
         stream.write_all(request.as_bytes()).expect("it reads");
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let mut buffer = [0; 4096];
-        while !answer.ends_with(b"}\n") {
+        while !response.ends_with(b"}\n") {
             let count = stream.read(&mut buffer).expect("it answers");
             assert!(count > 0, "it hangs up");
-            answer.extend_from_slice(&buffer[..count]);
+            response.extend_from_slice(&buffer[..count]);
         }
-        assert!(answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer));
+        assert!(response.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&response));
         times.push(began.elapsed());
     }
     row("http into a window", "small", times);

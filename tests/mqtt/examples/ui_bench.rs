@@ -18,7 +18,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const BROWSERS: usize = 10;
 const GROUP_PIPELINES: usize = 100;
 const COUNT: &str = "stream Count = Input\n    .window(1m)\n    .aggregate(readings: count())\n    .emit(readings)\n";
@@ -33,8 +33,8 @@ fn main() {
     let homes: Vec<usize> = (0..4).map(|worker| worker % coordinators).collect();
     let worker_options = vec!["--max-pipelines".into(), pipelines.to_string()];
     let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(coordinators, &homes) });
-    let leader = cluster.wait_for_leader(PATIENCE);
-    cluster.wait_for_workers(leader, 4, PATIENCE);
+    let leader = cluster.wait_for_leader(TIMEOUT);
+    cluster.wait_for_workers(leader, 4, TIMEOUT);
     let (empty, _) = measure(&cluster, leader, &[], time);
     deploy(&cluster, leader, pipelines, number(4, 0));
     let uri = cluster.broker.uri();
@@ -91,10 +91,10 @@ fn deploy(cluster: &Cluster, leader: usize, pipelines: usize, with_state: usize)
     for (number, group) in (0..pipelines).collect::<Vec<_>>().chunks(GROUP_PIPELINES).enumerate() {
         let group =
             json!({"name": format!("line-{number}"), "pipelines": group.iter().map(pipeline).collect::<Value>()});
-        let answer = cluster.post_decided(leader, "/api/v1/cluster/pipeline-groups", &group);
-        assert_eq!(answer.status, 201, "{answer}");
+        let response = cluster.post_with_retry(leader, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(response.status, 201, "{response}");
     }
-    wait_until("all pipelines run", PATIENCE, || {
+    wait_until("all pipelines run", TIMEOUT, || {
         let status = cluster.coordinator(leader).get("/api/v1/overview").ok()?.json();
         (status["pipeline_count"] == pipelines && status["under_way"] == 0 && status["problem_count"] == 0)
             .then_some(())

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Run time before and after the worker is killed.
 const HALF: Duration = Duration::from_secs(50);
 const KEY: &str = "pictures";
@@ -71,8 +71,8 @@ fn main() {
     let key = vec!["--api-key".to_owned(), KEY.into()];
     let layout = Layout { coordinator_options: key.clone(), worker_options: key, ..Layout::raft(3, &[0, 1, 2]) };
     let mut cluster = Cluster::start(&layout);
-    cluster.wait_for_leader(PATIENCE);
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    cluster.wait_for_leader(TIMEOUT);
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     let uri = cluster.broker.uri();
     thread::spawn(move || publish(&uri));
     deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS)]);
@@ -130,13 +130,13 @@ fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
     for (name, port) in needed.into_iter().take(programs.len() - 1) {
         let connector =
             json!({"name": name, "connector_type": "mqtt", "params": {"host": "127.0.0.1", "port": port.to_string()}});
-        assert!(rest.post("/api/v1/cluster/connectors", &connector).is_ok_and(|answer| answer.status < 300));
+        assert!(rest.post("/api/v1/cluster/connectors", &connector).is_ok_and(|response| response.status < 300));
     }
     let pipelines: Vec<_> = programs.iter().map(|(name, source)| json!({"name": name, "source": source})).collect();
-    let answer =
+    let response =
         rest.post("/api/v1/cluster/pipeline-groups?replace=true", &json!({"name": "plant", "pipelines": pipelines}));
-    let answer = answer.expect("it answers");
-    assert!(answer.status < 300, "{answer}");
+    let response = response.expect("it answers");
+    assert!(response.status < 300, "{response}");
 }
 
 /// Simulates twelve ovens and four belts at a varying rate, with an occasional invalid oven reading.
@@ -176,7 +176,7 @@ fn take_at(browser: &Browser, folder: &Path, name: &str, width: u32, height: u32
     browser.wait_until("body", "all regions are there", |text| !text.contains("Loading…"));
     for scheme in ["light", "dark"] {
         browser.screen(width, scheme);
-        browser.picture(&folder.join(format!("{name}-{scheme}.png")), height);
+        browser.screenshot(&folder.join(format!("{name}-{scheme}.png")), height);
     }
     browser.screen(1200, "light");
 }

@@ -12,8 +12,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Timeout for the broker to start listening or to exit.
-const PATIENCE: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Broker configuration.
 #[derive(Debug, Clone)]
@@ -23,18 +23,18 @@ pub struct Settings {
     /// Extra configuration lines.
     pub lines: Vec<String>,
     /// TLS listeners in addition to the plain one.
-    pub secure: Vec<Secure>,
+    pub secure: Vec<TlsListener>,
     /// Required user name and password. `None` allows anonymous clients.
     pub user: Option<(String, String)>,
 }
 
 /// A TLS listener.
 #[derive(Debug, Clone, Copy)]
-pub struct Secure {
+pub struct TlsListener {
     /// Name of the server certificate in the `tls` directory.
     pub certificate: &'static str,
     /// Whether clients must present a certificate.
-    pub demanding: bool,
+    pub mutual_tls: bool,
 }
 
 impl Default for Settings {
@@ -91,7 +91,7 @@ impl Broker {
             lines.push(format!("cafile {}", file("ca.pem".into())));
             lines.push(format!("certfile {}", file(format!("{}.pem", secure.certificate))));
             lines.push(format!("keyfile {}", file(format!("{}.key", secure.certificate))));
-            lines.push(format!("require_certificate {}", secure.demanding));
+            lines.push(format!("require_certificate {}", secure.mutual_tls));
         }
         fs::write(directory.join("conf"), lines.join("\n") + "\n").expect("the temporary directory is writable");
         let mut broker = Broker { directory, port, secure_ports, child: None };
@@ -132,14 +132,14 @@ impl Broker {
     pub fn stop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         signal(child.id(), "TERM");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while child.try_wait().expect("our own child can be waited for").is_none() {
             if Instant::now() > deadline {
                 child.kill().expect("our own child can be killed");
                 child.wait().expect("our own child can be waited for");
-                panic!("mosquitto has not saved its sessions within {PATIENCE:?}");
+                panic!("mosquitto has not saved its sessions within {TIMEOUT:?}");
             }
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -155,11 +155,11 @@ impl Broker {
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start mosquitto (is it installed?): {error}"));
         self.child = Some(child);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for port in self.secure_ports.iter().chain([&self.port]) {
             while TcpStream::connect(("127.0.0.1", *port)).is_err() {
                 assert!(Instant::now() < deadline, "mosquitto does not listen on {port}:\n{}", self.log());
-                thread::sleep(POLL);
+                thread::sleep(POLL_INTERVAL);
             }
         }
     }

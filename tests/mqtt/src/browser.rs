@@ -3,7 +3,7 @@
 //! Invariants: the browser can only reach localhost, and it exits on drop.
 
 use crate::broker::fresh_directory;
-use crate::cluster::{wait_until, wait_until_or_tell};
+use crate::cluster::{wait_until, wait_until_with};
 use crate::ports::free_port;
 use crate::rest::Rest;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// WebDriver's JSON key for element references.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
@@ -43,7 +43,7 @@ impl Browser {
             .spawn();
         let driver = driver.expect("chromedriver is there: ./test installs chromium-driver");
         let mut browser = Browser { driver, rest: Rest::at(port), session: String::new(), profile };
-        wait_until("chromedriver answers", PATIENCE, || browser.rest.get("/status").ok());
+        wait_until("chromedriver answers", TIMEOUT, || browser.rest.get("/status").ok());
         let arguments = [
             "--headless=new",
             // Chromium's sandbox does not start as root or in most containers.
@@ -64,22 +64,26 @@ impl Browser {
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
         let body = if method == "POST" { body.to_string() } else { String::new() };
-        let answer = self.rest.raw(method, path, &[("content-type", "application/json")], body.as_bytes(), PATIENCE);
-        let answer = answer.map_err(|error| format!("{method} {path}: {error}"))?;
-        if answer.status == 200 { Ok(answer.json()["value"].take()) } else { Err(format!("{method} {path}: {answer}")) }
+        let response = self.rest.raw(method, path, &[("content-type", "application/json")], body.as_bytes(), TIMEOUT);
+        let response = response.map_err(|error| format!("{method} {path}: {error}"))?;
+        if response.status == 200 {
+            Ok(response.json()["value"].take())
+        } else {
+            Err(format!("{method} {path}: {response}"))
+        }
     }
 
-    fn attempt(&self, path: &str, body: Value) -> Result<Value, String> {
+    fn try_command(&self, path: &str, body: Value) -> Result<Value, String> {
         self.call("POST", &format!("/session/{}{path}", self.session), &body)
     }
 
     #[track_caller]
-    fn order(&self, path: &str, body: Value) -> Value {
-        self.attempt(path, body).expect("the browser does it")
+    fn command(&self, path: &str, body: Value) -> Value {
+        self.try_command(path, body).expect("the browser does it")
     }
 
     fn devtools(&self, command: &str, params: Value) -> Value {
-        self.order("/goog/cdp/execute", json!({"cmd": command, "params": params}))
+        self.command("/goog/cdp/execute", json!({"cmd": command, "params": params}))
     }
 
     /// Sets the viewport width and the color scheme (`light` or `dark`).
@@ -94,31 +98,31 @@ impl Browser {
 
     /// Navigates to `url`.
     pub fn open(&self, url: &str) {
-        self.order("/url", json!({"url": url}));
+        self.command("/url", json!({"url": url}));
     }
 
     /// Runs a JavaScript function body in the page and returns its result, awaiting a promise.
     #[track_caller]
     pub fn evaluate(&self, body: &str) -> Value {
-        self.order("/execute/sync", json!({"script": body, "args": []}))
+        self.command("/execute/sync", json!({"script": body, "args": []}))
     }
 
     /// Returns the visible text of all elements that match `selector`, one per line.
     pub fn text(&self, selector: &str) -> String {
         let script = "return [...document.querySelectorAll(arguments[0])].map((it) => it.innerText ?? it.textContent).join('\\n')";
         // The script can fail during navigation.
-        let text = self.attempt("/execute/sync", json!({"script": script, "args": [selector]}));
+        let text = self.try_command("/execute/sync", json!({"script": script, "args": [selector]}));
         text.ok().and_then(|text| text.as_str().map(String::from)).unwrap_or_default()
     }
 
     /// Waits until the text of `selector` satisfies the predicate, and returns it.
     #[track_caller]
-    pub fn wait_until(&self, selector: &str, what: &str, is_so: impl Fn(&str) -> bool) -> String {
-        let look = || {
+    pub fn wait_until(&self, selector: &str, what: &str, predicate: impl Fn(&str) -> bool) -> String {
+        let poll = || {
             std::thread::sleep(Duration::from_millis(50));
-            Some(self.text(selector)).filter(|text| is_so(text))
+            Some(self.text(selector)).filter(|text| predicate(text))
         };
-        wait_until_or_tell(PATIENCE, look, || format!("{selector}: {what}; the page has\n{}", self.text("body"))).0
+        wait_until_with(TIMEOUT, poll, || format!("{selector}: {what}; the page has\n{}", self.text("body"))).0
     }
 
     /// Waits until the text of `selector` contains `part`.
@@ -129,34 +133,34 @@ impl Browser {
 
     #[track_caller]
     fn element(&self, selector: &str) -> String {
-        let find = || self.attempt("/element", json!({"using": "css selector", "value": selector})).ok();
-        let found = wait_until_or_tell(PATIENCE, find, || format!("{selector}; the page has\n{}", self.text("body"))).0;
+        let find = || self.try_command("/element", json!({"using": "css selector", "value": selector})).ok();
+        let found = wait_until_with(TIMEOUT, find, || format!("{selector}; the page has\n{}", self.text("body"))).0;
         format!("/element/{}", found[ELEMENT].as_str().expect("it has an id"))
     }
 
     /// Waits for an element and clicks it.
     #[track_caller]
     pub fn click(&self, selector: &str) {
-        self.order(&format!("{}/click", self.element(selector)), json!({}));
+        self.command(&format!("{}/click", self.element(selector)), json!({}));
     }
 
     /// Waits for an element and replaces its content by typing.
     #[track_caller]
     pub fn fill(&self, selector: &str, text: &str) {
-        self.order(&format!("{}/clear", self.element(selector)), json!({}));
+        self.command(&format!("{}/clear", self.element(selector)), json!({}));
         self.type_into(selector, text);
     }
 
     /// Types at the caret of an element, or chooses a file.
     #[track_caller]
     pub fn type_into(&self, selector: &str, text: &str) {
-        self.order(&format!("{}/value", self.element(selector)), json!({"text": text}));
+        self.command(&format!("{}/value", self.element(selector)), json!({"text": text}));
     }
 
     /// Sends a key press to the focused element.
     pub fn press(&self, key: &str) {
         let strokes = ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
-        self.order("/actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}));
+        self.command("/actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}));
     }
 
     /// Returns the page's cookies, including `HttpOnly` ones.
@@ -165,14 +169,14 @@ impl Browser {
     }
 
     /// Returns console warnings and errors since the last call, excluding network errors.
-    pub fn complaints(&self) -> Vec<String> {
-        let log = self.order("/se/log", json!({"type": "browser"}));
+    pub fn console_errors(&self) -> Vec<String> {
+        let log = self.command("/se/log", json!({"type": "browser"}));
         let entries = log.as_array().into_iter().flatten().filter(|entry| entry["source"] != "network");
         entries.map(|entry| entry["message"].to_string()).collect()
     }
 
     /// Saves a PNG screenshot of the page, at most `height` pixels high.
-    pub fn picture(&self, file: &Path, height: u32) {
+    pub fn screenshot(&self, file: &Path, height: u32) {
         let size =
             self.evaluate("return [innerWidth, Math.ceil(document.body.getBoundingClientRect().bottom + scrollY)]");
         let height = size[1].as_u64().map(|whole| whole.clamp(400, height.into()));

@@ -15,7 +15,7 @@ pub struct Verdict {
 }
 
 /// Verifies the outputs for readings `0..count`. Panics on any violation.
-pub fn judge(seen: &[Seen], count: u64) -> Verdict {
+pub fn verify_outputs(seen: &[Seen], count: u64) -> Verdict {
     let mut ids: BTreeMap<u64, &str> = BTreeMap::new();
     let mut readings: BTreeMap<&str, u64> = BTreeMap::new();
     let mut repeated = 0;
@@ -43,14 +43,14 @@ pub fn judge(seen: &[Seen], count: u64) -> Verdict {
 #[derive(Debug, Default)]
 pub struct Distinct {
     numbers: BTreeSet<u64>,
-    looked_at: usize,
+    processed: usize,
 }
 
 impl Distinct {
     /// Returns the number of distinct readings in `seen`, which may only have been appended to since the last call.
     pub fn count(&mut self, seen: &[Seen]) -> usize {
-        self.numbers.extend(seen[self.looked_at..].iter().map(seq));
-        self.looked_at = seen.len();
+        self.numbers.extend(seen[self.processed..].iter().map(seq));
+        self.processed = seen.len();
         self.numbers.len()
     }
 }

@@ -36,8 +36,8 @@ impl Peer {
         let request = format!("{}\n", json!([name, arguments]));
         child.stdin.as_mut().expect("it is piped").write_all(request.as_bytes()).expect("the client runs");
         answers.read_line(&mut line).expect("the client answers");
-        let answer: Result<Value, String> = serde_json::from_str(&line).expect("the client answers in JSON");
-        answer.unwrap_or_else(|error| panic!("{name} has failed:\n{error}"))
+        let response: Result<Value, String> = serde_json::from_str(&line).expect("the client answers in JSON");
+        response.unwrap_or_else(|error| panic!("{name} has failed:\n{error}"))
     }
 }
 
@@ -98,11 +98,11 @@ impl LogServer {
         let prefix = if command.is_some() { String::new() } else { format!("{name}-") };
         let mut server =
             LogServer { port, peer: Peer::start(module, &address), address, prefix, folder, command, child: None };
-        server.start_again();
+        server.restart();
         server
     }
 
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         let Some(command) = &mut self.command else { return };
         self.child =
             Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the server is installed"));

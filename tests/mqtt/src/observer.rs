@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Connection timeout.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,8 +49,8 @@ impl Observer {
     /// Connects and subscribes with this quality of service.
     pub fn subscribe(uri: &str, client_id: &str, filter: &str, qos: i32) -> Observer {
         let log = Arc::new(Log::default());
-        let of_callback = log.clone();
-        let client = subscribe(uri, client_id, filter, qos, move |message| take(&of_callback, message));
+        let shared = log.clone();
+        let client = subscribe(uri, client_id, filter, qos, move |message| record(&shared, message));
         Observer { client, log }
     }
 
@@ -132,15 +132,15 @@ impl Counter {
     /// Connects and subscribes.
     pub fn subscribe(uri: &str, client_id: &str, filter: &str) -> Counter {
         let counts = Arc::new((Mutex::new(Counts::default()), Condvar::new()));
-        let of_callback = counts.clone();
+        let shared = counts.clone();
         let client = subscribe(uri, client_id, filter, 0, move |_| {
-            let mut counts = of_callback.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counts = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
             counts.first.get_or_insert(now);
             counts.last = Some(now);
             counts.count += 1;
             if counts.count == counts.wanted {
-                of_callback.1.notify_all();
+                shared.1.notify_all();
             }
         });
         Counter { client, counts }
@@ -197,12 +197,12 @@ fn subscribe(
         .properties(properties)
         .automatic_reconnect(Duration::from_secs(1), Duration::from_secs(1))
         .finalize();
-    client.connect(connect).wait_for(PATIENCE).unwrap_or_else(|error| panic!("cannot connect to {uri}: {error}"));
-    client.subscribe(filter, qos).wait_for(PATIENCE).expect("the broker takes subscriptions");
+    client.connect(connect).wait_for(TIMEOUT).unwrap_or_else(|error| panic!("cannot connect to {uri}: {error}"));
+    client.subscribe(filter, qos).wait_for(TIMEOUT).expect("the broker takes subscriptions");
     client
 }
 
-fn take(log: &Log, message: &mqtt::Message) {
+fn record(log: &Log, message: &mqtt::Message) {
     let seen = Seen {
         at: Instant::now(),
         topic: message.topic().into(),

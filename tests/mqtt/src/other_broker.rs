@@ -3,7 +3,7 @@
 //! Invariant: every listener is on loopback, and no process outlives its [`OtherBroker`].
 
 use crate::broker::fresh_directory;
-use crate::cluster::wait_until_or_tell;
+use crate::cluster::wait_until_with;
 use crate::ports::free_port;
 use paho_mqtt as mqtt;
 use std::fs::{self, File};
@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// RabbitMQ starts slowly on a busy host.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub struct OtherBroker {
     directory: PathBuf,
@@ -83,12 +83,12 @@ impl OtherBroker {
         let file = || File::options().create(true).append(true).open(&log).expect("the directory is writable");
         let child = command.current_dir(&self.directory).stdin(Stdio::null()).stdout(file()).stderr(file()).spawn();
         self.children.push(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")));
-        let told = || format!("a listener on {port}:\n{}", fs::read_to_string(&log).unwrap_or_default());
+        let describe = || format!("a listener on {port}:\n{}", fs::read_to_string(&log).unwrap_or_default());
         let listens = || {
-            assert!(self.children.iter_mut().all(|child| matches!(child.try_wait(), Ok(None))), "{}", told());
+            assert!(self.children.iter_mut().all(|child| matches!(child.try_wait(), Ok(None))), "{}", describe());
             TcpStream::connect(("127.0.0.1", port)).ok()
         };
-        wait_until_or_tell(PATIENCE, listens, told);
+        wait_until_with(TIMEOUT, listens, describe);
     }
 
     /// The MQTT port on 127.0.0.1.
@@ -112,11 +112,11 @@ impl OtherBroker {
             .persistence(mqtt::PersistenceType::None)
             .finalize();
         let client = mqtt::AsyncClient::new(create).expect("the options are valid");
-        client.connect(mqtt::ConnectOptions::new()).wait_for(PATIENCE).expect("the broker accepts connections");
+        client.connect(mqtt::ConnectOptions::new()).wait_for(TIMEOUT).expect("the broker accepts connections");
         for payload in payloads {
-            client.publish(mqtt::Message::new(topic, payload, 1)).wait_for(PATIENCE).expect("the broker confirms");
+            client.publish(mqtt::Message::new(topic, payload, 1)).wait_for(TIMEOUT).expect("the broker confirms");
         }
-        drop(client.disconnect(None).wait_for(PATIENCE));
+        drop(client.disconnect(None).wait_for(TIMEOUT));
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::broker::signal;
 
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A running `rarog`.
 pub struct Process {
@@ -90,7 +90,7 @@ impl Process {
                 return status;
             }
             assert!(Instant::now() < deadline, "rarog is still running after {timeout:?}:\n{}", self.stderr());
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -101,7 +101,7 @@ impl Process {
             let ended = self.child.try_wait().expect("our own child can be waited for");
             let late = Instant::now() > deadline;
             assert!(ended.is_none() && !late, "no `{text}` from rarog ({ended:?}):\n{}", self.stderr());
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }

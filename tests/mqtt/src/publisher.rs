@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 /// Maximum number of unconfirmed messages.
 const WINDOW: usize = 2000;
 /// How long one confirmation may take, broker restarts included.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client that publishes.
 pub struct Publisher {
     client: mqtt::AsyncClient,
     unconfirmed: VecDeque<mqtt::DeliveryToken>,
     /// Payloads that were published again.
-    again: Vec<Vec<u8>>,
+    republished: Vec<Vec<u8>>,
     /// Declared after the client, so it is dropped last.
     _relay: Option<Relay>,
 }
@@ -49,8 +49,8 @@ impl Publisher {
             .max_inflight(WINDOW as i32)
             .automatic_reconnect(Duration::from_secs(1), Duration::from_secs(1))
             .finalize();
-        client.connect(connect).wait_for(PATIENCE).unwrap_or_else(|error| panic!("cannot connect to {uri}: {error}"));
-        Publisher { client, unconfirmed: VecDeque::new(), again: Vec::new(), _relay: relay }
+        client.connect(connect).wait_for(TIMEOUT).unwrap_or_else(|error| panic!("cannot connect to {uri}: {error}"));
+        Publisher { client, unconfirmed: VecDeque::new(), republished: Vec::new(), _relay: relay }
     }
 
     /// Publishes a message; waits while the window is full.
@@ -84,12 +84,12 @@ impl Publisher {
         while !self.unconfirmed.is_empty() {
             self.confirm_oldest();
         }
-        self.again.len() as u64
+        self.republished.len() as u64
     }
 
     /// Returns the republished payloads. The broker may have received them twice.
-    pub fn published_again(&self) -> &[Vec<u8>] {
-        &self.again
+    pub fn republished(&self) -> &[Vec<u8>] {
+        &self.republished
     }
 
     fn send(&mut self, message: mqtt::Message) {
@@ -99,13 +99,13 @@ impl Publisher {
     fn confirm_oldest(&mut self) {
         let Some(token) = self.unconfirmed.pop_front() else { return };
         let message = token.message().clone();
-        if token.wait_for(PATIENCE).is_err() {
-            let deadline = Instant::now() + PATIENCE;
+        if token.wait_for(TIMEOUT).is_err() {
+            let deadline = Instant::now() + TIMEOUT;
             while !self.client.is_connected() {
                 assert!(Instant::now() < deadline, "the publisher cannot reach its broker any more");
                 thread::sleep(Duration::from_millis(20));
             }
-            self.again.push(message.payload().to_vec());
+            self.republished.push(message.payload().to_vec());
             self.send(message);
         }
     }
@@ -118,9 +118,9 @@ impl Drop for Publisher {
 }
 
 /// Stops a background load on drop. Without it, a panicking test would wait for the load forever.
-pub struct LoadEnd<'s>(pub &'s AtomicBool);
+pub struct StopLoadOnDrop<'s>(pub &'s AtomicBool);
 
-impl Drop for LoadEnd<'_> {
+impl Drop for StopLoadOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }

@@ -68,7 +68,7 @@ impl Relay {
     }
 
     /// Lets clients reach the broker again.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.link.is_cut.store(false, Ordering::SeqCst);
     }
 
@@ -93,8 +93,8 @@ impl Drop for Relay {
 
 fn relay(client: TcpStream, broker: &str) {
     let both = || Some((client.try_clone().ok()?, TcpStream::connect(broker).ok()?));
-    let Some((from_client, to_broker)) = both() else { return part(client) };
-    let Ok(from_broker) = to_broker.try_clone() else { return part(client) };
+    let Some((from_client, to_broker)) = both() else { return close_gracefully(client) };
+    let Ok(from_broker) = to_broker.try_clone() else { return close_gracefully(client) };
     for stream in [&from_client, &to_broker] {
         stream.set_nodelay(true).expect("the socket is open");
     }
@@ -104,12 +104,12 @@ fn relay(client: TcpStream, broker: &str) {
         drop(to_broker.shutdown(Shutdown::Write));
     });
     copy(from_broker, &client);
-    part(client);
+    close_gracefully(client);
     up.join().expect("copying does not panic");
 }
 
 /// Sends EOF to the client and discards its writes until it disconnects.
-fn part(mut client: TcpStream) {
+fn close_gracefully(mut client: TcpStream) {
     drop(client.shutdown(Shutdown::Write));
     let mut buffer = [0; 4096];
     while client.read(&mut buffer).is_ok_and(|read| read > 0) {}

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long one call may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Connection timeout. A host that is down does not refuse connections.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// Status code.
     pub status: u16,
     /// Header lines, lower-case names.
@@ -28,7 +28,7 @@ pub struct Answer {
     pub body: String,
 }
 
-impl Answer {
+impl Response {
     /// Parses the body as JSON. Returns null if it is invalid.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or(Value::Null)
@@ -40,7 +40,7 @@ impl Answer {
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.status, self.body)
     }
@@ -69,32 +69,32 @@ impl Rest {
         Rest { host: host.into(), port, key: None, secure: false }
     }
 
-    pub fn get(&self, path: &str) -> io::Result<Answer> {
+    pub fn get(&self, path: &str) -> io::Result<Response> {
         self.call("GET", path, None)
     }
 
     /// POST of a JSON value.
-    pub fn post(&self, path: &str, body: &Value) -> io::Result<Answer> {
+    pub fn post(&self, path: &str, body: &Value) -> io::Result<Response> {
         self.call("POST", path, Some(body))
     }
 
     /// PUT of a JSON value.
-    pub fn put(&self, path: &str, body: &Value) -> io::Result<Answer> {
+    pub fn put(&self, path: &str, body: &Value) -> io::Result<Response> {
         self.call("PUT", path, Some(body))
     }
 
-    pub fn delete(&self, path: &str) -> io::Result<Answer> {
+    pub fn delete(&self, path: &str) -> io::Result<Response> {
         self.call("DELETE", path, None)
     }
 
     /// Sends a request with an optional JSON body.
-    pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<Answer> {
+    pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<Response> {
         let body = body.map(|body| body.to_string().into_bytes());
         let mut headers = Vec::new();
         if body.is_some() {
             headers.push(("content-type", "application/json"));
         }
-        self.raw(method, path, &headers, &body.unwrap_or_default(), PATIENCE)
+        self.raw(method, path, &headers, &body.unwrap_or_default(), TIMEOUT)
     }
 
     /// Sends a request with arbitrary headers and body.
@@ -105,17 +105,17 @@ impl Rest {
         headers: &[(&str, &str)],
         body: &[u8],
         timeout: Duration,
-    ) -> io::Result<Answer> {
+    ) -> io::Result<Response> {
         let address = (&*self.host, self.port).to_socket_addrs()?.next();
         let address = address.ok_or_else(|| io::Error::other(format!("{} has no address", self.host)))?;
-        let mut stream = TcpStream::connect_timeout(&address, timeout.min(CONNECT))?;
+        let mut stream = TcpStream::connect_timeout(&address, timeout.min(CONNECT_TIMEOUT))?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         let key = self.key.iter().map(|key| ("x-api-key", &**key));
         let headers: Vec<(&str, &str)> = key.chain(headers.iter().copied()).collect();
         if self.secure {
-            let mut stream = StreamOwned::new(secured(&self.host), stream);
+            let mut stream = StreamOwned::new(tls_connection(&self.host), stream);
             return exchange(&mut stream, &address.to_string(), method, path, &headers, body);
         }
         exchange(&mut stream, &address.to_string(), method, path, &headers, body)
@@ -123,7 +123,7 @@ impl Rest {
 }
 
 /// Creates a TLS client connection for `host`.
-fn secured(host: &str) -> ClientConnection {
+fn tls_connection(host: &str) -> ClientConnection {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(tls_file("ca.pem")).expect("it is there")).expect("it is an authority");
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
@@ -141,7 +141,7 @@ pub fn exchange(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n");
     for (name, value) in headers {
         head += &format!("{name}: {value}\r\n");
@@ -152,7 +152,7 @@ pub fn exchange(
     // error.
     let sent = stream.write_all(body);
     let mut bytes = Vec::new();
-    match read_answer(stream, &mut bytes) {
+    match read_response(stream, &mut bytes) {
         Ok(_) => {}
         Err(error) if bytes.is_empty() => return Err(sent.err().unwrap_or(error)),
         Err(_) => {}
@@ -161,21 +161,21 @@ pub fn exchange(
 }
 
 /// Reads up to EOF or the declared `content-length`, because not every server honors `connection: close`.
-fn read_answer(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<()> {
+fn read_response(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut length = u64::MAX;
     loop {
         let begins = bytes.len();
         stream.read_until(b'\n', bytes)?;
         match String::from_utf8_lossy(&bytes[begins..]).trim().to_lowercase().split_once(':') {
-            Some(("content-length", said)) => length = said.trim().parse().unwrap_or(length),
+            Some(("content-length", value)) => length = value.trim().parse().unwrap_or(length),
             _ if bytes.len() <= begins + 2 => return stream.take(length).read_to_end(bytes).map(drop),
             _ => {}
         }
     }
 }
 
-pub fn parse(bytes: &[u8]) -> Option<Answer> {
+pub fn parse(bytes: &[u8]) -> Option<Response> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -185,7 +185,7 @@ pub fn parse(bytes: &[u8]) -> Option<Answer> {
     let body = &bytes[end + 4..];
     let chunked = headers.iter().any(|(name, value)| name == "transfer-encoding" && value.contains("chunked"));
     let body = if chunked { unchunked(body)? } else { body.to_vec() };
-    Some(Answer { status, headers, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(Response { status, headers, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {

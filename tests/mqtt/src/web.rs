@@ -14,15 +14,15 @@ use std::time::{Duration, Instant};
 
 /// A request or response.
 #[derive(Debug, Clone)]
-pub struct Parcel {
+pub struct HttpMessage {
     /// `POST /path HTTP/1.1` or `HTTP/1.1 200 OK`.
-    pub first: String,
+    pub start_line: String,
     /// `name:value` per line, names in lower case.
     pub headers: String,
     pub body: String,
 }
 
-impl Parcel {
+impl HttpMessage {
     /// The body as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
@@ -30,7 +30,7 @@ impl Parcel {
 }
 
 /// Reads a message from a connection. Returns `None` at EOF.
-pub fn read(stream: &mut impl BufRead) -> Option<Parcel> {
+pub fn read(stream: &mut impl BufRead) -> Option<HttpMessage> {
     let mut first = String::new();
     let mut headers = String::new();
     if stream.read_line(&mut first).ok()? == 0 {
@@ -45,20 +45,20 @@ pub fn read(stream: &mut impl BufRead) -> Option<Parcel> {
     let length = headers.lines().find_map(|line| line.strip_prefix("content-length:"));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap_or(0))];
     stream.read_exact(&mut body).ok()?;
-    Some(Parcel { first: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(HttpMessage { start_line: first.trim().into(), headers, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 /// Maps a zero-based request number to its response.
-type Answer = Box<dyn Fn(usize) -> &'static str + Send + Sync>;
+type Responder = Box<dyn Fn(usize) -> &'static str + Send + Sync>;
 
 struct Shared {
-    answer: Answer,
-    requests: Mutex<Vec<Parcel>>,
+    answer: Responder,
+    requests: Mutex<Vec<HttpMessage>>,
     arrived: Condvar,
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Vec<Parcel>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<HttpMessage>> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -101,19 +101,19 @@ impl Web {
             for stream in listener.incoming().flatten() {
                 let Some(stream) = begin(stream) else { continue };
                 let shared = of_thread.clone();
-                thread::spawn(move || answer_all(&shared, stream));
+                thread::spawn(move || serve_connection(&shared, stream));
             }
         });
         Web { shared, port }
     }
 
     /// The requests so far, in order.
-    pub fn requests(&self) -> Vec<Parcel> {
+    pub fn requests(&self) -> Vec<HttpMessage> {
         self.shared.lock().clone()
     }
 
     /// Waits until `done` holds for the received requests. Panics on timeout.
-    pub fn wait_until(&self, timeout: Duration, done: impl Fn(&[Parcel]) -> bool) {
+    pub fn wait_until(&self, timeout: Duration, done: impl Fn(&[HttpMessage]) -> bool) {
         let deadline = Instant::now() + timeout;
         let mut requests = self.shared.lock();
         while !done(&requests) {
@@ -138,7 +138,7 @@ fn tls() -> Arc<ServerConfig> {
     Arc::new(builder.with_single_cert(chain, key).expect("they belong together"))
 }
 
-fn answer_all(shared: &Shared, stream: Box<dyn Stream>) {
+fn serve_connection(shared: &Shared, stream: Box<dyn Stream>) {
     let mut stream = BufReader::new(stream);
     while let Some(request) = read(&mut stream) {
         let number = {

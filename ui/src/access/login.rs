@@ -41,8 +41,8 @@ pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Respo
 
 /// The login page, for anonymous viewers who need a higher role.
 pub async fn login_page(uri: Uri) -> Response {
-    let asked: LoginForm = read_form(uri.query().unwrap_or_default().as_bytes()).unwrap_or_default();
-    form(StatusCode::OK, &asked.next, None)
+    let query: LoginForm = read_form(uri.query().unwrap_or_default().as_bytes()).unwrap_or_default();
+    form(StatusCode::OK, &query.next, None)
 }
 
 pub async fn log_in(
@@ -53,7 +53,7 @@ pub async fn log_in(
     forgery::check_origin(&ui.settings.origins, &headers)?;
     let LoginForm { key, next } = read_form(&body)?;
     let key = key.trim();
-    let on = Redirect::to(own_page(&next));
+    let on = Redirect::to(safe_redirect_target(&next));
     if ui.settings.keys.is_open() {
         return Ok(on.into_response());
     }
@@ -93,7 +93,7 @@ fn cookie(ui: &Ui, headers: &HeaderMap, value: &str) -> String {
 }
 
 /// Restricts the post-login redirect to this UI's pages.
-fn own_page(next: &str) -> &str {
+fn safe_redirect_target(next: &str) -> &str {
     let is_plain = next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_plain && next.starts_with("/ui/") { next } else { urls::OVERVIEW }
 }

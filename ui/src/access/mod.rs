@@ -44,10 +44,10 @@ impl FromRequestParts<Arc<Ui>> for Visit {
 
     async fn from_request_parts(parts: &mut Parts, ui: &Arc<Ui>) -> Result<Visit, Response> {
         let url = parts.uri.path_and_query().map_or("/", |url| url.as_str()).to_owned();
-        let wants_changes = live::is_for_changes(&parts.headers);
+        let wants_changes = live::is_update_request(&parts.headers);
         let session = ui.sessions.of(&parts.headers);
-        let shown = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok()).map(Secret::new);
-        let key = shown.or_else(|| Some(session.as_ref()?.key.clone()));
+        let header_key = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok()).map(Secret::new);
+        let key = header_key.or_else(|| Some(session.as_ref()?.key.clone()));
         let Some(role) = ui.settings.keys.role_of(key.as_ref().map(Secret::expose)) else {
             let next = if parts.method.is_safe() { &url } else { "/" };
             return Err(login::form(StatusCode::UNAUTHORIZED, next, None));
@@ -64,7 +64,7 @@ impl Visit {
     }
 
     /// Returns whether the user is still authorized, and keeps the session alive.
-    pub fn goes_on(&self) -> bool {
+    pub fn is_still_authorized(&self) -> bool {
         self.session.as_ref().is_none_or(|session| self.ui.sessions.get(&session.id).is_some())
     }
 
@@ -76,8 +76,8 @@ impl Visit {
     /// Parses the query string.
     pub fn query<T: DeserializeOwned>(&self) -> Result<T, PageError> {
         let query = self.url.split_once('?').map_or("", |(_, query)| query);
-        let wrong = |error| PageError::new(StatusCode::BAD_REQUEST, format!("invalid query string: {error}"));
-        serde_urlencoded::from_str(query).map_err(wrong)
+        let invalid = |error| PageError::new(StatusCode::BAD_REQUEST, format!("invalid query string: {error}"));
+        serde_urlencoded::from_str(query).map_err(invalid)
     }
 
     /// Parses a form after the CSRF checks.

@@ -30,7 +30,7 @@ pub fn routes() -> Router<Arc<Ui>> {
         .route(urls::OVERVIEW, get(overview::page))
         .route(urls::PIPELINES, get(pipelines::page))
         .route("/ui/pipelines/{id}", get(pipeline::page))
-        .route("/ui/pipelines/{id}/dead-letters", get(pipeline::letters::page).post(pipeline::resend::send_again))
+        .route("/ui/pipelines/{id}/dead-letters", get(pipeline::letters::page).post(pipeline::resend::replay))
         .route("/ui/pipelines/{id}/why", get(pipeline::why::page))
         .route("/ui/pipelines/{id}/program", get(pipeline::program::page))
         .route("/ui/pipelines/{id}/tables/{name}", get(tables::rows_page))

@@ -25,16 +25,16 @@ pub struct PipelineFilter {
 }
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
-    let asked: PipelineFilter = visit.query()?;
-    let list = Region::polled("list", SLOW, &(visit.rest.clone(), asked.clone()), list);
+    let query: PipelineFilter = visit.query()?;
+    let list = Region::polled("list", SLOW, &(visit.rest.clone(), query.clone()), list);
     let layout = |[list]: [Markup; 1]| {
         html! {
-            h1 { "Pipelines" @if let Some(worker) = &asked.worker { " of " (worker) } }
+            h1 { "Pipelines" @if let Some(worker) = &query.worker { " of " (worker) } }
             div.card {
                 form.search action=(urls::PIPELINES) role="search" {
                     label for="filter" { "Name contains" }
-                    input #filter type="search" name="filter" value=(asked.filter);
-                    @if let Some(worker) = &asked.worker { input type="hidden" name="worker" value=(worker); }
+                    input #filter type="search" name="filter" value=(query.filter);
+                    @if let Some(worker) = &query.worker { input type="hidden" name="worker" value=(worker); }
                     button { "Filter" }
                 }
                 (list)
@@ -45,17 +45,17 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
 }
 
 async fn list(subject: (RestClient, PipelineFilter)) -> RegionContent {
-    let (rest, asked) = subject;
+    let (rest, query) = subject;
     let list: PipelineList =
-        rest.overview(&urls::with_query(&format!("/pipelines?limit={PAGE_LINES}"), &asked)).await?;
-    let url = |offset| urls::with_query(urls::PIPELINES, PipelineFilter { offset: Some(offset), ..asked.clone() });
-    Ok(html! { (table(&list, &asked)) (parts::paging(asked.offset.unwrap_or(0), list.total, url)) })
+        rest.overview(&urls::with_query(&format!("/pipelines?limit={PAGE_LINES}"), &query)).await?;
+    let url = |offset| urls::with_query(urls::PIPELINES, PipelineFilter { offset: Some(offset), ..query.clone() });
+    Ok(html! { (table(&list, &query)) (parts::paging(query.offset.unwrap_or(0), list.total, url)) })
 }
 
 /// Renders the pipelines returned for `query`.
-pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
+pub fn table(list: &PipelineList, query: &PipelineFilter) -> Markup {
     if list.total == 0 {
-        let is_filtered = !asked.filter.is_empty() || asked.worker.is_some();
+        let is_filtered = !query.filter.is_empty() || query.worker.is_some();
         return parts::empty(if is_filtered {
             "No pipeline matches the filter."
         } else {
@@ -64,10 +64,10 @@ pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
     }
     let head = |sort: PipelineOrder, name: &str| {
         let direction = if sort == PipelineOrder::Name { "ascending" } else { "descending" };
-        let url = urls::with_query(urls::PIPELINES, PipelineFilter { sort, offset: None, ..asked.clone() });
-        html! { th.number[sort != PipelineOrder::Name] scope="col" aria-sort=[(sort == asked.sort).then_some(direction)] { a href=(url) { (name) } } }
+        let url = urls::with_query(urls::PIPELINES, PipelineFilter { sort, offset: None, ..query.clone() });
+        html! { th.number[sort != PipelineOrder::Name] scope="col" aria-sort=[(sort == query.sort).then_some(direction)] { a href=(url) { (name) } } }
     };
-    let most =
+    let max_rate =
         list.pipelines.iter().filter_map(|of| of.activity).map(|of| of.events_in_per_second).fold(1e-9, f64::max);
     html! {
         table.cards.sorted {
@@ -76,13 +76,13 @@ pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
                 (head(PipelineOrder::In, "In/s")) (head(PipelineOrder::Out, "Out/s")) (head(PipelineOrder::Cpu, "CPU"))
                 (head(PipelineOrder::Lag, "Lag")) (head(PipelineOrder::Dead, "Dead letters"))
             } }
-            tbody { @for pipeline in &list.pipelines { (row(pipeline, most)) } }
+            tbody { @for pipeline in &list.pipelines { (row(pipeline, max_rate)) } }
         }
     }
 }
 
 /// Renders a pipeline's sources and sinks.
-pub fn ends(pipeline: &PipelineSummary) -> Markup {
+pub fn sources_and_sinks(pipeline: &PipelineSummary) -> Markup {
     let list = |ends: &[String]| html! { @for (place, end) in ends.iter().enumerate() { @if place > 0 { ", " } code { (end) } } };
     html! {
         @if !pipeline.reads.is_empty() { "reads " (list(&pipeline.reads)) }
@@ -92,7 +92,7 @@ pub fn ends(pipeline: &PipelineSummary) -> Markup {
 }
 
 /// `max_rate` is the highest input rate in the list.
-fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
+fn row(pipeline: &PipelineSummary, max_rate: f64) -> Markup {
     let shown = |of: fn(Activity) -> String| pipeline.activity.map_or_else(|| NOTHING.into(), of);
     let activity = pipeline.activity.unwrap_or_default();
     let total =
@@ -102,7 +102,7 @@ fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
             th scope="row" {
                 a href=(urls::pipeline(pipeline.id)) { (pipeline.name) }
                 @if !pipeline.about.is_empty() { span.about { (pipeline.about) } }
-                span.detail { (ends(pipeline)) }
+                span.detail { (sources_and_sinks(pipeline)) }
             }
             td data-label="Status" {
                 (parts::status(pipeline.status))
@@ -111,7 +111,7 @@ fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
             td.number data-label="In/s" {
                 (shown(|of| short(of.events_in_per_second))) (total(pipeline.events_in))
                 svg.bar width="64" height="4" aria-hidden="true" {
-                    rect width={ (format!("{:.0}", activity.events_in_per_second / most * 100.0)) "%" } height="4" rx="2" {}
+                    rect width={ (format!("{:.0}", activity.events_in_per_second / max_rate * 100.0)) "%" } height="4" rx="2" {}
                 }
             }
             td.number data-label="Out/s" { (shown(|of| short(of.events_out_per_second))) (total(pipeline.events_out)) }

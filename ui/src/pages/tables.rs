@@ -26,9 +26,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A row query sorts the table and blocks its pipeline, so the poll interval is this multiple of the query time.
-const SHARE: u32 = 100;
+const POLL_INTERVAL_FACTOR: u32 = 100;
 
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let list = Region::polled("list", 2 * SLOW, &(visit.rest.clone(), visit.query()?), list);
@@ -79,21 +79,25 @@ struct RowFilter {
 }
 
 pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -> Result<Response, PageError> {
-    let asked: RowFilter = visit.query()?;
+    let filter: RowFilter = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
     let missing =
         || PageError::new(StatusCode::NOT_FOUND, format!("pipeline {} has no table {name}", of.detail.pipeline.name));
     let table = of.detail.tables.iter().find(|table| table.table == name).ok_or_else(missing)?;
-    let next = |(rest, table, asked, pause): (RestClient, TableSummary, RowFilter, Duration)| async move {
+    let next = |(rest, table, filter, pause): (RestClient, TableSummary, RowFilter, Duration)| async move {
         live::pause_for(pause).await;
         let began = Instant::now();
-        let content = rows(&rest, &table, &asked).await;
-        let pause = if content.is_ok() { (began.elapsed() * SHARE).clamp(SLOW, LONGEST) } else { SLOW };
-        Some((content, (rest, table, asked, pause)))
+        let content = rows(&rest, &table, &filter).await;
+        let pause = if content.is_ok() {
+            (began.elapsed() * POLL_INTERVAL_FACTOR).clamp(SLOW, MAX_POLL_INTERVAL)
+        } else {
+            SLOW
+        };
+        Some((content, (rest, table, filter, pause)))
     };
-    let rows = Region::of(
+    let rows = Region::from_stream(
         "rows",
-        stream::unfold((of.visit.rest.clone(), table.clone(), asked.clone(), Duration::ZERO), next).boxed(),
+        stream::unfold((of.visit.rest.clone(), table.clone(), filter.clone(), Duration::ZERO), next).boxed(),
     );
     let layout = |[rows]: [Markup; 1]| {
         html! {
@@ -103,7 +107,7 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
                 @if !table.key.is_empty() {
                     form.search role="search" {
                         label for="key" { "Key (" (table.key.join(", ")) ")" }
-                        input #key type="search" name="key" value=(asked.key) aria-describedby=[(table.key.len() > 1).then_some("parts")];
+                        input #key type="search" name="key" value=(filter.key) aria-describedby=[(table.key.len() > 1).then_some("parts")];
                         button { "Look up" }
                     }
                     @if table.key.len() > 1 { p.lead #parts { "Enter the first key field, or several fields as " code { "[\"a\", 1]" } "." } }
@@ -115,9 +119,9 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
     Ok(live::page(&of.visit, Heading { title: &table.table, section: urls::TABLES }, [rows], layout).await)
 }
 
-async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> RegionContent {
+async fn rows(rest: &RestClient, table: &TableSummary, filter: &RowFilter) -> RegionContent {
     let found: RowPage =
-        rest.get(&urls::with_query(&urls::with_query(&table.path, asked), [("limit", PAGE_LINES)])).await?;
+        rest.get(&urls::with_query(&urls::with_query(&table.path, filter), [("limit", PAGE_LINES)])).await?;
     let declared: Vec<&str> = found.table.key.iter().chain(&found.table.fields).map(|name| &**name).collect();
     let record = |row: Map<String, Value>| {
         let mut data: IndexMap<String, Value> = row.into_iter().collect();
@@ -126,18 +130,18 @@ async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> Reg
     };
     let rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
     let url =
-        |offset| urls::with_query(&urls::rows(table.pipeline.id, &table.table), RowFilter { offset, ..asked.clone() });
+        |offset| urls::with_query(&urls::rows(table.pipeline.id, &table.table), RowFilter { offset, ..filter.clone() });
     Ok(html! {
         p #count {
-            (counted(found.total, "row")) @if !asked.key.is_empty() { " with this key" }
+            (counted(found.total, "row")) @if !filter.key.is_empty() { " with this key" }
             ", as of " (parts::time(Moment(SystemClock.now_ms()))) "."
-            @if !asked.key.is_empty() {
+            @if !filter.key.is_empty() {
                 @if found.total == 0 { " Enter the key as it appears in the rows, without quotes." }
                 " " a href=(urls::rows(table.pipeline.id, &table.table)) { "Show all" }
             }
             @if found.loading { " The initial load is still in progress." }
         }
         @if !rows.is_empty() { (records::table("Rows", &rows)) }
-        (parts::paging(asked.offset, found.total, url))
+        (parts::paging(filter.offset, found.total, url))
     })
 }

@@ -94,7 +94,7 @@ impl Chart<'_> {
     }
 
     /// Returns a time's position on the axis from 0 to 1, or `None` if it precedes the axis.
-    fn place(&self, at: Moment) -> Option<f64> {
+    fn position(&self, at: Moment) -> Option<f64> {
         let ago = self.history.until.0.saturating_sub(at.0);
         (ago <= self.span_ms()).then(|| 1.0 - ago as f64 / self.span_ms() as f64)
     }
@@ -102,7 +102,7 @@ impl Chart<'_> {
     /// Returns the SVG paths of a line and of the area under it, in a 1000×1000 view box.
     fn paths(&self, values: &[Option<f32>], top: f64) -> (String, String) {
         let History { from, step_ms, .. } = self.history;
-        let x = |ms: u64| (self.place(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
+        let x = |ms: u64| (self.position(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
         let mut line = String::new();
         let mut area = String::new();
         let mut step = self.hidden_steps() as u64;
@@ -183,7 +183,7 @@ impl Chart<'_> {
         let foot =
             if matches!(entry.kind, TimelineKind::Fault | TimelineKind::Recovery) { ROW + 2 } else { 2 * ROW + 3 };
         let (sign, class, _) = sign(entry.kind);
-        let x = self.place(entry.at).map(|place| format!("{:.1}%", place * 100.0));
+        let x = self.position(entry.at).map(|place| format!("{:.1}%", place * 100.0));
         html! {
             @if let Some(x) = x {
                 g class={ "mark " (class) } {

@@ -10,7 +10,7 @@ const DECLARATIONS: [&str; 11] =
 pub fn coloured(source: &str) -> Markup {
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let tokens = lex(source, &OriginMap::identity(0, length), &mut Vec::new()).tokens;
-    let mut pieces = Vec::new();
+    let mut spans = Vec::new();
     let mut from = 0;
     let mut before = TokenKind::End;
     for token in &tokens {
@@ -30,11 +30,11 @@ pub fn coloured(source: &str) -> Markup {
             }
             _ => None,
         };
-        pieces.extend([((!between.trim().is_empty()).then_some("faint"), between), (class, text)]);
+        spans.extend([((!between.trim().is_empty()).then_some("faint"), between), (class, text)]);
         (from, before) = (end, token.kind);
     }
-    pieces.push((Some("faint"), &source[from..]));
-    html! { @for (class, text) in pieces { @if let Some(class) = class { span class=(class) { (text) } } @else { (text) } } }
+    spans.push((Some("faint"), &source[from..]));
+    html! { @for (class, text) in spans { @if let Some(class) = class { span class=(class) { (text) } } @else { (text) } } }
 }
 
 #[cfg(test)]

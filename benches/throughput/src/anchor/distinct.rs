@@ -27,7 +27,7 @@ impl Distinct {
 impl Anchor for Distinct {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if !reading.is_reading() {
             return Ok(());
         }

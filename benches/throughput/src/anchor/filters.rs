@@ -10,7 +10,7 @@ pub struct Hot;
 impl Anchor for Hot {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if reading.is_reading() && reading.temperature > 50.0 {
             out.row(format_args!("{}", reading.seq));
         }
@@ -24,7 +24,7 @@ pub struct Converted;
 impl Anchor for Converted {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if reading.is_reading() && reading.temperature > 90.0 {
             let fahrenheit = reading.temperature * 1.8 + 32.0;
             out.row(format_args!("{},{},{}", reading.seq, reading.sensor_id, scaled(fahrenheit, 1000.0)));

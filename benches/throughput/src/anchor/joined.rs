@@ -16,7 +16,7 @@ const APART_MS: i64 = 10_000;
 pub struct Joined {
     recent: VecDeque<Side>,
     /// Number of evicted records.
-    forgotten: u32,
+    evicted: u32,
     last: HashMap<u64, u32, foldhash::fast::RandomState>,
 }
 
@@ -31,12 +31,12 @@ struct Side {
 
 impl Joined {
     /// Evicts the records that are too old to join with one at `now`.
-    fn forget(&mut self, now: i64) {
+    fn evict(&mut self, now: i64) {
         while let Some(side) = self.recent.front().copied().filter(|side| side.at + APART_MS < now) {
             self.recent.pop_front();
-            self.forgotten += 1;
+            self.evicted += 1;
             if let Entry::Occupied(last) = self.last.entry(side.id)
-                && *last.get() == self.forgotten
+                && *last.get() == self.evicted
             {
                 last.remove();
             }
@@ -44,22 +44,22 @@ impl Joined {
     }
 
     fn get(&self, number: u32) -> Option<&Side> {
-        number.checked_sub(self.forgotten + 1).and_then(|index| self.recent.get(index as usize))
+        number.checked_sub(self.evicted + 1).and_then(|index| self.recent.get(index as usize))
     }
 }
 
 impl Anchor for Joined {
     type Event<'a> = Trade<'a>;
 
-    fn take(&mut self, event: Trade, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, event: Trade, out: &mut Out) -> Result<(), String> {
         let paid = match event.event {
             "Order" => false,
             "Payment" => true,
             _ => return Ok(()),
         };
-        self.forget(event.ts);
+        self.evict(event.ts);
         let id = pack(event.order_id)?;
-        let number = self.forgotten + self.recent.len() as u32 + 1;
+        let number = self.evicted + self.recent.len() as u32 + 1;
         let before = self.last.insert(id, number).unwrap_or(0);
         let mut next = before;
         while let Some(other) = self.get(next) {

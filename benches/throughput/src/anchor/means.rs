@@ -23,7 +23,7 @@ impl<const PANES: usize> Default for Panes<PANES> {
     }
 }
 
-fn place<const PANES: usize>(pane: i64) -> usize {
+fn slot<const PANES: usize>(pane: i64) -> usize {
     pane.rem_euclid(PANES as i64) as usize
 }
 
@@ -40,7 +40,7 @@ impl<const PANES: usize> Means<PANES> {
                 if n > 0 {
                     out.row(format_args!("{sensor},{start},{n},{}", scaled(total, 100.0)));
                 }
-                panes.0[place::<PANES>(end)] = (0, 0.0);
+                panes.0[slot::<PANES>(end)] = (0, 0.0);
             }
         }
     }
@@ -49,7 +49,7 @@ impl<const PANES: usize> Means<PANES> {
 impl<const PANES: usize> Anchor for Means<PANES> {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if !reading.is_reading() {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl<const PANES: usize> Anchor for Means<PANES> {
             self.close(from, pane, out);
         }
         let (_, panes) = self.sensors.entry(reading.sensor_id)?;
-        let sum = &mut panes.0[place::<PANES>(pane)];
+        let sum = &mut panes.0[slot::<PANES>(pane)];
         sum.0 += 1;
         sum.1 += reading.temperature;
         Ok(())

@@ -35,7 +35,7 @@ trait Anchor {
     type Event<'a>: Deserialize<'a>;
 
     /// Processes the next event.
-    fn take(&mut self, event: Self::Event<'_>, out: &mut Out) -> Result<(), String>;
+    fn process(&mut self, event: Self::Event<'_>, out: &mut Out) -> Result<(), String>;
 
     /// Called at the end of input.
     fn end(&mut self, _out: &mut Out) {}
@@ -68,7 +68,7 @@ fn run_on(workload: &Workload, input: impl Read, count_only: bool) -> Result<Row
 }
 
 fn each<A: Anchor>(input: impl Read, mut anchor: A, mut out: Out) -> Result<Rows, String> {
-    lines::each(input, |line| anchor.take(lines::decode(line)?, &mut out))?;
+    lines::each(input, |line| anchor.process(lines::decode(line)?, &mut out))?;
     anchor.end(&mut out);
     Ok(out.rows())
 }

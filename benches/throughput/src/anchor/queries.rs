@@ -51,7 +51,7 @@ fn thresholds_below(temperature: f64) -> usize {
 impl Anchor for Queries {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if !reading.is_reading() {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use super::keys::Keyed;
 use super::out::Out;
 
 const WITHIN_MS: i64 = 60_000;
-const LEAST_RISES: usize = 3;
+const MIN_RISES: usize = 3;
 
 /// The current rally of each symbol.
 #[derive(Default)]
@@ -22,17 +22,17 @@ struct Rally {
 impl Anchor for Rallies {
     type Event<'a> = Tick<'a>;
 
-    fn take(&mut self, tick: Tick, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, tick: Tick, out: &mut Out) -> Result<(), String> {
         if !tick.is_tick() {
             return Ok(());
         }
         let (symbol, rally) = self.0.entry(tick.symbol)?;
         if tick.price <= rally.price {
-            if tick.price < rally.price && rally.times.len() > LEAST_RISES {
+            if tick.price < rally.price && rally.times.len() > MIN_RISES {
                 // If the rally lasted more than a minute, only its last minute counts.
                 let first = rally.times.partition_point(|at| at + WITHIN_MS < tick.ts);
                 let times = &rally.times[first..];
-                if let ([start, .., end], true) = (times, times.len() > LEAST_RISES) {
+                if let ([start, .., end], true) = (times, times.len() > MIN_RISES) {
                     out.row(format_args!("{symbol},{start},{end},{}", times.len() - 1));
                 }
             }

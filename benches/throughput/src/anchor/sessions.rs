@@ -21,7 +21,7 @@ struct Session {
     first: i64,
     last: i64,
     clicks: u64,
-    most: i64,
+    max: i64,
 }
 
 impl Sessions {
@@ -31,8 +31,8 @@ impl Sessions {
             self.recent.pop_front();
             let (name, session) = &mut self.users.all[user as usize];
             if session.clicks > 0 && session.last == at {
-                let Session { first, last, clicks, most } = std::mem::take(session);
-                out.row(format_args!("{name},{first},{last},{clicks},{most}"));
+                let Session { first, last, clicks, max } = std::mem::take(session);
+                out.row(format_args!("{name},{first},{last},{clicks},{max}"));
             }
         }
     }
@@ -41,7 +41,7 @@ impl Sessions {
 impl Anchor for Sessions {
     type Event<'a> = Click<'a>;
 
-    fn take(&mut self, click: Click, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, click: Click, out: &mut Out) -> Result<(), String> {
         if click.event != "Click" {
             return Ok(());
         }
@@ -49,11 +49,11 @@ impl Anchor for Sessions {
         let user = self.users.number(click.user_id)?;
         let session = &mut self.users.all[user].1;
         if session.clicks == 0 {
-            *session = Session { first: click.ts, last: click.ts, clicks: 0, most: click.value };
+            *session = Session { first: click.ts, last: click.ts, clicks: 0, max: click.value };
         }
         session.clicks += 1;
         session.last = click.ts;
-        session.most = session.most.max(click.value);
+        session.max = session.max.max(click.value);
         self.recent.push_back((click.ts, user as u32));
         Ok(())
     }

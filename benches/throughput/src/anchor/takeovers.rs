@@ -9,10 +9,10 @@ const WITHIN_MS: i64 = 300_000;
 
 /// Partial matches by user.
 #[derive(Default)]
-pub struct Takeovers(Keyed<Begun>);
+pub struct Takeovers(Keyed<PartialMatches>);
 
 #[derive(Default)]
-struct Begun {
+struct PartialMatches {
     /// Timestamp and sequence number of each login.
     logins: Vec<(i64, i64)>,
     /// Like `logins`, plus the sequence number of the following password change.
@@ -22,30 +22,30 @@ struct Begun {
 impl Anchor for Takeovers {
     type Event<'a> = Auth<'a>;
 
-    fn take(&mut self, event: Auth, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, event: Auth, out: &mut Out) -> Result<(), String> {
         if event.event == "Transfer" && event.amount <= Some(5000.0) {
             return Ok(());
         }
-        let (_, begun) = self.0.entry(event.user_id)?;
+        let (_, partial) = self.0.entry(event.user_id)?;
         let open = |at: i64| at + WITHIN_MS >= event.ts;
         match event.event {
             "Login" => {
-                begun.logins.retain(|(at, _)| open(*at));
-                begun.logins.push((event.ts, event.seq));
+                partial.logins.retain(|(at, _)| open(*at));
+                partial.logins.push((event.ts, event.seq));
             }
             "PwChange" => {
-                begun.changes.retain(|(at, _, _)| open(*at));
-                let logins = begun.logins.drain(..).filter(|(at, _)| open(*at));
-                begun.changes.extend(logins.map(|(at, login)| (at, login, event.seq)));
+                partial.changes.retain(|(at, _, _)| open(*at));
+                let logins = partial.logins.drain(..).filter(|(at, _)| open(*at));
+                partial.changes.extend(logins.map(|(at, login)| (at, login, event.seq)));
             }
             "Transfer" => {
-                for (_, login, change) in begun.changes.drain(..).filter(|(at, _, _)| open(*at)) {
+                for (_, login, change) in partial.changes.drain(..).filter(|(at, _, _)| open(*at)) {
                     out.row(format_args!("{login},{change},{}", event.seq));
                 }
             }
             "Logout" => {
-                begun.logins.clear();
-                begun.changes.clear();
+                partial.logins.clear();
+                partial.changes.clear();
             }
             _ => {}
         }

@@ -71,7 +71,7 @@ fn events(set: &str, random: &mut Random) -> Vec<Event> {
     (0..EVENTS).map(event).collect()
 }
 
-fn text(set: &str, events: &[Event]) -> String {
+fn to_json_lines(set: &str, events: &[Event]) -> String {
     let mut text = String::new();
     for Event { ty, ts, key, cents, count, seq } in events {
         let number = *cents as f64 / 100.0;
@@ -166,8 +166,8 @@ fn sessions(events: &[Event]) -> Vec<String> {
     let mut rows = Vec::new();
     for (key, events) in by_key(events) {
         for session in events.chunk_by(|a, b| b.ts - a.ts <= 10_000) {
-            let most = session.iter().map(|event| event.count).max().unwrap_or_default();
-            rows.push(format!("{key},{},{},{},{most}", session[0].ts, session[session.len() - 1].ts, session.len()));
+            let max = session.iter().map(|event| event.count).max().unwrap_or_default();
+            rows.push(format!("{key},{},{},{},{max}", session[0].ts, session[session.len() - 1].ts, session.len()));
         }
     }
     rows
@@ -259,7 +259,7 @@ fn anchors_match_models() {
         let mut found = 0;
         for seed in 0..5 {
             let events = events(workload.set, &mut Random(seed));
-            let input = text(workload.set, &events);
+            let input = to_json_lines(workload.set, &events);
             let mut expected = Rows::default();
             for row in &model(workload.name, &events) {
                 expected.add(row);

@@ -7,7 +7,7 @@ use super::out::{Out, scaled};
 use std::cmp::Reverse;
 
 const WINDOW_MS: i64 = 10_000;
-const PLACES: usize = 10;
+const TOP_K: usize = 10;
 
 /// Sums of the open window by sensor, in hundredths.
 #[derive(Default)]
@@ -21,9 +21,9 @@ impl Top {
     fn close(&mut self, out: &mut Out) {
         let sums = self.sensors.all.iter().filter(|(_, (n, _))| *n > 0);
         let mut sums: Vec<(Reverse<i64>, &str)> = sums.map(|(name, (_, cents))| (Reverse(*cents), &**name)).collect();
-        if sums.len() > PLACES {
-            sums.select_nth_unstable(PLACES);
-            sums.truncate(PLACES);
+        if sums.len() > TOP_K {
+            sums.select_nth_unstable(TOP_K);
+            sums.truncate(TOP_K);
         }
         sums.sort_unstable();
         for (rank, (Reverse(cents), sensor)) in (1..).zip(&sums) {
@@ -38,7 +38,7 @@ impl Top {
 impl Anchor for Top {
     type Event<'a> = Reading<'a>;
 
-    fn take(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, reading: Reading, out: &mut Out) -> Result<(), String> {
         if !reading.is_reading() {
             return Ok(());
         }

@@ -15,7 +15,7 @@ pub struct Transfers(Keyed<VecDeque<(i64, i64)>>);
 impl Anchor for Transfers {
     type Event<'a> = Auth<'a>;
 
-    fn take(&mut self, event: Auth, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, event: Auth, out: &mut Out) -> Result<(), String> {
         match event.event {
             "Login" => {
                 let (_, logins) = self.0.entry(event.user_id)?;

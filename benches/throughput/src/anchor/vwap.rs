@@ -21,7 +21,7 @@ struct Sums {
 impl Anchor for Vwap {
     type Event<'a> = Tick<'a>;
 
-    fn take(&mut self, tick: Tick, out: &mut Out) -> Result<(), String> {
+    fn process(&mut self, tick: Tick, out: &mut Out) -> Result<(), String> {
         if !tick.is_tick() {
             return Ok(());
         }

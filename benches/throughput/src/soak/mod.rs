@@ -31,11 +31,11 @@ const BEGIN_MS: u64 = 1_767_225_600_000;
 /// Maximum number of calm phases after the flood.
 const CALM_ROUNDS: u64 = 5;
 /// Memory may exceed the baseline by this fraction plus `ALLOWANCE_BYTES`.
-const SHARE: f64 = 0.5;
+const ALLOWANCE_RATIO: f64 = 0.5;
 const ALLOWANCE_BYTES: u64 = 16 << 20;
 /// Poll interval and maximum number of polls while waiting for memory usage to stabilize.
-const LOOK: Duration = Duration::from_millis(200);
-const LOOKS: u32 = 50;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLLS: u32 = 50;
 
 /// Runs the named programs, or all of them if `names` is empty.
 pub fn run(rarog: &Path, names: &[String]) -> Result<(), String> {
@@ -49,15 +49,15 @@ pub fn run(rarog: &Path, names: &[String]) -> Result<(), String> {
     for program in PROGRAMS.iter().filter(|program| names.is_empty() || names.iter().any(|name| program.name == *name))
     {
         let verdict = soak(rarog, program)?;
-        failed += u32::from(!verdict.holds);
-        println!("{:<22} {}", program.name, verdict.words);
+        failed += u32::from(!verdict.passed);
+        println!("{:<22} {}", program.name, verdict.summary);
     }
     if failed == 0 { Ok(()) } else { Err(format!("{failed} operators do not hold their bound")) }
 }
 
 struct Verdict {
-    holds: bool,
-    words: String,
+    passed: bool,
+    summary: String,
 }
 
 /// One program's run.
@@ -72,7 +72,7 @@ fn soak(rarog: &Path, program: &Program) -> Result<Verdict, String> {
     let path = scratch(program.name);
     std::fs::write(&path, format!("{EVENTS}{}\n", program.text))
         .map_err(|error| format!("{}: {error}", path.display()))?;
-    let verdict = start(rarog, &path).and_then(|soak| soak.through(program));
+    let verdict = start(rarog, &path).and_then(|soak| soak.run(program));
     drop(std::fs::remove_file(&path));
     verdict
 }
@@ -96,24 +96,24 @@ fn start(rarog: &Path, program: &Path) -> Result<Soak, String> {
 }
 
 impl Soak {
-    fn through(mut self, program: &Program) -> Result<Verdict, String> {
-        let taken = self.phases();
+    fn run(mut self, program: &Program) -> Result<Verdict, String> {
+        let measured = self.phases();
         let Soak { mut child, pipe, peak, .. } = self;
         drop(pipe);
-        let mut said = String::new();
+        let mut stderr_text = String::new();
         if let Some(mut stderr) = child.stderr.take() {
-            stderr.read_to_string(&mut said).map_err(|error| format!("standard error: {error}"))?;
+            stderr.read_to_string(&mut stderr_text).map_err(|error| format!("standard error: {error}"))?;
         }
         let status = child.wait().map_err(|error| format!("cannot wait: {error}"))?;
-        let last = said.lines().last().unwrap_or_default();
-        Ok(match (program.bound, taken) {
-            (Bound::Time, Some((base, after))) if status.success() => returned(base, peak, after),
-            (Bound::Keys, _) if status.code() == Some(1) && said.contains("max_keys") => {
-                Verdict { holds: true, words: format!("{:>7} {:>7} {:>7}  stopped at max_keys", "", mb(peak), "") }
+        let last = stderr_text.lines().last().unwrap_or_default();
+        Ok(match (program.bound, measured) {
+            (Bound::Time, Some((base, after))) if status.success() => memory_verdict(base, peak, after),
+            (Bound::Keys, _) if status.code() == Some(1) && stderr_text.contains("max_keys") => {
+                Verdict { passed: true, summary: format!("{:>7} {:>7} {:>7}  stopped at max_keys", "", mb(peak), "") }
             }
             _ => Verdict {
-                holds: false,
-                words: format!("{:>7} {:>7} {:>7}  ended with {status}: {last}", "", mb(peak), ""),
+                passed: false,
+                summary: format!("{:>7} {:>7} {:>7}  ended with {status}: {last}", "", mb(peak), ""),
             },
         })
     }
@@ -160,8 +160,8 @@ impl Soak {
     /// Waits for resident memory to stabilize and returns it.
     fn settled(&mut self) -> Option<u64> {
         let mut last = resident(self.child.id())?;
-        for _ in 0..LOOKS {
-            thread::sleep(LOOK);
+        for _ in 0..MAX_POLLS {
+            thread::sleep(POLL_INTERVAL);
             let now = resident(self.child.id())?;
             if now == last {
                 break;
@@ -173,15 +173,15 @@ impl Soak {
     }
 }
 
-fn returned(base: u64, peak: u64, after: u64) -> Verdict {
-    let holds = after <= bound(base);
-    let word = if holds { "returned" } else { "DID NOT RETURN" };
-    Verdict { holds, words: format!("{:>7} {:>7} {:>7}  {word}", mb(base), mb(peak), mb(after)) }
+fn memory_verdict(base: u64, peak: u64, after: u64) -> Verdict {
+    let passed = after <= bound(base);
+    let word = if passed { "returned" } else { "DID NOT RETURN" };
+    Verdict { passed, summary: format!("{:>7} {:>7} {:>7}  {word}", mb(base), mb(peak), mb(after)) }
 }
 
 /// Returns the maximum memory usage allowed after the flood.
 fn bound(base: u64) -> u64 {
-    (base as f64 * (1.0 + SHARE)) as u64 + ALLOWANCE_BYTES
+    (base as f64 * (1.0 + ALLOWANCE_RATIO)) as u64 + ALLOWANCE_BYTES
 }
 
 fn mb(bytes: u64) -> u64 {

@@ -19,17 +19,17 @@ use std::io;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of a segment transfer. Several run concurrently, possibly over a slow link.
-const SEGMENT_PATIENCE: Duration = Duration::from_secs(15);
+const SEGMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
-const SEGMENTS_AT_ONCE: usize = 4;
+const CONCURRENT_SEGMENT_READS: usize = 4;
 
 /// The number of attempts to read a segment from an unreachable holder.
 const ATTEMPTS: usize = 3;
 
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An error reading a checkpoint or segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +43,8 @@ pub enum ReadFailure {
 #[derive(Clone)]
 pub enum CopyHolder {
     /// This worker.
-    Here(CopyStore),
-    There(HttpClient, PeerWorker),
+    Local(CopyStore),
+    Remote(HttpClient, PeerWorker),
     /// An object store that all workers share.
     Shared(ObjectCopies),
 }
@@ -53,8 +53,8 @@ impl CopyHolder {
     /// Stores copies and returns a verdict for each.
     pub async fn store(&self, copies: Vec<Bytes>) -> Result<Vec<CopyVerdict>, String> {
         match self {
-            CopyHolder::Here(store) => store.store(copies).await.map_err(|error| error.to_string()),
-            CopyHolder::There(..) => {
+            CopyHolder::Local(store) => store.store(copies).await.map_err(|error| error.to_string()),
+            CopyHolder::Remote(..) => {
                 let body = postcard::to_stdvec(&copies).map_err(|error| error.to_string())?;
                 let answer = self.call(Method::PUT, "/internal/checkpoints", body.into()).await?;
                 decoded(&found(answer)?.ok_or("it does not accept checkpoint copies")?)
@@ -71,10 +71,10 @@ impl CopyHolder {
         segment: Segment,
     ) -> Result<(), String> {
         match self {
-            CopyHolder::Here(store) => store.store_segment(segment).await.map_err(|error| error.to_string()),
-            CopyHolder::There(..) => {
+            CopyHolder::Local(store) => store.store_segment(segment).await.map_err(|error| error.to_string()),
+            CopyHolder::Remote(..) => {
                 let path = format!("/internal/segments/{}", segment.id);
-                found(self.call_within(SEGMENT_PATIENCE, Method::PUT, &path, segment.bytes).await?)?
+                found(self.call_within(SEGMENT_TIMEOUT, Method::PUT, &path, segment.bytes).await?)?
                     .map(drop)
                     .ok_or("it does not accept checkpoint segments".into())
             }
@@ -87,8 +87,8 @@ impl CopyHolder {
     /// Lists the holder's checkpoints, newest first, and fences placements older than `epoch`.
     pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Result<Vec<CheckpointId>, String> {
         match self {
-            CopyHolder::Here(store) => store.find(pipeline.clone(), epoch).await.map_err(|error| error.to_string()),
-            CopyHolder::There(..) => {
+            CopyHolder::Local(store) => store.find(pipeline.clone(), epoch).await.map_err(|error| error.to_string()),
+            CopyHolder::Remote(..) => {
                 let path = format!("/internal/checkpoints/{}/{epoch}", in_path(pipeline));
                 decoded(
                     &found(self.call(Method::POST, &path, Bytes::new()).await?)?
@@ -100,8 +100,8 @@ impl CopyHolder {
     }
 
     /// Returns whether the holder is this worker.
-    pub fn is_here(&self) -> bool {
-        matches!(self, CopyHolder::Here(_))
+    pub fn is_local(&self) -> bool {
+        matches!(self, CopyHolder::Local(_))
     }
 
     /// Reads a checkpoint with its segments, or returns `None` if it does not exist. The `known` segments are omitted
@@ -113,8 +113,8 @@ impl CopyHolder {
         known: &[SegmentId],
     ) -> Result<Option<CheckpointContent>, ReadFailure> {
         let copy = match self {
-            CopyHolder::Here(store) => store.read(pipeline.clone(), id).await.map_err(of_disk)?,
-            CopyHolder::There(..) => {
+            CopyHolder::Local(store) => store.read(pipeline.clone(), id).await.map_err(of_disk)?,
+            CopyHolder::Remote(..) => {
                 let path = format!("/internal/checkpoints/{}/{}/{}", in_path(pipeline), id.epoch, id.chunk);
                 self.get(&path).await?
             }
@@ -137,14 +137,14 @@ impl CopyHolder {
                 if !matches!(read, Err(ReadFailure::Unreachable(_))) {
                     break;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
                 read = self.read_segment(pipeline, id).await;
             }
             Ok::<_, ReadFailure>((id, Some(read?.ok_or_else(missing)?)))
         };
         let segments = stream::iter(copy.segments.into_iter().enumerate())
             .map(segment)
-            .buffered(SEGMENTS_AT_ONCE)
+            .buffered(CONCURRENT_SEGMENT_READS)
             .try_collect()
             .await?;
         Ok(Some(CheckpointContent { segments, rest: copy.content }))
@@ -153,8 +153,8 @@ impl CopyHolder {
     /// Reads and verifies a segment. Returns `None` if it does not exist.
     pub async fn read_segment(&self, pipeline: &PipelineKey, id: SegmentId) -> Result<Option<Bytes>, ReadFailure> {
         let segment = match self {
-            CopyHolder::Here(store) => store.read_segment(id).await.map_err(of_disk)?,
-            CopyHolder::There(..) => self.get(&format!("/internal/segments/{id}")).await?,
+            CopyHolder::Local(store) => store.read_segment(id).await.map_err(of_disk)?,
+            CopyHolder::Remote(..) => self.get(&format!("/internal/segments/{id}")).await?,
             CopyHolder::Shared(copies) => copies.read_segment(pipeline, id).await?,
         };
         match segment {
@@ -165,26 +165,26 @@ impl CopyHolder {
 
     /// Fetches stored data from another worker.
     async fn get(&self, path: &str) -> Result<Option<Bytes>, ReadFailure> {
-        let answer = self.call_within(SEGMENT_PATIENCE, Method::GET, path, Bytes::new()).await;
+        let answer = self.call_within(SEGMENT_TIMEOUT, Method::GET, path, Bytes::new()).await;
         let answer = answer.map_err(ReadFailure::Unreachable)?;
         let of_its_disk = answer.0 == StatusCode::INSUFFICIENT_STORAGE;
         found(answer).map_err(if of_its_disk { ReadFailure::Damaged } else { ReadFailure::Unreachable })
     }
 
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
-        self.call_within(PATIENCE, method, path, body).await
+        self.call_within(REQUEST_TIMEOUT, method, path, body).await
     }
 
     async fn call_within(
         &self,
-        patience: Duration,
+        timeout: Duration,
         method: Method,
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), String> {
-        let CopyHolder::There(http, peer) = self else { return Err("it is not a remote worker".into()) };
+        let CopyHolder::Remote(http, peer) = self else { return Err("it is not a remote worker".into()) };
         let headers: Vec<(&str, &str)> = peer.api_key.iter().map(|key| (KEY_HEADER, key.expose())).collect();
-        let answer = http.request(&peer.url, method, path, &headers, body, patience).await;
+        let answer = http.request(&peer.url, method, path, &headers, body, timeout).await;
         answer.map(|answer| (answer.status, answer.body)).map_err(|error| error.to_string())
     }
 }
@@ -225,7 +225,7 @@ mod tests {
         let copy = CheckpointCopy { pipeline: pipeline.clone(), id, segments: vec![a, b, a], content: Bytes::new() };
         store.store(vec![copy.encode()]).await.expect("the disk works");
         for (known, read) in [(vec![], [true; 3]), (vec![a, b], [false, false, true]), (vec![a, b, c], [true; 3])] {
-            let found = CopyHolder::Here(store.clone()).read(&pipeline, id, &known).await;
+            let found = CopyHolder::Local(store.clone()).read(&pipeline, id, &known).await;
             let found = found.expect("the read succeeds").expect("the entry exists").segments;
             assert_eq!(found.iter().map(|(_, bytes)| bytes.is_some()).collect::<Vec<_>>(), read, "{known:?}");
         }

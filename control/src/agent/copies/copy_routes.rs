@@ -33,7 +33,7 @@ struct CopyKeeper {
 }
 
 impl ClusterKeyHolder for Arc<CopyKeeper> {
-    fn is_shown(&self, given: Option<&str>) -> bool {
+    fn accepts_key(&self, given: Option<&str>) -> bool {
         is_cluster_key(self.api_key.as_ref(), given)
     }
 }

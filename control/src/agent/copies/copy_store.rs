@@ -27,7 +27,7 @@ use tokio::time::Instant;
 pub(super) const KEPT: usize = 2;
 
 /// How long a new segment is kept until a checkpoint references it.
-pub(super) const SEGMENT_WAITS: Duration = Duration::from_secs(600);
+pub(super) const SEGMENT_GRACE: Duration = Duration::from_secs(600);
 
 const CHECKPOINT: &str = ".checkpoint";
 const SEGMENT: &str = ".segment";
@@ -88,7 +88,7 @@ impl CopyIndex {
         self.segments.get(segment).is_some_and(|of| !of.is_damaged)
     }
 
-    fn lacks(&self, copy: &CheckpointCopy) -> Vec<SegmentId> {
+    fn missing_segments(&self, copy: &CheckpointCopy) -> Vec<SegmentId> {
         copy.segments.iter().filter(|id| !self.has(id)).copied().collect()
     }
 
@@ -111,7 +111,7 @@ impl CopyIndex {
     /// Marks all files of a pipeline for deletion.
     fn forget(&mut self, pipeline: &PipelineKey) {
         let Some(copies) = self.pipelines.remove(pipeline) else { return };
-        self.garbage.push(format!("{}{EPOCH}", shown(pipeline)));
+        self.garbage.push(format!("{}{EPOCH}", file_stem(pipeline)));
         self.garbage.extend(copies.checkpoints.keys().map(|id| file_name(pipeline, *id)));
         self.release(copies.checkpoints.into_values().flatten());
     }
@@ -152,8 +152,8 @@ impl CopyIndex {
 
     /// Takes the segment files to delete, except for those that were stored again.
     fn take_unneeded(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
-        let waits = |of: &SegmentUse| of.checkpoints > 0 || of.since.elapsed() < SEGMENT_WAITS;
-        while self.arrived.front().is_some_and(|(since, _)| since.elapsed() >= SEGMENT_WAITS) {
+        let waits = |of: &SegmentUse| of.checkpoints > 0 || of.since.elapsed() < SEGMENT_GRACE;
+        while self.arrived.front().is_some_and(|(since, _)| since.elapsed() >= SEGMENT_GRACE) {
             let Some((_, id)) = self.arrived.pop_front() else { break };
             if self.segments.get(&id).is_some_and(|of| !waits(of)) {
                 self.segments.remove(&id);
@@ -181,14 +181,14 @@ impl CopyStore {
         }
         for name in names.iter().filter(|name| name.ends_with(CHECKPOINT)) {
             let bytes = disk.read(name)?.unwrap_or_default();
-            let copy = CheckpointCopy::decode(&bytes).and_then(|copy| match index.lacks(&copy).first() {
+            let copy = CheckpointCopy::decode(&bytes).and_then(|copy| match index.missing_segments(&copy).first() {
                 Some(segment) => Err(format!("segment {segment} is missing")),
                 None => Ok(copy),
             });
             match copy {
                 Ok(copy) => index.add(&copy.pipeline, copy.id, copy.segments),
                 Err(why) => {
-                    tracing::error!(why, "{}/{name} is unusable: removing it", disk.place());
+                    tracing::error!(why, "{}/{name} is unusable: removing it", disk.location());
                     disk.remove(name)?;
                 }
             }
@@ -198,7 +198,7 @@ impl CopyStore {
             match read_epoch(&bytes) {
                 Some((pipeline, epoch)) => index.pipelines.entry(pipeline).or_default().since = epoch,
                 // Other workers store the epoch too.
-                None => tracing::error!("{}/{name} is damaged: skipping it", disk.place()),
+                None => tracing::error!("{}/{name} is damaged: skipping it", disk.location()),
             }
         }
         Ok(CopyStore { disk, index: Arc::new(Mutex::new(index)), segment_files: Arc::default() })
@@ -211,7 +211,7 @@ impl CopyStore {
 
     /// Stores copies. Those reported as stored are durable.
     pub async fn store(&self, copies: Vec<Bytes>) -> io::Result<Vec<CopyVerdict>> {
-        self.aside(move |store| store.store_now(&copies)).await
+        self.run_blocking(move |store| store.store_now(&copies)).await
     }
 
     fn store_now(&self, copies: &[Bytes]) -> io::Result<Vec<CopyVerdict>> {
@@ -219,7 +219,7 @@ impl CopyStore {
             copies.iter().map(|bytes| CheckpointCopy::decode(bytes)).collect();
         let whole = copies.iter().zip(&read).filter_map(|(bytes, copy)| Some((bytes, copy.clone().ok()?)));
         let (copies, decoded): (Vec<&Bytes>, Vec<CheckpointCopy>) = whole.unzip();
-        let mut verdicts = self.store_whole(&copies, decoded)?.into_iter();
+        let mut verdicts = self.store_valid(&copies, decoded)?.into_iter();
         // A corrupt copy does not fail the rest of the batch.
         let verdict = |read| match read {
             Ok(_) => verdicts
@@ -230,10 +230,10 @@ impl CopyStore {
         Ok(read.into_iter().map(verdict).collect())
     }
 
-    fn store_whole(&self, copies: &[&Bytes], decoded: Vec<CheckpointCopy>) -> io::Result<Vec<CopyVerdict>> {
+    fn store_valid(&self, copies: &[&Bytes], decoded: Vec<CheckpointCopy>) -> io::Result<Vec<CopyVerdict>> {
         let (mut files, lacks) = {
             let mut index = self.index.lock();
-            let lacks: Vec<Vec<SegmentId>> = decoded.iter().map(|copy| index.lacks(copy)).collect();
+            let lacks: Vec<Vec<SegmentId>> = decoded.iter().map(|copy| index.missing_segments(copy)).collect();
             (index.take_garbage(), lacks)
         };
         let written = copies.iter().zip(&decoded).zip(&lacks).filter(|(_, lacks)| lacks.is_empty());
@@ -247,7 +247,7 @@ impl CopyStore {
                 return CopyVerdict::Lacks(lacks);
             }
             // A segment may have been deleted during the write. A retry replaces the file.
-            let gone = index.lacks(&copy);
+            let gone = index.missing_segments(&copy);
             if !gone.is_empty() {
                 return CopyVerdict::Lacks(gone);
             }
@@ -275,13 +275,13 @@ impl CopyStore {
         let Some(_alone) = self.segment_files.try_write() else { return };
         let files = self.index.lock().take_unneeded();
         if let Err(error) = self.disk.replace_all(files) {
-            tracing::error!(%error, "{}: cannot remove old segments", self.disk.place());
+            tracing::error!(%error, "{}: cannot remove old segments", self.disk.location());
         }
     }
 
     /// Stores a segment that a checkpoint will reference soon.
     pub async fn store_segment(&self, segment: Segment) -> io::Result<()> {
-        self.aside(move |store| {
+        self.run_blocking(move |store| {
             let _writing = store.segment_files.read();
             let is_there = store.index.lock().has(&segment.id);
             if !is_there {
@@ -295,13 +295,13 @@ impl CopyStore {
 
     /// Lists the checkpoints of a pipeline, newest first, and fences placements older than `epoch`.
     pub async fn find(&self, pipeline: PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
-        self.aside(move |store| store.find_now(&pipeline, epoch)).await
+        self.run_blocking(move |store| store.find_now(&pipeline, epoch)).await
     }
 
     fn find_now(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
-        let is_news = self.index.lock().pipelines.get(pipeline).is_none_or(|known| known.since < epoch);
-        if is_news {
-            self.disk.replace(&format!("{}{EPOCH}", shown(pipeline)), &epoch_file(pipeline, epoch))?;
+        let is_newer = self.index.lock().pipelines.get(pipeline).is_none_or(|known| known.since < epoch);
+        if is_newer {
+            self.disk.replace(&format!("{}{EPOCH}", file_stem(pipeline)), &epoch_file(pipeline, epoch))?;
         }
         let mut index = self.index.lock();
         let known = index.pipelines.entry(pipeline.clone()).or_default();
@@ -341,7 +341,7 @@ impl CopyStore {
                 index.forget_up_to(pipeline, *last);
             }
         };
-        self.aside(move |store| store.remove(forget)).await
+        self.run_blocking(move |store| store.remove(forget)).await
     }
 
     /// Deletes all data of permanently removed pipelines.
@@ -380,12 +380,12 @@ impl CopyStore {
 
     /// Reads an encoded checkpoint, if it exists.
     pub async fn read(&self, pipeline: PipelineKey, id: CheckpointId) -> io::Result<Option<Bytes>> {
-        self.aside(move |store| Ok(store.disk.read(&file_name(&pipeline, id))?.map(Bytes::from))).await
+        self.run_blocking(move |store| Ok(store.disk.read(&file_name(&pipeline, id))?.map(Bytes::from))).await
     }
 
     /// Reads a segment, if it exists and is intact.
     pub async fn read_segment(&self, id: SegmentId) -> io::Result<Option<Bytes>> {
-        self.aside(move |store| Ok(store.segment_now(id)?.map(Bytes::from))).await
+        self.run_blocking(move |store| Ok(store.segment_now(id)?.map(Bytes::from))).await
     }
 
     /// Reads a segment synchronously. A corrupt one is stored again with the next checkpoint that references it.
@@ -395,13 +395,13 @@ impl CopyStore {
         if !is_damaged {
             return Ok(read);
         }
-        tracing::error!("{}/{id}{SEGMENT} is damaged", self.disk.place());
+        tracing::error!("{}/{id}{SEGMENT} is damaged", self.disk.location());
         self.index.lock().segments.entry(id).and_modify(|of| of.is_damaged = true);
         Ok(None)
     }
 
     /// Runs disk I/O without blocking the async runtime.
-    async fn aside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&CopyStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -430,12 +430,12 @@ fn read_epoch(bytes: &[u8]) -> Option<(PipelineKey, EpochNumber)> {
 }
 
 /// Formats a pipeline key for a file name. The result is unique because group IDs have a fixed length.
-fn shown(pipeline: &PipelineKey) -> String {
+fn file_stem(pipeline: &PipelineKey) -> String {
     pipeline.to_string().replace('/', "-")
 }
 
 fn file_name(pipeline: &PipelineKey, id: CheckpointId) -> String {
-    format!("{}-{}-{}{CHECKPOINT}", shown(pipeline), id.epoch, id.chunk)
+    format!("{}-{}-{}{CHECKPOINT}", file_stem(pipeline), id.epoch, id.chunk)
 }
 
 #[cfg(test)]
@@ -552,7 +552,7 @@ mod tests {
         assert_eq!(has(&own).await.expect("the disk works"), None);
         // A segment that is never referenced is deleted too.
         copies.store_segment(own.clone()).await.expect("the disk works");
-        tokio::time::advance(SEGMENT_WAITS).await;
+        tokio::time::advance(SEGMENT_GRACE).await;
         store(&copies, vec![copy(1, 6, &[&shared])]).await;
         assert_eq!(has(&own).await.expect("the disk works"), None);
     }

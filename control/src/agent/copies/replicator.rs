@@ -21,7 +21,7 @@ use super::objects::ObjectCopies;
 use super::restore::RestoreSources;
 use super::store_lanes::{LaneKey, OutgoingCheckpoint, StoreAnswer, StoreLane, store};
 use super::{COPIES, majority};
-use crate::agent::coordinator_questions::CoordinatorQuestions;
+use crate::agent::coordinator_questions::CoordinatorRpc;
 use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
 use crate::model::command::NewCheckpoint;
 use crate::model::ids::{PipelineKey, WorkerId};
@@ -38,7 +38,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long to wait for coordinators before the workers proceed without them.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ const MAJORITY_AFTER: Duration = Duration::from_secs(10);
 const SETTLED: Duration = Duration::from_secs(5);
 
 /// The interval between checks for obsolete copies.
-const LOOK: Duration = Duration::from_secs(60);
+const GC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval at which deadlines are checked.
 const TICK: Duration = Duration::from_millis(50);
@@ -70,7 +70,7 @@ pub struct ReplicatorParts {
     /// The available checkpoint holders, including this worker.
     pub sources: RestoreSources,
     /// Where checkpoints are committed.
-    pub questions: CoordinatorQuestions,
+    pub rpc: CoordinatorRpc,
 }
 
 enum ReplicatorMessage {
@@ -99,8 +99,8 @@ impl CheckpointReplicator {
 
     /// Returns the last committed checkpoint of a local pipeline.
     pub async fn committed(&self, pipeline: &PipelineKey) -> Option<CheckpointSource> {
-        let (asks, answer) = oneshot::channel();
-        self.messages.send(ReplicatorMessage::Committed(pipeline.clone(), asks)).ok()?;
+        let (reply, answer) = oneshot::channel();
+        self.messages.send(ReplicatorMessage::Committed(pipeline.clone(), reply)).ok()?;
         answer.await.ok()?
     }
 }
@@ -112,11 +112,11 @@ impl CheckpointKeeper for CheckpointReplicator {
         id: CheckpointId,
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome> {
-        let (waiting, told) = oneshot::channel();
+        let (waiting, outcome) = oneshot::channel();
         // If the task has exited, the reply sender is dropped, which reports a failure.
         _ = self.messages.send(ReplicatorMessage::Keep(pipeline.clone(), id, content, waiting));
         let ending = || CheckpointOutcome::Failed("the worker is stopping".into());
-        Box::pin(async move { told.await.unwrap_or_else(|_| ending()) })
+        Box::pin(async move { outcome.await.unwrap_or_else(|_| ending()) })
     }
 
     fn object_store(&self) -> Option<&WorkerId> {
@@ -143,7 +143,7 @@ impl PendingCheckpoint {
         workers.iter().filter(|worker| self.stored.contains(worker)).count() >= majority(workers.len())
     }
 
-    fn tell(&mut self, outcome: &CheckpointOutcome) {
+    fn notify(&mut self, outcome: &CheckpointOutcome) {
         for waiting in self.waiting.drain(..) {
             // Its pipeline may have ended.
             _ = waiting.send(outcome.clone());
@@ -168,7 +168,7 @@ struct ReplicatorLoop {
     /// The holders that have not yet stored the last committed checkpoint.
     lacking: BTreeMap<PipelineKey, BTreeSet<WorkerId>>,
     /// When to check whether checkpoints need re-replication.
-    spread_at: Option<Instant>,
+    rereplicate_at: Option<Instant>,
     lanes: BTreeMap<LaneKey, StoreLane>,
     work: FuturesUnordered<Pending<'static, ReplicatorStep>>,
     is_committing: bool,
@@ -176,7 +176,7 @@ struct ReplicatorLoop {
     /// The time since which commits have been failing.
     alone_since: Option<Instant>,
     /// The time of the next garbage collection.
-    look_at: Instant,
+    gc_at: Instant,
 }
 
 impl ReplicatorLoop {
@@ -188,13 +188,13 @@ impl ReplicatorLoop {
             committed: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             lacking: BTreeMap::new(),
-            spread_at: None,
+            rereplicate_at: None,
             lanes: BTreeMap::new(),
             work: FuturesUnordered::new(),
             is_committing: false,
             commit_at: Instant::now(),
             alone_since: None,
-            look_at: Instant::now() + LOOK,
+            gc_at: Instant::now() + GC_INTERVAL,
         }
     }
 
@@ -205,66 +205,66 @@ impl ReplicatorLoop {
         loop {
             tokio::select! {
                 message = self.messages.recv() => match message {
-                    Some(message) => self.take(message),
+                    Some(message) => self.handle(message),
                     None => return,
                 },
                 Some(step) = self.work.next() => self.done(step),
                 changed = self.parts.sources.peers.changed(), if has_agent => match changed {
-                    Ok(()) => self.choose_again(),
+                    Ok(()) => self.reselect_holders(),
                     Err(_) => has_agent = false,
                 },
                 _ = tick.tick(), if self.has_work() => {}
-                () = sleep_until(self.look_at) => {}
+                () = sleep_until(self.gc_at) => {}
             }
-            self.look_for_gone();
-            self.spread();
+            self.collect_garbage();
+            self.rereplicate();
             // Drain the queue, so that the next batches include all waiting checkpoints.
             while let Ok(message) = self.messages.try_recv() {
-                self.take(message);
+                self.handle(message);
             }
             self.start_lanes();
             self.commit();
             // Also do this while a commit is in flight, because the coordinator may have failed silently.
-            self.decide_alone();
+            self.confirm_without_coordinator();
         }
     }
 
     /// Returns whether any pending work depends on the timer.
     fn has_work(&self) -> bool {
-        !self.pending.is_empty() || self.spread_at.is_some() || self.lanes.values().any(StoreLane::is_waiting)
+        !self.pending.is_empty() || self.rereplicate_at.is_some() || self.lanes.values().any(StoreLane::is_waiting)
     }
 
     /// Periodically queries the coordinator for obsolete copies and deletes them.
-    fn look_for_gone(&mut self) {
-        if self.look_at > Instant::now() {
+    fn collect_garbage(&mut self) {
+        if self.gc_at > Instant::now() {
             return;
         }
-        self.look_at = Instant::now() + LOOK;
-        let questions = self.parts.questions.clone();
+        self.gc_at = Instant::now() + GC_INTERVAL;
+        let rpc = self.parts.rpc.clone();
         let sources = self.parts.sources.clone();
         tokio::spawn(async move {
-            let unneeded = questions.unneeded(sources.store.pipelines()).await;
+            let unneeded = rpc.unneeded(sources.store.pipelines()).await;
             if let Err(error) = sources.store.remove_unneeded(unneeded).await {
                 tracing::error!(%error, "cannot remove obsolete checkpoints");
             }
             for copies in sources.objects.all() {
-                if let Err(error) = forget_gone(&questions, copies).await {
+                if let Err(error) = forget_gone(&rpc, copies).await {
                     tracing::warn!(store = %copies.name(), %error, "cannot remove the checkpoints of deleted pipelines yet");
                 }
             }
         });
     }
 
-    fn take(&mut self, message: ReplicatorMessage) {
+    fn handle(&mut self, message: ReplicatorMessage) {
         match message {
             ReplicatorMessage::Adopt(pipeline, source) => {
                 self.unanswered.remove(&pipeline);
                 self.lacking.remove(&pipeline);
                 self.committed.insert(pipeline, source);
-                self.spread_at.get_or_insert_with(|| Instant::now() + SETTLED);
+                self.rereplicate_at.get_or_insert_with(|| Instant::now() + SETTLED);
             }
             // The caller may have stopped waiting.
-            ReplicatorMessage::Committed(pipeline, asks) => _ = asks.send(self.committed.get(&pipeline).cloned()),
+            ReplicatorMessage::Committed(pipeline, reply) => _ = reply.send(self.committed.get(&pipeline).cloned()),
             ReplicatorMessage::Keep(pipeline, id, content, waiting) => {
                 let CheckpointContent { segments, rest } = content;
                 let ids = segments.iter().map(|(id, _)| *id).collect();
@@ -296,7 +296,7 @@ impl ReplicatorLoop {
     fn send(&mut self, checkpoint: OutgoingCheckpoint, waiting: Vec<oneshot::Sender<CheckpointOutcome>>) {
         let key = checkpoint.pipeline.clone();
         let checkpoint = Arc::new(checkpoint);
-        let copies = self.choose(&key);
+        let copies = self.select_holders(&key);
         let sent = BTreeSet::new();
         let stored = BTreeSet::new();
         let pending = PendingCheckpoint { checkpoint, copies: Vec::new(), sent, stored, waiting };
@@ -306,7 +306,7 @@ impl ReplicatorLoop {
 
     /// Selects the holders of a pipeline's checkpoints: the object store if there is one, otherwise this worker and the
     /// top-ranked peers by rendezvous hashing.
-    fn choose(&self, pipeline: &PipelineKey) -> Vec<WorkerId> {
+    fn select_holders(&self, pipeline: &PipelineKey) -> Vec<WorkerId> {
         if let Some(copies) = &self.parts.sources.objects.target {
             return vec![copies.name().clone()];
         }
@@ -319,35 +319,37 @@ impl ReplicatorLoop {
     }
 
     /// Reselects holders after the set of workers has changed.
-    fn choose_again(&mut self) {
+    fn reselect_holders(&mut self) {
         // Delay, because a restarting worker returns soon.
-        self.spread_at = Some(Instant::now() + SETTLED);
+        self.rereplicate_at = Some(Instant::now() + SETTLED);
         let keys: Vec<PipelineKey> = self.pending.keys().cloned().collect();
         for key in keys {
-            let copies = self.choose(&key);
+            let copies = self.select_holders(&key);
             self.send_to(&key, copies);
         }
         // Replicate immediately if only this worker has a copy, because no other worker could resume from it.
-        self.share_where(|source, chosen, _| source.copies.len() < majority(COPIES).min(chosen.len()));
+        self.rereplicate_where(|source, chosen, _| source.copies.len() < majority(COPIES).min(chosen.len()));
     }
 
     /// Replicates the latest checkpoints to holders that lack them, once the set of workers is stable.
-    fn spread(&mut self) {
-        if self.spread_at.is_none_or(|at| at > Instant::now()) {
+    fn rereplicate(&mut self) {
+        if self.rereplicate_at.is_none_or(|at| at > Instant::now()) {
             return;
         }
-        self.spread_at = None;
-        self.share_where(|source, chosen, is_lacking| is_lacking || source.copies != chosen);
+        self.rereplicate_at = None;
+        self.rereplicate_where(|source, chosen, is_lacking| is_lacking || source.copies != chosen);
     }
 
     /// Re-replicates the latest checkpoints that satisfy `needs_it`. It receives the previous holders, the new holders,
     /// and whether any holder lacks a copy.
-    fn share_where(&mut self, needs_it: impl Fn(&CheckpointSource, &[WorkerId], bool) -> bool) {
-        let is_asked = |(key, source): &(&PipelineKey, &CheckpointSource)| {
-            !self.pending.contains_key(*key) && needs_it(source, &self.choose(key), self.lacking.contains_key(*key))
+    fn rereplicate_where(&mut self, needs_it: impl Fn(&CheckpointSource, &[WorkerId], bool) -> bool) {
+        let is_selected = |(key, source): &(&PipelineKey, &CheckpointSource)| {
+            !self.pending.contains_key(*key)
+                && needs_it(source, &self.select_holders(key), self.lacking.contains_key(*key))
         };
-        let asked: Vec<_> = self.committed.iter().filter(is_asked).map(|(key, it)| (key.clone(), it.id)).collect();
-        for (pipeline, id) in asked {
+        let selected: Vec<_> =
+            self.committed.iter().filter(is_selected).map(|(key, it)| (key.clone(), it.id)).collect();
+        for (pipeline, id) in selected {
             let store = self.parts.sources.store.clone();
             self.work.push(Box::pin(async move {
                 let read = store.read(pipeline.clone(), id).await.ok().flatten();
@@ -380,7 +382,7 @@ impl ReplicatorLoop {
     }
 
     /// Returns the holders that may have the segments shared with earlier checkpoints, this worker first.
-    fn others_with(&self, batch: &[Arc<OutgoingCheckpoint>], target: &WorkerId) -> Vec<CopyHolder> {
+    fn segment_sources(&self, batch: &[Arc<OutgoingCheckpoint>], target: &WorkerId) -> Vec<CopyHolder> {
         let known = |checkpoint: &Arc<OutgoingCheckpoint>| self.committed.get(&checkpoint.pipeline);
         let workers: BTreeSet<&WorkerId> = batch.iter().filter_map(known).flat_map(|known| &known.copies).collect();
         let elsewhere = workers.into_iter().filter(|worker| **worker != self.parts.sources.worker);
@@ -410,7 +412,7 @@ impl ReplicatorLoop {
                 std::iter::repeat_with(|| lane.take_batch(key.1)).take_while(|batch| !batch.is_empty()).collect();
             for batch in batches {
                 let holder = holder.clone();
-                let others = key.1.then(|| self.others_with(&batch, &key.0));
+                let others = key.1.then(|| self.segment_sources(&batch, &key.0));
                 let key = key.clone();
                 self.work.push(Box::pin(async move {
                     let result = store(&holder, others.as_deref(), &batch).await;
@@ -423,7 +425,7 @@ impl ReplicatorLoop {
     fn done(&mut self, step: ReplicatorStep) {
         match step {
             ReplicatorStep::Stored(key, batch, result) => self.stored(&key, batch, result),
-            ReplicatorStep::Committed(checkpoints, overruled) => self.decided(checkpoints, overruled),
+            ReplicatorStep::Committed(checkpoints, overruled) => self.handle_commit_result(checkpoints, overruled),
             ReplicatorStep::Read(pipeline, id, encoded) => self.share(pipeline, id, encoded),
         }
     }
@@ -431,25 +433,25 @@ impl ReplicatorLoop {
     fn stored(&mut self, key: &LaneKey, batch: Vec<Arc<OutgoingCheckpoint>>, result: Result<StoreAnswer, String>) {
         let Some(lane) = self.lanes.get_mut(key) else { return };
         lane.end(&batch, result.is_ok());
-        lane.again_at = None;
+        lane.retry_at = None;
         let (verdicts, trouble) = match result {
-            Ok(StoreAnswer { verdicts, trouble }) => (Some(verdicts), trouble),
+            Ok(StoreAnswer { verdicts, error: trouble }) => (Some(verdicts), trouble),
             Err(why) => (None, Some(why)),
         };
-        if let Some(why) = trouble.as_ref().filter(|_| lane.said != trouble) {
+        if let Some(why) = trouble.as_ref().filter(|_| lane.last_error != trouble) {
             tracing::warn!(worker = %key.0, why, "this worker or store currently cannot store checkpoints");
         }
-        lane.said = trouble;
+        lane.last_error = trouble;
         let Some(verdicts) = verdicts else {
-            lane.again_at = Some(Instant::now() + AGAIN);
+            lane.retry_at = Some(Instant::now() + RETRY_DELAY);
             for checkpoint in batch {
-                lane.add_again(checkpoint);
+                lane.requeue(checkpoint);
             }
             return;
         };
         for (checkpoint, verdict) in batch.into_iter().zip(verdicts) {
-            let is_it = |pending: &&mut PendingCheckpoint| pending.checkpoint.id == checkpoint.id;
-            let pending = self.pending.get_mut(&checkpoint.pipeline).filter(is_it);
+            let is_same = |pending: &&mut PendingCheckpoint| pending.checkpoint.id == checkpoint.id;
+            let pending = self.pending.get_mut(&checkpoint.pipeline).filter(is_same);
             let is_last = self.committed.get(&checkpoint.pipeline).is_some_and(|last| last.id == checkpoint.id);
             match verdict {
                 CopyVerdict::Stored => {
@@ -464,12 +466,12 @@ impl ReplicatorLoop {
                 CopyVerdict::Overruled => {}
                 // Retry even if a majority has the checkpoint, because later ones need these segments too.
                 CopyVerdict::Lacks(_) if !key.1 => {
-                    self.lanes.entry((key.0.clone(), true)).or_default().add_again(checkpoint);
+                    self.lanes.entry((key.0.clone(), true)).or_default().requeue(checkpoint);
                 }
                 CopyVerdict::Lacks(_) | CopyVerdict::Failed(_) if pending.is_some() || is_last => {
                     let lane = self.lanes.entry(key.clone()).or_default();
-                    lane.again_at = Some(Instant::now() + AGAIN);
-                    lane.add_again(checkpoint);
+                    lane.retry_at = Some(Instant::now() + RETRY_DELAY);
+                    lane.requeue(checkpoint);
                 }
                 CopyVerdict::Lacks(_) | CopyVerdict::Failed(_) => {}
             }
@@ -494,7 +496,7 @@ impl ReplicatorLoop {
             self.committed.remove(key);
         }
         if let Some(mut pending) = self.pending.remove(key) {
-            pending.tell(outcome);
+            pending.notify(outcome);
             let lacking = pending.copies.into_iter().filter(|worker| !pending.stored.contains(worker));
             let lacking: BTreeSet<WorkerId> = lacking.collect();
             if *outcome == CheckpointOutcome::Committed && !lacking.is_empty() {
@@ -523,18 +525,22 @@ impl ReplicatorLoop {
         for NewCheckpoint { pipeline, copies, .. } in &checkpoints {
             self.unanswered.entry(pipeline.clone()).or_default().insert(copies.clone());
         }
-        let questions = self.parts.questions.clone();
+        let rpc = self.parts.rpc.clone();
         self.work.push(Box::pin(async move {
             let source = |checkpoint: &NewCheckpoint| {
                 let NewCheckpoint { pipeline, id, copies, .. } = checkpoint;
                 (pipeline.clone(), CheckpointSource { id: *id, copies: copies.clone() })
             };
             let sources = checkpoints.iter().map(source).collect();
-            ReplicatorStep::Committed(sources, questions.commit(checkpoints).await)
+            ReplicatorStep::Committed(sources, rpc.commit(checkpoints).await)
         }));
     }
 
-    fn decided(&mut self, checkpoints: Vec<(PipelineKey, CheckpointSource)>, overruled: Option<Vec<PipelineKey>>) {
+    fn handle_commit_result(
+        &mut self,
+        checkpoints: Vec<(PipelineKey, CheckpointSource)>,
+        overruled: Option<Vec<PipelineKey>>,
+    ) {
         self.is_committing = false;
         let Some(overruled) = overruled else {
             self.alone_since.get_or_insert_with(Instant::now);
@@ -553,11 +559,11 @@ impl ReplicatorLoop {
                 }
                 continue;
             }
-            let is_it = self.pending.get(&key).is_some_and(|pending| pending.checkpoint.id == source.id);
+            let is_same = self.pending.get(&key).is_some_and(|pending| pending.checkpoint.id == source.id);
             if self.committed.get(&key).is_none_or(|known| known.id <= source.id) {
                 self.committed.insert(key.clone(), source);
             }
-            if is_it {
+            if is_same {
                 self.finish(&key, &CheckpointOutcome::Committed);
             }
         }
@@ -565,11 +571,11 @@ impl ReplicatorLoop {
 
     /// During a coordinator outage, reports checkpoints as committed once the holders that a successor would query have
     /// them. The actual commit follows later.
-    fn decide_alone(&mut self) {
+    fn confirm_without_coordinator(&mut self) {
         let Some(alone) = self.alone_since.map(|since| since.elapsed()).filter(|alone| *alone >= ALONE_AFTER) else {
             return;
         };
-        let mut asked = Vec::new();
+        let mut selected = Vec::new();
         for (key, pending) in &mut self.pending {
             let Some(CheckpointSource { copies: committed, .. }) = self.committed.get(key) else { continue };
             let sets: Vec<&Vec<WorkerId>> = self.unanswered.get(key).into_iter().flatten().chain([committed]).collect();
@@ -581,21 +587,21 @@ impl ReplicatorLoop {
                 }
             };
             if sets.iter().all(has_enough_of) {
-                pending.tell(&CheckpointOutcome::Committed);
+                pending.notify(&CheckpointOutcome::Committed);
             } else if sets.iter().copied().flatten().any(|worker| !pending.copies.contains(worker)) {
                 let all: BTreeSet<WorkerId> = sets.into_iter().flatten().chain(&pending.copies).cloned().collect();
-                asked.push((key.clone(), all.into_iter().collect()));
+                selected.push((key.clone(), all.into_iter().collect()));
             }
         }
-        for (key, copies) in asked {
+        for (key, copies) in selected {
             self.send_to(&key, copies);
         }
     }
 }
 
 /// Deletes the objects of removed pipelines from an object store.
-async fn forget_gone(questions: &CoordinatorQuestions, copies: &ObjectCopies) -> io::Result<()> {
-    let unneeded = questions.unneeded(copies.pipelines().await?).await;
+async fn forget_gone(rpc: &CoordinatorRpc, copies: &ObjectCopies) -> io::Result<()> {
+    let unneeded = rpc.unneeded(copies.pipelines().await?).await;
     copies.forget(&unneeded.gone).await
 }
 
@@ -623,17 +629,17 @@ mod tests {
             redistributing: Arc::new(Semaphore::new(1)),
         };
         let (_sender, messages) = mpsc::unbounded_channel();
-        let mut replicator = ReplicatorLoop::new(ReplicatorParts { sources, questions: Default::default() }, messages);
+        let mut replicator = ReplicatorLoop::new(ReplicatorParts { sources, rpc: Default::default() }, messages);
         let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
         let id = CheckpointId { epoch: 1, chunk: 1 };
         let encoded = Bytes::new();
-        let (waiting, _told) = oneshot::channel();
+        let (waiting, _outcome) = oneshot::channel();
         replicator.add(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes: 0 }, waiting);
         // All peers disappear briefly, and return before holders are reselected.
         peers.send_replace(Vec::new());
         replicator.start_lanes();
         peers.send_replace(vec![peer("w2"), peer("w3")]);
-        replicator.choose_again();
+        replicator.reselect_holders();
         let waits =
             |worker: &str| replicator.lanes.get(&(WorkerId::new(worker), false)).is_some_and(StoreLane::is_waiting);
         assert!(waits("w2") && waits("w3"));

@@ -17,10 +17,10 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for listing a worker's checkpoints.
-const ASK_LIMIT: Duration = Duration::from_millis(1500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The delay before all holders are queried again.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to wait for a majority if the last committed checkpoint has been found.
 const MAJORITY_LIMIT: Duration = Duration::from_secs(3);
@@ -45,14 +45,14 @@ impl RestoreSources {
     /// Returns the holder with this name, or `None` if it is unknown.
     pub fn holder(&self, name: &WorkerId) -> Option<CopyHolder> {
         if *name == self.worker {
-            return Some(CopyHolder::Here(self.store.clone()));
+            return Some(CopyHolder::Local(self.store.clone()));
         }
         if let Some(copies) = self.objects.named(name) {
             return Some(CopyHolder::Shared(copies.clone()));
         }
         let peers = self.peers.borrow();
         let peer = peers.iter().find(|peer| peer.worker == *name)?;
-        Some(CopyHolder::There(self.http.clone(), peer.clone()))
+        Some(CopyHolder::Remote(self.http.clone(), peer.clone()))
     }
 
     /// Returns the holder that has a local placement's latest checkpoint.
@@ -97,7 +97,7 @@ pub async fn newest_checkpoint(
 ) -> Option<FoundCheckpoint> {
     let began = Instant::now();
     while is_wanted() {
-        let (answers, silent) = ask_all(sources, pipeline, epoch, known).await;
+        let (answers, silent) = query_holders(sources, pipeline, epoch, known).await;
         let mut unread = None;
         let mut found: BTreeMap<CheckpointId, Vec<NamedHolder>> = BTreeMap::new();
         for (name, holder, ids) in &answers {
@@ -106,15 +106,15 @@ pub async fn newest_checkpoint(
             }
         }
         // The responding holders must intersect every write majority.
-        let is_sure = answers.len() > known.copies.len() - majority(known.copies.len());
+        let has_quorum = answers.len() > known.copies.len() - majority(known.copies.len());
         let has_newest = found.keys().next_back().is_some_and(|newest| *newest >= known.id);
         // If all holders keep responding without the newest checkpoint, it is lost.
         let is_lost = silent.is_empty() && began.elapsed() >= MAJORITY_LIMIT;
-        if (has_newest || is_lost) && (is_sure || began.elapsed() >= MAJORITY_LIMIT) {
+        if (has_newest || is_lost) && (has_quorum || began.elapsed() >= MAJORITY_LIMIT) {
             match read_newest(pipeline, known.id, &found, prepared).await {
                 Ok(None) => {}
                 Ok(Some(checkpoint)) => {
-                    if !is_sure {
+                    if !has_quorum {
                         // Only checkpoints stored while there was no leader can be newer than the known one.
                         let silent: Vec<&str> = silent.iter().map(|(holder, _)| holder.as_str()).collect();
                         let silent = silent.join(" and ");
@@ -122,15 +122,15 @@ pub async fn newest_checkpoint(
                     }
                     return Some(checkpoint);
                 }
-                Err((holder, why)) => {
-                    unread = Some(format!("waiting for its state, which cannot be fetched from {holder}: {why}"));
+                Err((holder, reason)) => {
+                    unread = Some(format!("waiting for its state, which cannot be fetched from {holder}: {reason}"));
                 }
             }
         }
         if began.elapsed() >= MAJORITY_LIMIT {
             waits(unread.unwrap_or_else(|| missing(known, &silent)));
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
     None
 }
@@ -144,7 +144,7 @@ fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
              `rarog restore PIPELINE FILE`, or delete the pipeline and deploy it again",
             names(known.copies.iter().collect())
         ),
-        [(store, why)] if is_object_store(store) => format!("waiting for its state, which is in {store}: {why}"),
+        [(store, reason)] if is_object_store(store) => format!("waiting for its state, which is in {store}: {reason}"),
         _ => format!(
             "waiting for its state, which is on {}: start {}",
             names(silent.iter().map(|(holder, _)| holder).collect()),
@@ -154,7 +154,7 @@ fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
 }
 
 /// Returns the checkpoints of each responding holder, and the error of each other holder.
-async fn ask_all(
+async fn query_holders(
     sources: &RestoreSources,
     pipeline: &PipelineKey,
     epoch: EpochNumber,
@@ -167,13 +167,13 @@ async fn ask_all(
             "it is not in the cluster".to_owned()
         }
     };
-    let asked = known.copies.iter().map(|worker| async move {
+    let queries = known.copies.iter().map(|worker| async move {
         let holder = sources.holder(worker).ok_or_else(|| (worker.clone(), unknown(worker)))?;
-        let asking = holder.find(pipeline, epoch);
+        let query = holder.find(pipeline, epoch);
         let ids = match &holder {
             // An object store is the only holder, and has its own timeouts.
-            CopyHolder::Shared(_) => asking.await,
-            _ => timeout(ASK_LIMIT, asking).await.unwrap_or_else(|_| Err("it is not responding".into())),
+            CopyHolder::Shared(_) => query.await,
+            _ => timeout(QUERY_TIMEOUT, query).await.unwrap_or_else(|_| Err("it is not responding".into())),
         };
         ids.map(|ids| (worker.clone(), holder, ids)).map_err(|why| {
             tracing::debug!(%pipeline, %worker, why, "cannot query a checkpoint copy");
@@ -182,7 +182,7 @@ async fn ask_all(
     });
     let mut answers = Vec::new();
     let mut silent = Vec::new();
-    for answer in join_all(asked).await {
+    for answer in join_all(queries).await {
         match answer {
             Ok(answer) => answers.push(answer),
             Err(worker) => silent.push(worker),
@@ -203,7 +203,7 @@ async fn read_newest(
 ) -> Result<Option<FoundCheckpoint>, (WorkerId, String)> {
     let has = prepared.map(|prepared| prepared.segments.clone()).unwrap_or_default();
     for (id, holders) in found.iter().rev() {
-        let (here, others): (Vec<NamedHolder>, Vec<NamedHolder>) = holders.iter().partition(|(_, it)| it.is_here());
+        let (here, others): (Vec<NamedHolder>, Vec<NamedHolder>) = holders.iter().partition(|(_, it)| it.is_local());
         let mut unreachable = None;
         for (name, holder) in here.into_iter().chain(others) {
             match holder.read(pipeline, *id, &has).await {
@@ -259,9 +259,9 @@ mod tests {
         let holder = CopyHolder::Shared(copies);
         let found = BTreeMap::from(ids.map(|id| (id, vec![(&name, &holder)])));
         let read = || read_newest(&pipeline, ids[1], &found, None);
-        shared.set_condition(StoreCondition::Away, Duration::ZERO);
+        shared.set_condition(StoreCondition::Unreachable, Duration::ZERO);
         assert_eq!(read().await.expect_err("no peer responds").0, name);
-        shared.set_condition(StoreCondition::Well, Duration::ZERO);
+        shared.set_condition(StoreCondition::Healthy, Duration::ZERO);
         let newest = read().await.expect("the request succeeds").expect("the entry exists");
         assert_eq!((newest.id, newest.note), (ids[1], None));
         let object = shared.names().into_iter().find(|object| object.ends_with("1-2")).expect("it was stored");

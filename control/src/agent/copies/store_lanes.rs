@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The maximum number of checkpoints with segments in flight per holder.
-const LARGE_AT_ONCE: usize = 4;
+const MAX_LARGE_IN_FLIGHT: usize = 4;
 
 /// A checkpoint to send.
 pub struct OutgoingCheckpoint {
@@ -42,11 +42,11 @@ pub struct StoreLane {
     /// The number of batches in flight.
     busy: usize,
     /// The pipelines in those batches.
-    under_way: BTreeSet<PipelineKey>,
+    in_flight: BTreeSet<PipelineKey>,
     /// When to retry after a failure.
-    pub again_at: Option<Instant>,
+    pub retry_at: Option<Instant>,
     /// The last error, kept so that it is logged only once.
-    pub said: Option<String>,
+    pub last_error: Option<String>,
 }
 
 impl Default for StoreLane {
@@ -56,9 +56,9 @@ impl Default for StoreLane {
             waiting: BTreeMap::new(),
             turns: VecDeque::new(),
             busy: 0,
-            under_way: BTreeSet::new(),
-            again_at: None,
-            said: None,
+            in_flight: BTreeSet::new(),
+            retry_at: None,
+            last_error: None,
         }
     }
 }
@@ -76,7 +76,7 @@ impl StoreLane {
     }
 
     /// Puts a failed checkpoint at the back of the queue, unless a newer one is queued.
-    pub fn add_again(&mut self, checkpoint: Arc<OutgoingCheckpoint>) {
+    pub fn requeue(&mut self, checkpoint: Arc<OutgoingCheckpoint>) {
         if self.waiting.get(&checkpoint.pipeline).is_none_or(|waiting| waiting.id < checkpoint.id) {
             self.add(checkpoint);
         }
@@ -89,7 +89,7 @@ impl StoreLane {
 
     /// Returns whether a checkpoint is queued and any retry delay has elapsed.
     pub fn is_due(&self, now: Instant) -> bool {
-        self.is_waiting() && self.again_at.is_none_or(|again_at| again_at <= now)
+        self.is_waiting() && self.retry_at.is_none_or(|retry_at| retry_at <= now)
     }
 
     /// Empties the queue after the holder has left. Returns whether no batch is in flight.
@@ -103,13 +103,13 @@ impl StoreLane {
     pub fn take_batch(&mut self, with_segments: bool) -> Vec<Arc<OutgoingCheckpoint>> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        if self.busy >= if with_segments { LARGE_AT_ONCE } else { 1 } {
+        if self.busy >= if with_segments { MAX_LARGE_IN_FLIGHT } else { 1 } {
             return batch;
         }
         for _ in 0..self.turns.len() {
             let Some(pipeline) = self.turns.pop_front() else { break };
             let Some(checkpoint) = self.waiting.get(&pipeline) else { continue };
-            if self.under_way.contains(&pipeline) {
+            if self.in_flight.contains(&pipeline) {
                 self.turns.push_back(pipeline);
                 continue;
             }
@@ -120,19 +120,19 @@ impl StoreLane {
             }
             bytes += length;
             batch.extend(self.waiting.remove(&pipeline));
-            self.under_way.insert(pipeline);
+            self.in_flight.insert(pipeline);
         }
         self.busy += usize::from(!batch.is_empty());
         batch
     }
 
     /// Completes a batch. The size limit doubles on success and drops to half the batch on failure.
-    pub fn end(&mut self, batch: &[Arc<OutgoingCheckpoint>], is_through: bool) {
+    pub fn end(&mut self, batch: &[Arc<OutgoingCheckpoint>], succeeded: bool) {
         self.busy -= 1;
         let sent: usize = batch.iter().map(|checkpoint| checkpoint.encoded.len()).sum();
-        self.batch_bytes = if is_through { (self.batch_bytes * 2).min(BATCH_BYTES) } else { sent / 2 };
+        self.batch_bytes = if succeeded { (self.batch_bytes * 2).min(BATCH_BYTES) } else { sent / 2 };
         for checkpoint in batch {
-            self.under_way.remove(&checkpoint.pipeline);
+            self.in_flight.remove(&checkpoint.pipeline);
         }
     }
 }
@@ -142,7 +142,7 @@ pub struct StoreAnswer {
     /// One verdict per checkpoint.
     pub verdicts: Vec<CopyVerdict>,
     /// The error, if any checkpoint could not be stored.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Stores a batch at a holder. If `others` is given, also uploads missing segments, fetching them from there if needed.
@@ -157,17 +157,17 @@ pub async fn store(
     if verdicts.len() != batch.len() {
         return Err("its response does not match the request".into());
     }
-    let mut trouble = None;
+    let mut error = None;
     for (checkpoint, verdict) in batch.iter().zip(&mut verdicts) {
         if let (CopyVerdict::Lacks(missing), Some(others)) = (&*verdict, others) {
             let complete = complete(holder, others, checkpoint, missing).await;
             *verdict = complete.unwrap_or_else(CopyVerdict::Failed);
         }
-        if let CopyVerdict::Failed(why) = verdict {
-            trouble = Some(why.clone());
+        if let CopyVerdict::Failed(reason) = verdict {
+            error = Some(reason.clone());
         }
     }
-    Ok(StoreAnswer { verdicts, trouble })
+    Ok(StoreAnswer { verdicts, error })
 }
 
 /// Uploads the missing segments of a checkpoint, and stores it again.
@@ -231,11 +231,11 @@ mod tests {
         assert!(lane.take_batch(false).is_empty(), "one batch at a time");
         lane.end(&first, true);
         for failed in first {
-            lane.add_again(failed);
+            lane.requeue(failed);
         }
         // An older checkpoint is ignored, and a newer one replaces the queued one.
-        lane.add_again(checkpoint("b", 1));
-        lane.add_again(checkpoint("a", 5));
+        lane.requeue(checkpoint("b", 1));
+        lane.requeue(checkpoint("a", 5));
         assert_eq!(chunks(&lane.take_batch(false)), [("c", 1), ("b", 2), ("a", 5)]);
     }
 
@@ -245,15 +245,15 @@ mod tests {
         lane.add(checkpoint("a", 1));
         let first = lane.take_batch(true);
         lane.add(checkpoint("a", 2));
-        for number in 0..LARGE_AT_ONCE {
+        for number in 0..MAX_LARGE_IN_FLIGHT {
             lane.add(checkpoint(&format!("p{number}"), 1));
         }
-        for number in 1..LARGE_AT_ONCE {
+        for number in 1..MAX_LARGE_IN_FLIGHT {
             assert_eq!(chunks(&lane.take_batch(true)), [(&*format!("p{}", number - 1), 1)]);
         }
         assert!(lane.take_batch(true).is_empty());
         lane.end(&first, true);
-        assert_eq!(chunks(&lane.take_batch(true)), [(&*format!("p{}", LARGE_AT_ONCE - 1), 1)]);
+        assert_eq!(chunks(&lane.take_batch(true)), [(&*format!("p{}", MAX_LARGE_IN_FLIGHT - 1), 1)]);
     }
 
     #[test]
@@ -262,12 +262,12 @@ mod tests {
         for number in 0..8 {
             lane.add(checkpoint(&format!("p{number}"), 1));
         }
-        for (expected, is_through) in [(8, false), (4, false), (2, true), (4, true), (2, true)] {
+        for (expected, succeeded) in [(8, false), (4, false), (2, true), (4, true), (2, true)] {
             let batch = lane.take_batch(false);
             assert_eq!(batch.len(), expected);
-            lane.end(&batch, is_through);
-            for failed in batch.into_iter().filter(|_| !is_through) {
-                lane.add_again(failed);
+            lane.end(&batch, succeeded);
+            for failed in batch.into_iter().filter(|_| !succeeded) {
+                lane.requeue(failed);
             }
         }
         assert!(!lane.is_waiting());

@@ -1,6 +1,6 @@
 //! Tests a worker with a slow disk.
 
-use super::paper::{Pipes, until};
+use super::fake_coordinator::{Pipes, until};
 use super::{A, start_on};
 use crate::agent::test_order::order;
 use crate::model::state::Phase;
@@ -22,8 +22,8 @@ struct HeldDisk {
 }
 
 impl Disk for HeldDisk {
-    fn place(&self) -> String {
-        self.disk.place()
+    fn location(&self) -> String {
+        self.disk.location()
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -75,12 +75,12 @@ async fn slow_disk_batches_writes_and_does_not_block_pings() {
     let (agent, _) = start_on(Seams { disk: disk.clone(), ..pipes.seams() }, &[A]);
     until("it is there", || coordinator.sockets() > 0).await;
     for number in 0..PIPELINES {
-        coordinator.say(ToAgent::Install(Box::new(order(&format!("p{number}"), 1))));
+        coordinator.broadcast(ToAgent::Install(Box::new(order(&format!("p{number}"), 1))));
     }
     let number = u64::MAX;
-    coordinator.say(ToAgent::Ping { number, is_brief: false });
+    coordinator.broadcast(ToAgent::Ping { number, is_brief: false });
     until("it answers", || {
-        coordinator.heard(|frame| matches!(frame, ToCoordinator::Pong { number: it, .. } if *it == number))
+        coordinator.has_received(|frame| matches!(frame, ToCoordinator::Pong { number: it, .. } if *it == number))
     })
     .await;
     until("it writes", || disk.writes.load(Ordering::Relaxed) > 0).await;

@@ -2,7 +2,7 @@
 //!
 //! `TMPDIR` selects the disk. The byte counts cover the whole process, so run this test alone.
 
-use super::paper::{Pipes, until};
+use super::fake_coordinator::{Pipes, until};
 use super::{A, install, start_on};
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::state::Phase;
@@ -40,7 +40,7 @@ async fn take_over(count: u64) -> (f64, u64) {
         let ToAgent::Install(mut order) = install(1) else { unreachable!("it is one") };
         order.pipeline = PipelineKey::new(Uuid::from_u128(1), &format!("pipeline-{number}"), 0);
         (order.source, order.plan) = (PROGRAM.into(), plan.clone());
-        coordinator.say(ToAgent::Install(order));
+        coordinator.broadcast(ToAgent::Install(order));
     }
     let runs = || agent.placed().iter().filter(|placed| placed.phase == Phase::Running).count() as u64;
     until("all run", || runs() == count).await;

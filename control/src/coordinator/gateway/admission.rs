@@ -24,14 +24,14 @@ pub(super) enum AdmissionError {
     /// A permanent rejection, with code and message.
     Refused(&'static str, String),
     /// The worker may retry later or at another coordinator.
-    NotNow(String),
+    Unavailable(String),
 }
 
 /// Registers a worker, and returns a state that contains it.
 pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<ClusterState>, AdmissionError> {
     check(gateway, hello)?;
     let consensus = &gateway.parts.consensus;
-    let patience = Duration::from_millis(REGISTER_MS);
+    let timeout = Duration::from_millis(REGISTER_MS);
     let was_ahead = catch_up(gateway, hello).await?;
     let mut state = consensus.watch().borrow().clone();
     if !was_ahead && state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello)) {
@@ -39,7 +39,7 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
     }
     if hello.welcomed && !was_ahead {
         // This instance was registered before, so any other registered instance is newer.
-        state = consensus.read(patience).await.ok_or_else(no_leader)?;
+        state = consensus.read(timeout).await.ok_or_else(no_leader)?;
         check_cluster(&state, hello)?;
         check_instance(&state, hello)?;
     }
@@ -52,35 +52,35 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
         protocol: protocol(hello),
         capacity: hello.capacity,
     };
-    match consensus.submit(change, patience).await {
-        Err(error) => return Err(AdmissionError::NotNow(error.to_string())),
-        Ok(CommandOutcome::Refused(why @ CommandRefusal::OtherInstance { .. })) => {
-            return Err(superseded(&format!("{why:?}")));
+    match consensus.submit(change, timeout).await {
+        Err(error) => return Err(AdmissionError::Unavailable(error.to_string())),
+        Ok(CommandOutcome::Refused(reason @ CommandRefusal::OtherInstance { .. })) => {
+            return Err(superseded(&format!("{reason:?}")));
         }
-        Ok(CommandOutcome::Refused(why)) => return Err(AdmissionError::Refused("invalid", format!("{why:?}"))),
+        Ok(CommandOutcome::Refused(reason)) => return Err(AdmissionError::Refused("invalid", format!("{reason:?}"))),
         Ok(_) => {}
     }
-    let state = consensus.read(patience).await.ok_or_else(no_leader)?;
+    let state = consensus.read(timeout).await.ok_or_else(no_leader)?;
     check_cluster(&state, hello)?;
     check_instance(&state, hello)?;
     Ok(state)
 }
 
 fn no_leader() -> AdmissionError {
-    AdmissionError::NotNow("no leader, or no quorum".into())
+    AdmissionError::Unavailable("no leader, or no quorum".into())
 }
 
 /// Advances the cluster state past placements that only the worker knows, before it is ordered to remove them. Returns
 /// whether there were any.
 async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, AdmissionError> {
     let consensus = &gateway.parts.consensus;
-    let patience = Duration::from_millis(REGISTER_MS);
+    let timeout = Duration::from_millis(REGISTER_MS);
     let local = consensus.watch().borrow().clone();
     if placements_ahead(&local, hello).is_empty() {
         return Ok(false);
     }
     // This coordinator may only be lagging behind the leader.
-    let state = consensus.read(patience).await.ok_or_else(no_leader)?;
+    let state = consensus.read(timeout).await.ok_or_else(no_leader)?;
     check_cluster(&state, hello)?;
     let worker = hello.worker.clone();
     let seen = placements_ahead(&state, hello);
@@ -88,8 +88,8 @@ async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, Admiss
         return Ok(false);
     }
     tracing::warn!(%worker, pipelines = seen.len(), "the cluster state is older than this worker's placements: catching up");
-    let submitted = consensus.submit(Change::CatchUp { worker, seen }, patience).await;
-    submitted.map(|_| true).map_err(|error| AdmissionError::NotNow(error.to_string()))
+    let submitted = consensus.submit(Change::CatchUp { worker, seen }, timeout).await;
+    submitted.map(|_| true).map_err(|error| AdmissionError::Unavailable(error.to_string()))
 }
 
 fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
@@ -134,7 +134,7 @@ fn is_registered(worker: &WorkerRecord, hello: &Hello) -> bool {
 
 fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
     if gateway.is_closed() {
-        return Err(AdmissionError::NotNow("this coordinator is stopping".into()));
+        return Err(AdmissionError::Unavailable("this coordinator is stopping".into()));
     }
     if hello.protocol != PROTOCOL {
         let message =
@@ -158,7 +158,7 @@ fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
 
 fn check_cluster(state: &ClusterState, hello: &Hello) -> Result<(), AdmissionError> {
     match (state.cluster, hello.cluster) {
-        (None, _) => Err(AdmissionError::NotNow("the cluster has not formed yet".into())),
+        (None, _) => Err(AdmissionError::Unavailable("the cluster has not formed yet".into())),
         (Some(ours), Some(theirs)) if ours != theirs => {
             let message = format!(
                 "the worker has pipelines of cluster {theirs}, but this is cluster {ours}: run `rarog workers \

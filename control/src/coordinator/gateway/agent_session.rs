@@ -33,7 +33,7 @@ const CLOSE_S: u64 = 2;
 const SILENCE_S: u64 = 30;
 
 /// The minimum number of liveness checks per deadline. They distinguish a silent worker from a pause of this process.
-const LOOKS_PER_DEADLINE: u32 = 4;
+const CHECKS_PER_DEADLINE: u32 = 4;
 
 /// Serves a socket until it closes.
 pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, allowance: ReadAllowance) {
@@ -51,7 +51,7 @@ pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, al
             end(socket, Some(refused(code, message))).await;
             return;
         }
-        Err(AdmissionError::NotNow(reason)) => {
+        Err(AdmissionError::Unavailable(reason)) => {
             tracing::info!(%worker, "a worker cannot be registered now: {reason}");
             end(socket, None).await;
             return;
@@ -160,9 +160,10 @@ impl<'a> AgentSession<'a> {
         states.mark_changed();
         // The same ticks also trigger pings.
         let config = &self.gateway.config;
-        let looks_per_ping = (config.ping_interval * LOOKS_PER_DEADLINE).div_duration_f64(config.deadlines.ping).ceil();
-        let period = config.ping_interval.div_f64(looks_per_ping.max(1.0));
-        let mut looks = self.gateway.ticks(period);
+        let checks_per_ping =
+            (config.ping_interval * CHECKS_PER_DEADLINE).div_duration_f64(config.deadlines.ping).ceil();
+        let period = config.ping_interval.div_f64(checks_per_ping.max(1.0));
+        let mut checks = self.gateway.ticks(period);
         let mut next_ping = Instant::now();
         if let Err(reason) = self.welcome(state) {
             return reason;
@@ -176,7 +177,7 @@ impl<'a> AgentSession<'a> {
                     Some(Err(error)) => Err(error.to_string()),
                     None => Err("the connection ended".into()),
                 },
-                answers = self.requests.next(), if self.requests.is_busy() => self.answer_all(answers),
+                answers = self.requests.next(), if self.requests.is_busy() => self.send_all(answers),
                 () = self.registration.replaced() => Err("replaced by a newer connection from the same worker".into()),
                 () = self.gateway.closed() => Err("this coordinator is stopping".into()),
                 changed = states.changed() => match changed {
@@ -186,15 +187,15 @@ impl<'a> AgentSession<'a> {
                     }
                     Err(_) => Err("this coordinator has stopped".into()),
                 },
-                due = looks.tick() => {
+                due = checks.tick() => {
                     let pings = due >= next_ping || self.pings == 0;
                     if pings {
                         next_ping = due + (config.ping_interval - period / 2);
                     }
-                    self.look(pings)
+                    self.check_liveness(pings)
                 }
-                () = sleep_until(expiry.unwrap_or(next_ping)), if expiry.is_some() => self.look(false),
-                room = self.outbox.room(), if !self.steps.is_empty() => match room {
+                () = sleep_until(expiry.unwrap_or(next_ping)), if expiry.is_some() => self.check_liveness(false),
+                room = self.outbox.reserve_order(), if !self.steps.is_empty() => match room {
                     Some(room) => {
                         if let Some(frame) = self.next_order() {
                             room.send(text(&frame));
@@ -215,7 +216,7 @@ impl<'a> AgentSession<'a> {
 
     fn welcome(&mut self, state: Arc<ClusterState>) -> Result<(), String> {
         let cluster = state.cluster.ok_or("the cluster has not formed yet")?;
-        self.answer(ToAgent::Welcome {
+        self.send(ToAgent::Welcome {
             cluster,
             node: self.gateway.config.node,
             coordinators: state.coordinators.values().cloned().collect(),
@@ -224,8 +225,8 @@ impl<'a> AgentSession<'a> {
         })?;
         self.adopt(state)?;
         for held in std::mem::take(&mut self.held) {
-            let is_news = |placement: &Placement| placement.epoch == held.epoch && placement.phase != held.phase;
-            if self.placement(&held.pipeline).is_some_and(is_news) {
+            let has_changed = |placement: &Placement| placement.epoch == held.epoch && placement.phase != held.phase;
+            if self.placement(&held.pipeline).is_some_and(has_changed) {
                 self.requests.report(held);
             }
         }
@@ -237,7 +238,7 @@ impl<'a> AgentSession<'a> {
         if state.version < self.state.version {
             return Ok(());
         }
-        let is_known = state.is_as_decided(&self.state);
+        let is_known = state.eq_ignoring_checkpoints(&self.state);
         self.state = state;
         if is_known {
             return Ok(());
@@ -245,7 +246,7 @@ impl<'a> AgentSession<'a> {
         match self.state.workers.get(&self.worker) {
             Some(worker) if worker.instance != self.instance => {
                 let message = format!("a newer process, {}, runs as {}", worker.instance, self.worker);
-                self.answer(refused("superseded", message.clone()))?;
+                self.send(refused("superseded", message.clone()))?;
                 return Err(message);
             }
             // After the disconnect, the worker reconnects and is registered again. A drained worker would not be.
@@ -254,18 +255,18 @@ impl<'a> AgentSession<'a> {
             }
             _ => {}
         }
-        self.tell_peers()?;
+        self.send_peers()?;
         self.steps.extend(self.sync.steps(&self.state, &self.worker, self.instance));
         if self.state.workers.get(&self.worker).is_some_and(|worker| worker.leaves)
-            && !self.state.workers.values().any(WorkerRecord::takes_pipelines)
+            && !self.state.workers.values().any(WorkerRecord::accepts_pipelines)
         {
-            self.answer(ToAgent::Alone)?;
+            self.send(ToAgent::Alone)?;
         }
-        self.bury()
+        self.send_session_cleanups()
     }
 
     /// Sends the list of peers that can hold checkpoint copies, if it has changed.
-    fn tell_peers(&mut self) -> Result<(), String> {
+    fn send_peers(&mut self) -> Result<(), String> {
         let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
         if !self.state.workers.get(&self.worker).is_some_and(stores) {
             return Ok(());
@@ -283,19 +284,19 @@ impl<'a> AgentSession<'a> {
         // Always send the first list of a session, because the worker's may be stale.
         if self.peers.as_ref() != Some(&peers) {
             self.peers = Some(peers.clone());
-            self.answer(ToAgent::Peers { peers })?;
+            self.send(ToAgent::Peers { peers })?;
         }
         Ok(())
     }
 
-    fn bury(&mut self) -> Result<(), String> {
+    fn send_session_cleanups(&mut self) -> Result<(), String> {
         let sessions = self.sync.due_cleanups(&self.state, &self.worker, self.gateway.parts.clock.now_ms());
-        if sessions.is_empty() { Ok(()) } else { self.answer(ToAgent::Bury { sessions }) }
+        if sessions.is_empty() { Ok(()) } else { self.send(ToAgent::Bury { sessions }) }
     }
 
     fn frame(&mut self, frame: Message) -> Result<(), String> {
         let now = Instant::now();
-        self.registration.heard(now);
+        self.registration.record_activity(now);
         let text = match &frame {
             Message::Text(text) => text.as_str(),
             Message::Ping(_) | Message::Pong(_) => return Ok(()),
@@ -312,29 +313,29 @@ impl<'a> AgentSession<'a> {
                 if !metrics.is_brief {
                     self.details.pipelines = metrics.pipelines.len();
                 }
-                self.registration.does(metrics);
+                self.registration.update_metrics(metrics);
             }
             ToCoordinator::Ping { number } => {
                 let has_quorum = self.gateway.parts.consensus.has_quorum_within(Duration::from_millis(QUORUM_MS));
-                self.answer(ToAgent::Pong { number, has_quorum })?;
+                self.send(ToAgent::Pong { number, has_quorum })?;
             }
             ToCoordinator::Report(held) => self.requests.report(held),
             ToCoordinator::Clients { request, pipeline, epoch, clients } => {
                 let answer = self.requests.clients(request, pipeline, epoch, clients);
-                self.answer_all(answer)?;
+                self.send_all(answer)?;
             }
             ToCoordinator::Owner { request, pipeline, epoch } => {
                 let answer = self.requests.owner(request, pipeline, epoch);
-                self.answer_all(answer)?;
+                self.send_all(answer)?;
             }
-            ToCoordinator::Buried { sessions } => self.requests.buried(sessions),
+            ToCoordinator::Buried { sessions } => self.requests.sessions_removed(sessions),
             ToCoordinator::Checkpoints { request, checkpoints } => {
                 let answer = self.requests.checkpoints(request, checkpoints);
-                self.answer_all(answer)?;
+                self.send_all(answer)?;
             }
             ToCoordinator::Copies { request, pipelines } => {
                 let answer = self.requests.copies(request, pipelines);
-                self.answer_all(answer)?;
+                self.send_all(answer)?;
             }
             ToCoordinator::Leaving => self.requests.leaving(),
             ToCoordinator::Farewell { reason } => self.farewell = Some(reason),
@@ -342,13 +343,13 @@ impl<'a> AgentSession<'a> {
         Ok(())
     }
 
-    fn invalid(&self, why: &str) -> Result<(), String> {
-        self.answer(refused("invalid", why.into()))?;
-        Err(format!("cannot decode a frame from the worker: {why}"))
+    fn invalid(&self, reason: &str) -> Result<(), String> {
+        self.send(refused("invalid", reason.into()))?;
+        Err(format!("cannot decode a frame from the worker: {reason}"))
     }
 
     /// Checks for a timeout, and sends a ping if one is due.
-    fn look(&mut self, pings: bool) -> Result<(), String> {
+    fn check_liveness(&mut self, pings: bool) -> Result<(), String> {
         let now = Instant::now();
         self.registration.tick(now);
         if self.registration.age(now) > Duration::from_secs(SILENCE_S) {
@@ -357,8 +358,8 @@ impl<'a> AgentSession<'a> {
         if pings {
             self.pings += 1;
             let is_brief = self.details.may_be_brief(now);
-            self.answer(ToAgent::Ping { number: self.pings, is_brief })?;
-            self.bury()?;
+            self.send(ToAgent::Ping { number: self.pings, is_brief })?;
+            self.send_session_cleanups()?;
         }
         Ok(())
     }
@@ -403,12 +404,12 @@ impl<'a> AgentSession<'a> {
         placement_of(&self.state, pipeline).filter(is_mine)
     }
 
-    fn answer(&self, frame: ToAgent) -> Result<(), String> {
-        self.outbox.answer(&frame).map_err(|OutboxFull| "the worker is not reading from the connection".into())
+    fn send(&self, frame: ToAgent) -> Result<(), String> {
+        self.outbox.respond(&frame).map_err(|OutboxFull| "the worker is not reading from the connection".into())
     }
 
-    fn answer_all(&self, frames: impl IntoIterator<Item = ToAgent>) -> Result<(), String> {
-        frames.into_iter().try_for_each(|frame| self.answer(frame))
+    fn send_all(&self, frames: impl IntoIterator<Item = ToAgent>) -> Result<(), String> {
+        frames.into_iter().try_for_each(|frame| self.send(frame))
     }
 }
 

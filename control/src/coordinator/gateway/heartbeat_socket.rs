@@ -36,7 +36,7 @@ const SEND_S: u64 = 10;
 const IDENTIFY_S: u64 = 30;
 
 /// The number of liveness checks per deadline.
-const LOOKS_PER_DEADLINE: u32 = 20;
+const CHECKS_PER_DEADLINE: u32 = 20;
 
 /// The payload of a WebSocket or REST heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -132,8 +132,8 @@ async fn run(
     identified: &mut Option<IdentifiedWorker>,
 ) -> String {
     let opened = Instant::now();
-    let mut looks = interval(gateway.config.deadlines.heartbeat / LOOKS_PER_DEADLINE);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checks = interval(gateway.config.deadlines.heartbeat / CHECKS_PER_DEADLINE);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let replaced = async {
             match &*identified {
@@ -146,7 +146,7 @@ async fn run(
             frame = socket.recv() => frame,
             () = replaced => return "replaced by a newer connection from the same worker".into(),
             () = gateway.closed() => return "this coordinator is stopping".into(),
-            _ = looks.tick() => {
+            _ = checks.tick() => {
                 let now = Instant::now();
                 match identified {
                     Some(known) => known.registration.tick(now),
@@ -245,7 +245,7 @@ fn beat(gateway: &Arc<WorkerGateway>, heartbeat: &Heartbeat, identified: &mut Op
         Some(_) => {}
         None => return NextStep::Stay(error("there is no such worker: register it first")),
     }
-    known.registration.heard(Instant::now());
-    known.registration.does(heartbeat.metrics());
+    known.registration.record_activity(Instant::now());
+    known.registration.update_metrics(heartbeat.metrics());
     NextStep::Stay(HeartbeatAnswer::HeartbeatAck)
 }

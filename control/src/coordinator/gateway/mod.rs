@@ -52,7 +52,7 @@ const FLUSH_MS: u64 = 300;
 const HELLO_LIMIT_BYTES: usize = 1 << 20;
 
 /// The read limit if no key was sent yet. Older versions send it only in their first frame.
-const STRANGER_LIMIT_BYTES: usize = 64 << 10;
+const UNAUTHENTICATED_LIMIT_BYTES: usize = 64 << 10;
 
 /// Returns whether a key, or a client without one, may register workers.
 pub type KeyCheck = Arc<dyn Fn(Option<&str>) -> bool + Send + Sync>;
@@ -157,7 +157,7 @@ impl WorkerGateway {
     }
 
     /// Handles the leader's response to a report.
-    pub(super) fn told(&self, mut health: ClusterHealth, revision: u64) {
+    pub(super) fn report_acknowledged(&self, mut health: ClusterHealth, revision: u64) {
         let before = self.health();
         for (id, worker) in &mut health.workers {
             let same = before.workers.get(id).filter(|before| before.instance == worker.instance);
@@ -188,13 +188,13 @@ impl WorkerGateway {
     }
 
     /// Checks the key of an upgrade request, and limits reads until the worker is admitted.
-    fn meet(&self, headers: &HeaderMap, allowance: &ReadAllowance) -> Result<(), ApiError> {
-        let shown = headers.get(KEY_HEADER).map(|key| key.to_str().unwrap_or_default());
-        let may_register = (self.config.may_register)(shown);
-        if shown.is_some() && !may_register {
+    fn authorize_upgrade(&self, headers: &HeaderMap, allowance: &ReadAllowance) -> Result<(), ApiError> {
+        let given = headers.get(KEY_HEADER).map(|key| key.to_str().unwrap_or_default());
+        let may_register = (self.config.may_register)(given);
+        if given.is_some() && !may_register {
             return Err(ApiError::unauthorized());
         }
-        allowance.limit(if may_register { HELLO_LIMIT_BYTES } else { STRANGER_LIMIT_BYTES });
+        allowance.limit(if may_register { HELLO_LIMIT_BYTES } else { UNAUTHENTICATED_LIMIT_BYTES });
         Ok(())
     }
 
@@ -215,7 +215,7 @@ async fn agent(
     headers: HeaderMap,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, ApiError> {
-    gateway.meet(&headers, &allowance)?;
+    gateway.authorize_upgrade(&headers, &allowance)?;
     let upgrade = upgrade.max_message_size(FRAME_LIMIT_BYTES).max_frame_size(FRAME_LIMIT_BYTES);
     Ok(upgrade.on_upgrade(|socket| agent_session::serve(gateway, socket, allowance)))
 }
@@ -226,7 +226,7 @@ async fn frames_socket(
     headers: HeaderMap,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, ApiError> {
-    gateway.meet(&headers, &allowance)?;
+    gateway.authorize_upgrade(&headers, &allowance)?;
     let limit = heartbeat_socket::FRAME_LIMIT_BYTES;
     let upgrade = upgrade.max_message_size(limit).max_frame_size(limit);
     Ok(upgrade.on_upgrade(|socket| heartbeat_socket::serve(gateway, socket, allowance)))

@@ -11,7 +11,7 @@ use crate::wire::{HeldPlacement, PROTOCOL};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time after which a session removal is retried on the next worker.
-pub const BURY_AGAIN_MS: u64 = 5_000;
+pub const CLEANUP_RETRY_MS: u64 = 5_000;
 
 /// An order to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub enum OrderStep {
 /// The placements that a worker instance holds or has been sent.
 #[derive(Clone, Debug, Default)]
 pub struct OrderSync {
-    told: BTreeMap<PipelineKey, SentPlacement>,
+    sent: BTreeMap<PipelineKey, SentPlacement>,
     /// For each session, the last attempt in which its removal was requested.
-    buried: BTreeMap<String, u64>,
+    cleanup_attempts: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,46 +48,46 @@ enum WantedPlacement {
     Run(EpochNumber),
     Release(EpochNumber, Uuid),
     /// The worker has released the pipeline, and keeps its state until another placement runs.
-    Rest,
+    Released,
 }
 
 impl OrderSync {
     /// Starts from the placements that the worker holds on connecting.
     pub fn new(held: &[HeldPlacement]) -> OrderSync {
-        let told = held.iter().map(|held| (held.pipeline.clone(), SentPlacement { epoch: held.epoch, release: None }));
-        OrderSync { told: told.collect(), buried: BTreeMap::new() }
+        let sent = held.iter().map(|held| (held.pipeline.clone(), SentPlacement { epoch: held.epoch, release: None }));
+        OrderSync { sent: sent.collect(), cleanup_attempts: BTreeMap::new() }
     }
 
     /// Returns the orders to send now, and marks them as sent.
     pub fn steps(&mut self, state: &ClusterState, worker: &WorkerId, instance: Uuid) -> Vec<OrderStep> {
         let wanted_placements = wanted_placements(state, worker, instance);
         let mut steps = Vec::new();
-        self.told.retain(|pipeline, told| {
+        self.sent.retain(|pipeline, sent| {
             let stays = wanted_placements.contains_key(pipeline);
             if !stays {
-                steps.push(OrderStep::Remove { pipeline: pipeline.clone(), epoch: told.epoch });
+                steps.push(OrderStep::Remove { pipeline: pipeline.clone(), epoch: sent.epoch });
             }
             stays
         });
         for (pipeline, wanted) in wanted_placements {
-            let told = self.told.get(pipeline).copied();
+            let sent = self.sent.get(pipeline).copied();
             match wanted {
-                WantedPlacement::Rest => {}
+                WantedPlacement::Released => {}
                 WantedPlacement::Run(epoch) => {
                     let wanted = SentPlacement { epoch, release: None };
-                    if told != Some(wanted) {
+                    if sent != Some(wanted) {
                         steps.push(OrderStep::Install(pipeline.clone()));
-                        self.told.insert(pipeline.clone(), wanted);
+                        self.sent.insert(pipeline.clone(), wanted);
                     }
                 }
                 WantedPlacement::Release(epoch, migration) => {
                     let wanted = SentPlacement { epoch, release: Some(migration) };
-                    if told.is_none_or(|told| told.epoch != epoch) {
+                    if sent.is_none_or(|sent| sent.epoch != epoch) {
                         steps.push(OrderStep::Install(pipeline.clone()));
                     }
-                    if told != Some(wanted) {
+                    if sent != Some(wanted) {
                         steps.push(OrderStep::Release { pipeline: pipeline.clone(), migration });
-                        self.told.insert(pipeline.clone(), wanted);
+                        self.sent.insert(pipeline.clone(), wanted);
                     }
                 }
             }
@@ -103,7 +103,7 @@ impl OrderSync {
         worker: &WorkerId,
         now_ms: u64,
     ) -> BTreeMap<String, Tombstone> {
-        self.buried.retain(|name, _| state.tombstones.contains_key(name));
+        self.cleanup_attempts.retain(|name, _| state.tombstones.contains_key(name));
         if state.tombstones.is_empty() {
             return BTreeMap::new();
         }
@@ -111,16 +111,16 @@ impl OrderSync {
         let live = state.workers.iter().filter(|(_, w)| w.protocol >= PROTOCOL && fit(w.status)).map(|(id, _)| id);
         let live: Vec<&WorkerId> = live.collect();
         let Some(place) = live.iter().position(|id| *id == worker) else { return BTreeMap::new() };
-        let restless = restless(state);
+        let inactive_clients = inactive_clients(state);
         let mut due = BTreeMap::new();
         for (name, tombstone) in &state.tombstones {
-            if !tombstone.moved.is_empty() && restless.contains(names::client_of(name)) {
+            if !tombstone.moved.is_empty() && inactive_clients.contains(names::client_of(name)) {
                 continue;
             }
-            let attempt = now_ms.saturating_sub(tombstone.since_ms) / BURY_AGAIN_MS;
+            let attempt = now_ms.saturating_sub(tombstone.since_ms) / CLEANUP_RETRY_MS;
             let turn = (u64::from(crc32fast::hash(name.as_bytes())) + attempt) % live.len() as u64;
-            if turn == place as u64 && self.buried.get(name) != Some(&attempt) {
-                self.buried.insert(name.clone(), attempt);
+            if turn == place as u64 && self.cleanup_attempts.get(name) != Some(&attempt) {
+                self.cleanup_attempts.insert(name.clone(), attempt);
                 due.insert(name.clone(), tombstone.clone());
             }
         }
@@ -129,14 +129,14 @@ impl OrderSync {
 }
 
 /// Returns the client IDs of pipelines that are not running, and so may yet claim a session.
-fn restless(state: &ClusterState) -> BTreeSet<&str> {
+fn inactive_clients(state: &ClusterState) -> BTreeSet<&str> {
     if state.tombstones.values().all(|it| it.moved.is_empty()) {
         return BTreeSet::new();
     }
     let pipelines = state.groups.values().flat_map(|group| group.pipelines.values());
-    let restless =
+    let inactive_clients =
         pipelines.filter(|it| it.placement.as_ref().is_none_or(|placement| placement.phase != Phase::Running));
-    restless.flat_map(|pipeline| pipeline.clients.keys()).map(String::as_str).collect()
+    inactive_clients.flat_map(|pipeline| pipeline.clients.keys()).map(String::as_str).collect()
 }
 
 fn wanted_placements<'a>(
@@ -157,10 +157,10 @@ fn wanted_placements<'a>(
         let keeps = |run: &LastRun| run.has_let_go && run.worker == *worker && run.instance == instance;
         let wanted = match pipeline.placement.as_ref().filter(is_its).map(|it| (&it.phase, it.epoch, releases.get(key)))
         {
-            Some((Phase::Released, ..)) => WantedPlacement::Rest,
+            Some((Phase::Released, ..)) => WantedPlacement::Released,
             Some((_, epoch, Some(migration))) => WantedPlacement::Release(epoch, *migration),
             Some((_, epoch, None)) => WantedPlacement::Run(epoch),
-            None if pipeline.last_run.as_ref().is_some_and(keeps) => WantedPlacement::Rest,
+            None if pipeline.last_run.as_ref().is_some_and(keeps) => WantedPlacement::Released,
             None => continue,
         };
         wanted_placements.insert(key, wanted);

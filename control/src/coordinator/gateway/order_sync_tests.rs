@@ -134,7 +134,7 @@ fn released_placement_is_kept_until_successor_runs() {
 }
 
 /// Adds live workers and session tombstones to the state.
-fn bury(state: &mut ClusterState, workers: &[&str], sessions: &[&str], moved: &[&str]) {
+fn add_tombstones(state: &mut ClusterState, workers: &[&str], sessions: &[&str], moved: &[&str]) {
     for name in workers {
         let worker = WorkerRecord {
             address: String::new(),
@@ -167,7 +167,7 @@ fn connector() -> ConnectorSpec {
 #[test]
 fn moved_session_is_removed_once_pipeline_runs() {
     let mut state = state(&[("a", "w", 1)]);
-    bury(&mut state, &["w"], &["c@old", "d@old"], &["in"]);
+    add_tombstones(&mut state, &["w"], &["c@old", "d@old"], &["in"]);
     let client = ClientSession { connector: connector(), filters: vec!["in".into()] };
     pipeline(&mut state, "a").clients.insert("c".into(), client);
     let mut sync = OrderSync::default();
@@ -180,18 +180,18 @@ fn moved_session_is_removed_once_pipeline_runs() {
 #[test]
 fn session_cleanups_rotate_among_live_workers() {
     let mut state = ClusterState::default();
-    bury(&mut state, &["u", "v", "w"], &["c1", "c2", "c3", "c4"], &[]);
+    add_tombstones(&mut state, &["u", "v", "w"], &["c1", "c2", "c3", "c4"], &[]);
     state.workers.get_mut(&id("u")).expect("created above").status = WorkerStatus::Unhealthy;
     let mut syncs = ["u", "v", "w"].map(|name| (id(name), OrderSync::default()));
-    let mut asked = |now_ms| {
+    let mut requested = |now_ms| {
         let [_, v, w] = syncs
             .each_mut()
             .map(|(id, sync)| sync.due_cleanups(&state, id, now_ms).into_keys().collect::<BTreeSet<_>>());
         (v, w)
     };
-    let (v, w) = asked(0);
+    let (v, w) = requested(0);
     assert_eq!(v.len() + w.len(), 4);
     assert!(v.is_disjoint(&w));
-    assert_eq!(asked(BURY_AGAIN_MS - 1), (BTreeSet::new(), BTreeSet::new()));
-    assert_eq!(asked(BURY_AGAIN_MS), (w, v), "the other one tries");
+    assert_eq!(requested(CLEANUP_RETRY_MS - 1), (BTreeSet::new(), BTreeSet::new()));
+    assert_eq!(requested(CLEANUP_RETRY_MS), (w, v), "the other one tries");
 }

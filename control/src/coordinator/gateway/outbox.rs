@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{self, OwnedPermit, Receiver, Sender};
 use tokio::time::timeout;
 
 /// The capacity of the queue for responses and pings.
-const ANSWERS_LIMIT: usize = 1024;
+const RESPONSES_LIMIT: usize = 1024;
 
 /// The capacity of the order queue.
 const ORDERS_LIMIT: usize = 16;
@@ -23,14 +23,14 @@ const FRAME_S: u64 = 30;
 /// The producer side.
 #[derive(Debug)]
 pub(super) struct Outbox {
-    answers: Sender<Message>,
+    responses: Sender<Message>,
     orders: Sender<Message>,
 }
 
 /// The consumer side, which writes to the socket.
 #[derive(Debug)]
 pub(super) struct OutboxReader {
-    answers: Receiver<Message>,
+    responses: Receiver<Message>,
     orders: Receiver<Message>,
 }
 
@@ -39,19 +39,19 @@ pub(super) struct OutboxReader {
 pub(super) struct OutboxFull;
 
 pub(super) fn outbox() -> (Outbox, OutboxReader) {
-    let (answers, answers_out) = mpsc::channel(ANSWERS_LIMIT);
+    let (responses, responses_out) = mpsc::channel(RESPONSES_LIMIT);
     let (orders, orders_out) = mpsc::channel(ORDERS_LIMIT);
-    (Outbox { answers, orders }, OutboxReader { answers: answers_out, orders: orders_out })
+    (Outbox { responses, orders }, OutboxReader { responses: responses_out, orders: orders_out })
 }
 
 impl Outbox {
     /// Queues a response.
-    pub(super) fn answer<T: Serialize>(&self, frame: &T) -> Result<(), OutboxFull> {
-        self.answers.try_send(text(frame)).map_err(|_| OutboxFull)
+    pub(super) fn respond<T: Serialize>(&self, frame: &T) -> Result<(), OutboxFull> {
+        self.responses.try_send(text(frame)).map_err(|_| OutboxFull)
     }
 
     /// Reserves a slot for an order. Returns `None` if the consumer has stopped.
-    pub(super) fn room(&self) -> impl Future<Output = Option<OwnedPermit<Message>>> + use<> {
+    pub(super) fn reserve_order(&self) -> impl Future<Output = Option<OwnedPermit<Message>>> + use<> {
         let orders = self.orders.clone();
         async move { orders.reserve_owned().await.ok() }
     }
@@ -63,7 +63,7 @@ impl OutboxReader {
         loop {
             let next = tokio::select! {
                 biased;
-                answer = self.answers.recv() => answer,
+                answer = self.responses.recv() => answer,
                 order = self.orders.recv() => order,
             };
             let Some(frame) = next else { break };

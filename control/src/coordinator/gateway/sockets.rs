@@ -101,7 +101,7 @@ impl SocketRegistry {
         let back = match inner.beats.get_mut(worker) {
             Some((liveness, last)) => {
                 *last = metrics;
-                liveness.heard(now)
+                liveness.record_activity(now)
             }
             None if has_room => {
                 inner.beats.insert(worker.clone(), (SessionLiveness::new(deadline, now), metrics));
@@ -168,13 +168,13 @@ impl SocketRegistry {
 
 impl SocketRegistration {
     /// Records that a frame was received.
-    pub fn heard(&self, now: Instant) {
-        if self.with(|entry| entry.liveness.heard(now)) {
+    pub fn record_activity(&self, now: Instant) {
+        if self.with(|entry| entry.liveness.record_activity(now)) {
             self.sockets.changed();
         }
     }
 
-    pub fn does(&self, mut metrics: WorkerMetrics) {
+    pub fn update_metrics(&self, mut metrics: WorkerMetrics) {
         self.with(|entry| {
             metrics.complete(Some(&entry.metrics));
             entry.metrics = metrics;
@@ -255,14 +255,14 @@ mod tests {
         };
         let registration = open(&sockets, "w", 1, now);
         assert!(changed());
-        registration.heard(now);
+        registration.record_activity(now);
         assert!(!changed());
         for at in 1..=25 {
             registration.tick(now + Duration::from_millis(at * 50));
         }
         assert!(changed(), "it is silent");
         assert_eq!(sockets.live(), 0);
-        registration.heard(now + 2 * DEADLINE);
+        registration.record_activity(now + 2 * DEADLINE);
         assert!(changed(), "it is back");
         drop(registration);
         assert!(changed());

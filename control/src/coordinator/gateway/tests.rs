@@ -4,7 +4,9 @@ use super::*;
 use crate::api::server::serve;
 use crate::coordinator::failure_detector::FailureDetector;
 use crate::coordinator::liveness_reporter::LivenessReporter;
-use crate::coordinator::testing::{CAPACITY, CLUSTER, ConsensusOfOne, Counting, DEADLINES, Still, formed, key};
+use crate::coordinator::testing::{
+    CAPACITY, CLUSTER, ConsensusOfOne, Counting, DEADLINES, FrozenTestClock, formed, key,
+};
 use crate::http_client::HttpClient;
 use crate::model::command::Change;
 use crate::model::ids::Uuid;
@@ -20,7 +22,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A test fixture with a leading coordinator.
 struct GatewayBench {
@@ -42,7 +44,7 @@ impl GatewayBench {
         let parts = GatewayParts {
             consensus: consensus.clone(),
             compiler: Arc::new(ProgramCompiler::default()),
-            clock: Arc::new(Still),
+            clock: Arc::new(FrozenTestClock),
             entropy: Arc::new(Counting::default()),
         };
         let gateway = WorkerGateway::new(config, parts);
@@ -84,16 +86,16 @@ impl GatewayBench {
         }
     }
 
-    async fn call(&self, hello: Hello) -> SocketClient {
+    async fn send_hello(&self, hello: Hello) -> SocketClient {
         let mut client = self.connect(AGENT_PATH).await;
         client.send(&ToCoordinator::Hello(hello)).await;
         client
     }
 
     /// Waits until a condition holds.
-    async fn until(&self, what: &str, is_so: impl Fn(&GatewayBench) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !is_so(self) {
+    async fn until(&self, what: &str, condition: impl Fn(&GatewayBench) -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !condition(self) {
             assert!(Instant::now() < deadline, "timed out: {what}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -112,7 +114,7 @@ impl SocketClient {
     /// Returns the next text frame, or `None` if the socket has closed.
     async fn text(&mut self) -> Option<String> {
         loop {
-            match timeout(PATIENCE, self.0.next()).await.expect("a message arrives") {
+            match timeout(TIMEOUT, self.0.next()).await.expect("a message arrives") {
                 Some(Ok(Message::Text(text))) => return Some(text.to_string()),
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return None,
                 Some(Ok(_)) => {}
@@ -174,7 +176,7 @@ fn held(epoch: u64) -> Vec<HeldPlacement> {
 #[tokio::test]
 async fn worker_receives_welcome_and_orders() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     assert!(bench.gateway.health().workers.contains_key(&WorkerId::new("w")), "the leader knows of it before");
     let frame = client.frame().await;
@@ -192,7 +194,7 @@ async fn worker_receives_welcome_and_orders() {
 #[tokio::test]
 async fn last_leaving_worker_receives_alone() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     client.send(&ToCoordinator::Leaving).await;
     let leave = Change::Leave { worker: WorkerId::new("w"), instance: Uuid::from_u128(1) };
@@ -209,7 +211,7 @@ async fn last_leaving_worker_receives_alone() {
 #[tokio::test]
 async fn held_placements_are_reported_not_reinstalled() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(1) }).await;
+    let mut client = bench.send_hello(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(1) }).await;
     client.welcome().await;
     bench
         .until("its phase is forwarded", |bench| {
@@ -224,12 +226,12 @@ async fn held_placements_are_reported_not_reinstalled() {
 #[tokio::test]
 async fn rejections_carry_error_codes() {
     let bench = GatewayBench::new().await;
-    let refusal = async |hello| bench.call(hello).await.refusal().await;
+    let refusal = async |hello| bench.send_hello(hello).await.refusal().await;
     assert_eq!(refusal(Hello { protocol: PROTOCOL + 1, ..hello(1) }).await, "protocol");
     assert_eq!(refusal(Hello { api_key: None, ..hello(1) }).await, "unauthorized");
     assert_eq!(refusal(Hello { cluster: Some(Uuid::nil()), held: held(1), ..hello(1) }).await, "foreign_cluster");
     assert_eq!(refusal(Hello { worker: WorkerId::new("a b"), ..hello(1) }).await, "invalid");
-    bench.call(hello(2)).await.welcome().await;
+    bench.send_hello(hello(2)).await.welcome().await;
     assert_eq!(refusal(Hello { welcomed: true, ..hello(1) }).await, "superseded");
 }
 
@@ -239,25 +241,25 @@ async fn unauthenticated_clients_have_small_read_limit() {
     let many = vec![held(3).remove(0); 2000];
     let large = Hello { held: many, cluster: Some(CLUSTER), ..hello(1) };
     let size = serde_json::to_string(&large).expect("a valid frame").len();
-    assert!(size > STRANGER_LIMIT_BYTES && size < HELLO_LIMIT_BYTES, "{size}");
+    assert!(size > UNAUTHENTICATED_LIMIT_BYTES && size < HELLO_LIMIT_BYTES, "{size}");
     for path in [AGENT_PATH, FRAMES_PATH] {
         assert_eq!(bench.connect_with(path, Some("wrong")).await.err(), Some(401), "{path}");
         assert_eq!(bench.connect_with(path, Some("")).await.err(), Some(401), "{path}");
-        let mut stranger = bench.connect(path).await;
-        let text = Message::text(" ".repeat(STRANGER_LIMIT_BYTES + 1));
+        let mut anonymous = bench.connect(path).await;
+        let text = Message::text(" ".repeat(UNAUTHENTICATED_LIMIT_BYTES + 1));
         // The server may disconnect before the send completes.
-        _ = stranger.0.send(text).await;
-        assert!(!matches!(stranger.text().await, Some(text) if !text.contains("refused")), "{path}");
+        _ = anonymous.0.send(text).await;
+        assert!(!matches!(anonymous.text().await, Some(text) if !text.contains("refused")), "{path}");
     }
     let large = Message::text(serde_json::to_string(&ToCoordinator::Hello(large)).expect("a valid frame"));
-    let mut stranger = bench.connect(AGENT_PATH).await;
-    _ = stranger.0.send(large.clone()).await;
-    let answer = stranger.frame().await;
+    let mut anonymous = bench.connect(AGENT_PATH).await;
+    _ = anonymous.0.send(large.clone()).await;
+    let answer = anonymous.frame().await;
     assert!(!matches!(answer, Some(ToAgent::Welcome { .. })), "the key in it comes too late: {answer:?}");
     let mut known = bench.connect_with(AGENT_PATH, Some("k")).await.expect("it upgrades");
     known.0.send(large).await.expect("the send succeeds");
     known.welcome().await;
-    let mut earlier = bench.call(Hello { held: held(3), ..hello(1) }).await;
+    let mut earlier = bench.send_hello(Hello { held: held(3), ..hello(1) }).await;
     earlier.welcome().await;
     // The read limit is lifted after admission.
     let reason = "x".repeat(2 * HELLO_LIMIT_BYTES);
@@ -273,8 +275,8 @@ async fn unauthenticated_clients_have_small_read_limit() {
 #[tokio::test]
 async fn restarted_worker_is_new_instance() {
     let bench = GatewayBench::new().await;
-    bench.call(hello(1)).await.welcome().await;
-    let mut client = bench.call(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(2) }).await;
+    bench.send_hello(hello(1)).await.welcome().await;
+    let mut client = bench.send_hello(Hello { held: held(3), cluster: Some(CLUSTER), ..hello(2) }).await;
     client.welcome().await;
     let frame = client.frame().await;
     assert!(matches!(frame, Some(ToAgent::Remove { epoch: 3, .. })), "it is placed on the older process: {frame:?}");
@@ -283,22 +285,22 @@ async fn restarted_worker_is_new_instance() {
 #[tokio::test]
 async fn newer_instance_supersedes_older() {
     let bench = GatewayBench::new().await;
-    let mut older = bench.call(Hello { held: held(3), ..hello(1) }).await;
+    let mut older = bench.send_hello(Hello { held: held(3), ..hello(1) }).await;
     older.welcome().await;
-    bench.call(hello(2)).await.welcome().await;
+    bench.send_hello(hello(2)).await.welcome().await;
     assert_eq!(older.refusal().await, "superseded");
 }
 
 #[tokio::test]
 async fn removed_worker_reregisters() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     let removal = Change::Deregister { worker: WorkerId::new("w") };
-    bench.consensus.submit(removal, PATIENCE).await.expect("the change is committed");
+    bench.consensus.submit(removal, TIMEOUT).await.expect("the change is committed");
     let ended = async { while client.frame().await.is_some() {} };
-    timeout(PATIENCE, ended).await.expect("its socket is closed");
-    let mut client = bench.call(Hello { held: held(3), welcomed: true, ..hello(1) }).await;
+    timeout(TIMEOUT, ended).await.expect("its socket is closed");
+    let mut client = bench.send_hello(Hello { held: held(3), welcomed: true, ..hello(1) }).await;
     client.welcome().await;
     let state = bench.consensus.watch().borrow().clone();
     assert_eq!(state.workers[&WorkerId::new("w")].status, WorkerStatus::Ready);
@@ -307,13 +309,13 @@ async fn removed_worker_reregisters() {
 #[tokio::test]
 async fn drained_worker_keeps_socket() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     let worker = WorkerId::new("w");
     bench.consensus.change(|state| {
         state.workers.get_mut(&worker).expect("it is registered").status = WorkerStatus::Draining;
     });
-    bench.consensus.submit(Change::Deregister { worker }, PATIENCE).await.expect("the change is committed");
+    bench.consensus.submit(Change::Deregister { worker }, TIMEOUT).await.expect("the change is committed");
     for number in 1..=3 {
         client.send(&ToCoordinator::Ping { number }).await;
         while !matches!(client.frame().await.expect("the connection stays open"), ToAgent::Pong { number: of, .. } if of == number)
@@ -325,7 +327,7 @@ async fn drained_worker_keeps_socket() {
 #[tokio::test]
 async fn closed_socket_is_unregistered() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     assert_eq!(bench.gateway.live_sockets(), 1);
     drop(client);
@@ -336,7 +338,7 @@ async fn closed_socket_is_unregistered() {
 #[tokio::test]
 async fn silent_worker_recovers_on_next_frame() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     let is_silent =
         |bench: &GatewayBench| bench.gateway.health().workers.get(&WorkerId::new("w")).map(|seen| seen.silent);
@@ -349,10 +351,10 @@ async fn silent_worker_recovers_on_next_frame() {
 #[tokio::test]
 async fn invalid_frame_closes_only_its_socket() {
     let bench = GatewayBench::new().await;
-    let mut good = bench.call(hello(1)).await;
+    let mut good = bench.send_hello(hello(1)).await;
     good.welcome().await;
     for garbage in ["", "{", "[1]", "{\"type\":\"nonsense\"}", "\u{0}\u{fffd}"] {
-        let mut client = bench.call(Hello { worker: WorkerId::new("v"), ..hello(5) }).await;
+        let mut client = bench.send_hello(Hello { worker: WorkerId::new("v"), ..hello(5) }).await;
         client.welcome().await;
         client.0.send(Message::text(garbage)).await.expect("the send succeeds");
         assert_eq!(client.refusal().await, "invalid");
@@ -366,7 +368,7 @@ async fn invalid_frame_closes_only_its_socket() {
 #[tokio::test]
 async fn ownership_check_uses_linearizable_read() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(Hello { held: held(3), ..hello(1) }).await;
+    let mut client = bench.send_hello(Hello { held: held(3), ..hello(1) }).await;
     client.welcome().await;
     let mut ask = async |request, epoch| {
         client.send(&ToCoordinator::Owner { request, pipeline: key(), epoch }).await;
@@ -390,7 +392,7 @@ async fn ownership_check_uses_linearizable_read() {
 #[tokio::test]
 async fn reports_wait_for_a_leader() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     bench.consensus.set_leader(false);
     client.send(&ToCoordinator::Clients { request: 1, pipeline: key(), epoch: 3, clients: [].into() }).await;
@@ -414,7 +416,7 @@ async fn reports_wait_for_a_leader() {
 #[tokio::test]
 async fn pong_reports_lost_quorum() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(Hello { held: held(3), ..hello(1) }).await;
+    let mut client = bench.send_hello(Hello { held: held(3), ..hello(1) }).await;
     client.welcome().await;
     bench.consensus.set_leader(false);
     client.send(&ToCoordinator::Ping { number: 1 }).await;
@@ -446,7 +448,7 @@ async fn heartbeat_protocol_is_supported() {
         protocol: 0,
         capacity: CAPACITY,
     };
-    bench.consensus.submit(registration, PATIENCE).await.expect("the change is committed");
+    bench.consensus.submit(registration, TIMEOUT).await.expect("the change is committed");
     client.send(&identify).await;
     assert_eq!(client.json().await, Some(json!({"type": "IdentifyAck", "heartbeat_interval_secs": 1})));
     let beat = json!({"type": "Heartbeat", "events_processed": 7, "pipelines_running": 2, "pipeline_metrics": []});
@@ -467,7 +469,7 @@ async fn heartbeat_protocol_is_supported() {
 #[tokio::test]
 async fn closing_gateway_disconnects_workers() {
     let bench = GatewayBench::new().await;
-    let mut client = bench.call(hello(1)).await;
+    let mut client = bench.send_hello(hello(1)).await;
     client.welcome().await;
     bench.gateway.close();
     while client.frame().await.is_some() {}

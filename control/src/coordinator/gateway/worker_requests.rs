@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const REPORTS_AT_ONCE: usize = 64;
+const MAX_REPORTS_IN_FLIGHT: usize = 64;
 
 /// The maximum number of pipelines with a queued report.
 const REPORTS_LIMIT: usize = 65_536;
@@ -36,7 +36,7 @@ const OWNER_MS: u64 = 1_000;
 const CHANGE_MS: u64 = 2_000;
 
 /// The delay before a failed report is retried.
-const AGAIN_MS: u64 = 100;
+const RETRY_DELAY_MS: u64 = 100;
 
 /// The queued and in-flight reports and requests of one worker.
 pub(super) struct WorkerRequests {
@@ -62,7 +62,7 @@ enum RequestOutcome {
     Read(Vec<OwnershipQuery>, Option<Arc<ClusterState>>),
     Recorded(u64, Result<CommandOutcome, SubmitError>),
     Committed(u64, Result<CommandOutcome, SubmitError>),
-    Looked(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>),
+    UnneededCopies(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>),
     Reported(HeldPlacement, Result<CommandOutcome, SubmitError>),
     /// The worker expects no response.
     Noted,
@@ -116,8 +116,8 @@ impl WorkerRequests {
             return Some(ToAgent::Recorded { request, refused });
         }
         self.pending_count += 1;
-        let deciding = self.submit(Change::Clients { pipeline, epoch, clients });
-        self.work.push(Box::pin(async move { RequestOutcome::Recorded(request, deciding.await) }));
+        let submission = self.submit(Change::Clients { pipeline, epoch, clients });
+        self.work.push(Box::pin(async move { RequestOutcome::Recorded(request, submission.await) }));
         None
     }
 
@@ -129,8 +129,8 @@ impl WorkerRequests {
         self.pending_count += 1;
         let worker = self.worker.clone();
         let instance = self.instance;
-        let deciding = self.submit(Change::Checkpoints { worker, instance, checkpoints });
-        self.work.push(Box::pin(async move { RequestOutcome::Committed(request, deciding.await) }));
+        let submission = self.submit(Change::Checkpoints { worker, instance, checkpoints });
+        self.work.push(Box::pin(async move { RequestOutcome::Committed(request, submission.await) }));
         None
     }
 
@@ -143,27 +143,29 @@ impl WorkerRequests {
         let worker = self.worker.clone();
         let reading = self.consensus.read(Duration::from_millis(OWNER_MS));
         self.work.push(Box::pin(async move {
-            let Some(state) = reading.await else { return RequestOutcome::Looked(request, Vec::new(), Vec::new()) };
+            let Some(state) = reading.await else {
+                return RequestOutcome::UnneededCopies(request, Vec::new(), Vec::new());
+            };
             let (known, gone): (Vec<_>, _) = pipelines.into_iter().partition(|key| state.pipeline(key).is_some());
             let elsewhere = |key: PipelineKey| {
                 let committed = state.checkpoints.get(&key).filter(|committed| !committed.copies.contains(&worker))?;
                 Some((key, committed.id))
             };
-            RequestOutcome::Looked(request, gone, known.into_iter().filter_map(elsewhere).collect())
+            RequestOutcome::UnneededCopies(request, gone, known.into_iter().filter_map(elsewhere).collect())
         }));
         None
     }
 
     /// Records removed sessions. If that fails, their removal is ordered again.
-    pub(super) fn buried(&mut self, sessions: Vec<String>) {
+    pub(super) fn sessions_removed(&mut self, sessions: Vec<String>) {
         if self.pending_count >= REQUESTS_LIMIT || sessions.is_empty() {
             return;
         }
         self.pending_count += 1;
         let worker = self.worker.clone();
-        let deciding = self.submit(Change::Buried { sessions });
+        let submission = self.submit(Change::Buried { sessions });
         self.work.push(Box::pin(async move {
-            if let Err(error) = deciding.await {
+            if let Err(error) = submission.await {
                 tracing::debug!(%worker, %error, "cannot record the removed sessions yet");
             }
             RequestOutcome::Noted
@@ -173,9 +175,9 @@ impl WorkerRequests {
     /// Records that the worker is shutting down. If that fails, the failure detector notices its exit.
     pub(super) fn leaving(&mut self) {
         self.pending_count += 1;
-        let deciding = self.submit(Change::Leave { worker: self.worker.clone(), instance: self.instance });
+        let submission = self.submit(Change::Leave { worker: self.worker.clone(), instance: self.instance });
         self.work.push(Box::pin(async move {
-            _ = deciding.await;
+            _ = submission.await;
             RequestOutcome::Noted
         }));
     }
@@ -202,7 +204,7 @@ impl WorkerRequests {
                 self.pending_count -= 1;
                 vec![ToAgent::Recorded { request, refused: refusal(outcome) }]
             }
-            RequestOutcome::Looked(request, pipelines, outdated) => {
+            RequestOutcome::UnneededCopies(request, pipelines, outdated) => {
                 self.pending_count -= 1;
                 vec![ToAgent::Gone { request, pipelines, outdated }]
             }
@@ -237,18 +239,18 @@ impl WorkerRequests {
     }
 
     fn start_reports(&mut self) {
-        while self.reporting.len() < REPORTS_AT_ONCE {
+        while self.reporting.len() < MAX_REPORTS_IN_FLIGHT {
             let free = self.reports.keys().find(|pipeline| !self.reporting.contains(*pipeline)).cloned();
             let Some(pipeline) = free else { return };
             let Some(held) = self.reports.remove(&pipeline) else { return };
             self.reporting.insert(pipeline);
             let worker = self.worker.clone();
             let HeldPlacement { pipeline, epoch, phase, note } = held.clone();
-            let deciding = self.submit(Change::Report { pipeline, epoch, worker, phase, note });
+            let submission = self.submit(Change::Report { pipeline, epoch, worker, phase, note });
             self.work.push(Box::pin(async move {
-                let outcome = deciding.await;
+                let outcome = submission.await;
                 if outcome.is_err() {
-                    sleep(Duration::from_millis(AGAIN_MS)).await;
+                    sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
                 }
                 RequestOutcome::Reported(held, outcome)
             }));
@@ -285,7 +287,7 @@ impl WorkerRequests {
 /// Returns the error if recording clients has failed.
 fn refusal(outcome: Result<CommandOutcome, SubmitError>) -> Option<String> {
     match outcome {
-        Ok(CommandOutcome::Refused(why)) => Some(format!("{why:?}")),
+        Ok(CommandOutcome::Refused(reason)) => Some(format!("{reason:?}")),
         Ok(_) => None,
         Err(error) => Some(error.to_string()),
     }

@@ -81,7 +81,7 @@ impl AuditedRequest {
         };
         let action: String = action.chars().take(ACTION_CHARS).collect();
         tracing::info!(key, address, "audit: {action}");
-        if is_understood(rest).await
+        if is_supported(rest).await
             && let Err(error) = rest.submit(Change::Audit { key, address, action }).await
         {
             tracing::warn!(?error, "the audit entry was not replicated");
@@ -90,7 +90,7 @@ impl AuditedRequest {
 }
 
 /// Returns whether all coordinators are known to support audit entries. Older builds report their version as 0.1.0.
-async fn is_understood(rest: &RestContext) -> bool {
+async fn is_supported(rest: &RestContext) -> bool {
     let is_new = async |url: &String| {
         let answer = rest.http.request(url, Method::GET, "/health", &[], Bytes::new(), PROBE_TIMEOUT).await;
         let health = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.body).ok());
@@ -107,5 +107,5 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
         AuditEntry { at: Moment(at_ms), key, address, action }
     };
     let (entries, pagination) = page.of(reading.state.audit.iter().rev(), view)?;
-    Ok(reading.answer(AuditLog { entries, pagination }))
+    Ok(reading.respond(AuditLog { entries, pagination }))
 }

@@ -33,7 +33,7 @@ pub enum ScalingOptions {
 pub(super) async fn advice(State(rest): super::RestState) -> Response {
     let reading = rest.read().await;
     let stabilized = rest.scaling.lock().clone();
-    reading.answer(stabilized.unwrap_or_else(|| {
+    reading.respond(stabilized.unwrap_or_else(|| {
         let load = counts(&reading.state);
         let (target, reason) = ScalingPolicy { max_workers: usize::MAX, ..ScalingPolicy::default() }.wanted(&load);
         advised(&rest, &load, target, reason)
@@ -41,7 +41,7 @@ pub(super) async fn advice(State(rest): super::RestState) -> Response {
 }
 
 fn counts(state: &ClusterState) -> ClusterLoad {
-    let workers = state.workers.values().filter(|worker| worker.takes_pipelines()).count();
+    let workers = state.workers.values().filter(|worker| worker.accepts_pipelines()).count();
     ClusterLoad { workers, pipelines: pipeline_count(state), ..ClusterLoad::default() }
 }
 
@@ -97,7 +97,8 @@ impl Autoscaler {
         let mut load = counts(state);
         let now_ms = self.rest.clock.now_ms();
         let activities = self.overview.activities();
-        let cores: u32 = state.workers.values().filter(|of| of.takes_pipelines()).map(|of| of.capacity.cpu_cores).sum();
+        let cores: u32 =
+            state.workers.values().filter(|of| of.accepts_pipelines()).map(|of| of.capacity.cpu_cores).sum();
         for (key, pipeline) in state.pipelines_in_order() {
             let parallelism = state.settings_of(key.group, &key.name).parallelism;
             load.widest = load.widest.max(parallelism.workers.into());

@@ -6,7 +6,7 @@
 
 use super::audit::AuditDetail;
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestState, answer};
+use super::{RestState, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::NAME_CHARS;
@@ -17,7 +17,7 @@ use crate::api::types::{
 use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
 use crate::model::command::{Change, CommandOutcome};
-use crate::model::names::PLACE;
+use crate::model::names::ADDRESS_PARAMS;
 use crate::model::spec::{ConnectorSpec, URL_PARAMS};
 use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
@@ -37,13 +37,13 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
     let reading = rest.read().await;
     let connectors = reading.state.connectors.values();
     let (connectors, pagination) = page.of(connectors, |connector| ConnectorView::of(&connector.spec))?;
-    Ok(reading.answer(RegisteredConnectors { connectors, total: pagination.total, pagination }))
+    Ok(reading.respond(RegisteredConnectors { connectors, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let connector = reading.state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
-    Ok(reading.answer(ConnectorView::of(&connector.spec)))
+    Ok(reading.respond(ConnectorView::of(&connector.spec)))
 }
 
 /// Tests from all ready workers concurrently, because networks, secrets and access policies differ between them.
@@ -61,7 +61,7 @@ pub(super) async fn test(
     }
     let body = json!(connector.spec).to_string();
     let ask = |worker| {
-        WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).order(&rest, &reading.state, worker)
+        WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).relay_json(&rest, &reading.state, worker)
     };
     let answers = join_all(workers.iter().map(|worker| ask(worker))).await;
     let mut all = ConnectorTests::default();
@@ -71,7 +71,7 @@ pub(super) async fn test(
             Err(error) => all.untested.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
         }
     }
-    Ok(reading.answer(all))
+    Ok(reading.respond(all))
 }
 
 pub(super) async fn create(
@@ -86,7 +86,7 @@ pub(super) async fn create(
     let shown = ConnectorView::of(&spec);
     let outcome = rest.submit(Change::PutConnector { spec, replace: false }).await?;
     let status = if outcome == CommandOutcome::Unchanged { StatusCode::OK } else { StatusCode::CREATED };
-    Ok(AuditDetail::attach(format!("connector {}", shown.name), answer(status, shown)))
+    Ok(AuditDetail::attach(format!("connector {}", shown.name), json_response(status, shown)))
 }
 
 pub(super) async fn update(
@@ -103,22 +103,22 @@ pub(super) async fn update(
     let mut spec = ConnectorSpec { name, connector_type, params, description };
     let reading = rest.read().await;
     let stored = reading.state.connectors.get(&spec.name).ok_or_else(|| ApiError::no_connector(&spec.name))?;
-    keep_hidden(&mut spec, &stored.spec).map_err(ApiError::connector)?;
+    restore_redacted(&mut spec, &stored.spec).map_err(ApiError::connector)?;
     check(&spec, &rest.compiler).map_err(ApiError::connector)?;
     check_users(&rest.compiler, &reading.state, &spec).map_err(ApiError::connector)?;
     let shown = ConnectorView::of(&spec);
     rest.submit(Change::PutConnector { spec, replace: true }).await?;
-    Ok(answer(StatusCode::OK, shown))
+    Ok(json_response(StatusCode::OK, shown))
 }
 
 pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     rest.submit(Change::RemoveConnector { name }).await?;
-    Ok(answer(StatusCode::OK, Deleted { deleted: true }))
+    Ok(json_response(StatusCode::OK, Deleted { deleted: true }))
 }
 
 /// Replaces redacted values with the stored secrets. Fails if the server address has changed, because a client that
 /// does not know the secrets could otherwise send them to its own server.
-fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), String> {
+fn restore_redacted(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), String> {
     let shown = stored.redacted();
     let mut kept = Vec::new();
     for (name, value) in &mut spec.params {
@@ -132,7 +132,7 @@ fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), S
     }
     // Disabling TLS counts as a change, because it allows eavesdropping.
     let place = |of: &ConnectorSpec| {
-        let params = PLACE.iter().chain(&URL_PARAMS).chain(&["tls"]).map(|name| of.params.get(*name).cloned());
+        let params = ADDRESS_PARAMS.iter().chain(&URL_PARAMS).chain(&["tls"]).map(|name| of.params.get(*name).cloned());
         (of.connector_type.clone(), params.collect::<Vec<_>>())
     };
     match kept.first() {
@@ -152,9 +152,9 @@ fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &Connecto
         for pipeline in group.spec.pipelines.iter().filter(|pipeline| uses(&pipeline.name)) {
             let admit = |connectors| compiler.admit(&pipeline.source, connectors);
             if let (Ok(_), Err(problems)) = (admit(&state.connectors), admit(&changed)) {
-                let why = problems.iter().find(|problem| problem.is_error()).map(|problem| &*problem.message);
+                let reason = problems.iter().find(|problem| problem.is_error()).map(|problem| &*problem.message);
                 let of = format!("pipeline {} of group {}", pipeline.name, group.spec.name);
-                return Err(format!("{of} could no longer use the connector: {}", why.unwrap_or_default()));
+                return Err(format!("{of} could no longer use the connector: {}", reason.unwrap_or_default()));
             }
         }
     }
@@ -197,16 +197,16 @@ mod tests {
         };
         let mut same = stored.redacted();
         assert!(same.params.values().all(|value| value.contains("***")), "{same:?}");
-        keep_hidden(&mut same, &stored).expect("nothing has changed");
+        restore_redacted(&mut same, &stored).expect("nothing has changed");
         assert_eq!(same, stored);
         for (name, value) in
             [("url", "https://other.example/***"), ("url", "http://hooks.example/***"), ("tls", "false")]
         {
             let mut changed = stored.redacted();
             changed.params.insert(name.into(), value.into());
-            assert!(keep_hidden(&mut changed, &stored).is_err(), "{name} {value}");
+            assert!(restore_redacted(&mut changed, &stored).is_err(), "{name} {value}");
         }
         let mut other_kind = ConnectorSpec { connector_type: "mqtt".into(), ..stored.redacted() };
-        assert!(keep_hidden(&mut other_kind, &stored).is_err());
+        assert!(restore_redacted(&mut other_kind, &stored).is_err());
     }
 }

@@ -8,7 +8,7 @@ use crate::api::extract::{PathParams, QueryParams};
 use crate::api::limits::STATE_TIMEOUT;
 use crate::api::types::{FlowCounters, FlowList, PlacementView, SilentWorker, WhyQuery};
 use crate::model::state::ClusterState;
-use crate::worker::graph::redact_earlier;
+use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
 /// Returns the placement of a pipeline or replica.
-pub(super) fn place(
+pub(super) fn find_placement(
     rest: &RestContext,
     state: &ClusterState,
     group: &str,
@@ -34,7 +34,7 @@ pub(super) async fn operators(
     PathParams((group, name)): PathParams<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    ask(&rest, group, name, "topology", &headers).await
+    forward(&rest, group, name, "topology", &headers).await
 }
 
 pub(super) async fn results(
@@ -42,7 +42,7 @@ pub(super) async fn results(
     PathParams((group, name)): PathParams<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    ask(&rest, group, name, "results", &headers).await
+    forward(&rest, group, name, "results", &headers).await
 }
 
 pub(super) async fn why(
@@ -66,12 +66,12 @@ fn place_on_worker(
     group: &str,
     name: &str,
 ) -> Result<PlacementView, ApiError> {
-    let placement = Some(place(rest, state, group, name)?).filter(|placement| !placement.worker_id.is_empty());
+    let placement = Some(find_placement(rest, state, group, name)?).filter(|placement| !placement.worker_id.is_empty());
     placement.ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))
 }
 
 /// Forwards a request to the worker that runs the pipeline.
-async fn ask(
+async fn forward(
     rest: &RestContext,
     group: String,
     name: String,
@@ -81,9 +81,9 @@ async fn ask(
     let reading = rest.read().await;
     let placement = place_on_worker(rest, &reading.state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
-    let mut answer = WorkerCall::get(&path, headers).ask(rest, &reading.state, &placement.worker_id).await?;
-    redact_earlier(&mut answer);
-    Ok(reading.answer(answer))
+    let mut answer = WorkerCall::get(&path, headers).fetch_json(rest, &reading.state, &placement.worker_id).await?;
+    redact_legacy(&mut answer);
+    Ok(reading.respond(answer))
 }
 
 /// Queries each worker once, and lists the errors of those that do not respond.
@@ -98,8 +98,9 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
             }
         }
     }
-    let answers =
-        by_worker.keys().map(|worker| WorkerCall::get("/api/v1/flows", &headers).ask(&rest, &reading.state, worker));
+    let answers = by_worker
+        .keys()
+        .map(|worker| WorkerCall::get("/api/v1/flows", &headers).fetch_json(&rest, &reading.state, worker));
     let answers = join_all(answers).await;
     let mut pipelines = Vec::new();
     let mut silent = Vec::new();
@@ -109,7 +110,7 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
             Err(error) => silent.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
         }
     }
-    reading.answer(FlowList { pipelines, silent_workers: Some(silent) })
+    reading.respond(FlowList { pipelines, silent_workers: Some(silent) })
 }
 
 /// Returns a placement's counters from a worker's response, labelled with the cluster's names.

@@ -9,7 +9,7 @@
 use super::audit::AuditDetail;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
-use super::{RestContext, RestState, StateRead, answer, settings};
+use super::{RestContext, RestState, StateRead, json_response, settings};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
@@ -63,7 +63,7 @@ pub(super) async fn list(
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
     let sessions_to_remove = reading.state.tombstones.len();
-    Ok(reading.answer(GroupList { pipeline_groups, total: pagination.total, pagination, sessions_to_remove }))
+    Ok(reading.respond(GroupList { pipeline_groups, total: pagination.total, pagination, sessions_to_remove }))
 }
 
 pub(super) async fn show(
@@ -76,7 +76,7 @@ pub(super) async fn show(
     let view = GroupView::of(id, group, &reading.state, rest.clock.now_ms());
     let health = rest.monitor.health();
     let view = view.with_reports(group, &health, &RestoreTimes::of(&health));
-    Ok(reading.answer(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
+    Ok(reading.respond(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
 
 pub(super) async fn create(
@@ -108,7 +108,7 @@ pub(super) async fn remove(State(rest): RestState, PathParams(id): PathParams<St
     let (group, detail) =
         find(&rest.read().await.state, &id).map(|(id, of)| (id, format!("group {}", of.spec.name)))?;
     rest.submit(Change::Delete { group }).await?;
-    Ok(AuditDetail::attach(detail, answer(StatusCode::OK, TornDown { torn_down: true })))
+    Ok(AuditDetail::attach(detail, json_response(StatusCode::OK, TornDown { torn_down: true })))
 }
 
 pub(super) async fn deploy(
@@ -135,7 +135,7 @@ pub(super) async fn deploy(
     let mut rescaled = BTreeSet::new();
     if let Some((id, group)) = existing {
         if group.spec == spec && settings_before == settings {
-            let mut response = reading.answer(GroupView::of(id, group, &reading.state, rest.clock.now_ms()));
+            let mut response = reading.respond(GroupView::of(id, group, &reading.state, rest.clock.now_ms()));
             response.extensions_mut().insert(AuditDetail::Unchanged);
             return Ok(response);
         }
@@ -145,7 +145,7 @@ pub(super) async fn deploy(
             settings::check_losses(rest, &reading.state, id, group, &request, &rescaled)?;
         }
     }
-    let is_ready = reading.state.workers.values().any(WorkerRecord::takes_pipelines);
+    let is_ready = reading.state.workers.values().any(WorkerRecord::accepts_pipelines);
     if is_new {
         if !is_ready && !options.wait_for_workers {
             return Err(ApiError::no_workers_available());
@@ -166,14 +166,19 @@ pub(super) async fn deploy(
     };
     let state = if is_ready { settled(rest, id).await } else { rest.state() };
     if let Some((name, reason)) = failed_start(&reading.state, &state, id) {
-        return Err(
-            go_back(rest, &reading.state, id, &state, &format!("pipeline {name} cannot be started: {reason}")).await
-        );
+        return Err(roll_back(
+            rest,
+            &reading.state,
+            id,
+            &state,
+            &format!("pipeline {name} cannot be started: {reason}"),
+        )
+        .await);
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
     let view = GroupView::of(id, group, &state, rest.clock.now_ms());
     let detail = format!("group {}, revision {}", view.name, view.revision);
-    Ok(AuditDetail::attach(detail, answer(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
+    Ok(AuditDetail::attach(detail, json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
 }
 
 /// A deployment to submit to the cluster.
@@ -222,15 +227,16 @@ fn rescaled(
     let before_and_after =
         |name: &str| [state.settings_of(id, name), PipelineSettings::of(settings.get(name).map_or(&[], |it| it))];
     let is_in_memory = |name: &str| before_and_after(name).iter().any(PipelineSettings::is_in_memory);
-    let knows = |worker: &WorkerRecord| !worker.takes_pipelines() || worker.protocol >= RESCALING_PROTOCOL;
-    if !state.workers.values().all(knows) {
+    let supports_rescaling =
+        |worker: &WorkerRecord| !worker.accepts_pipelines() || worker.protocol >= RESCALING_PROTOCOL;
+    if !state.workers.values().all(supports_rescaling) {
         return BTreeSet::new();
     }
     let is_rescaled = |new: &&PipelineSpec| {
         let old = group.spec.pipelines.iter().find(|old| old.name == new.name);
         let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
-        let is_divided_anew = old.is_some_and(|old| !old.divides_like(new));
-        is_divided_anew && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory(&new.name)
+        let is_repartitioned = old.is_some_and(|old| !old.divides_like(new));
+        is_repartitioned && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory(&new.name)
     };
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
 }
@@ -272,7 +278,7 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
 
 /// Rolls a group back unless it was changed concurrently. Its pipelines keep their state. Returns the error for the
 /// client.
-async fn go_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &ClusterState, why: &str) -> ApiError {
+async fn roll_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &ClusterState, why: &str) -> ApiError {
     let failed = |what: &str| ApiError::new(StatusCode::CONFLICT, "start_failed", format!("{why}; {what}"));
     let (Some(old), Some(new)) = (before.groups.get(&id), now.groups.get(&id)) else {
         return failed("the group no longer exists");
@@ -337,7 +343,7 @@ async fn compile(
                 )));
             }
             Ok(program) => {
-                if let Some(why) = program.plan.why_tables_need_one_replica().filter(|_| pipeline.replicas > 1) {
+                if let Some(why) = program.plan.single_replica_reason().filter(|_| pipeline.replicas > 1) {
                     return Err(ApiError::invalid(format!("pipeline {}: {why}", pipeline.name)));
                 }
                 let connectors = program.connectors.keys().cloned().collect();

@@ -3,7 +3,7 @@
 //! Invariant: `/health`, `/health/live` and `/health/started` are served from memory, even without a quorum.
 
 use super::summary::{WorkerCount, events_processed, pipeline_count};
-use super::{RestState, answer};
+use super::{RestState, json_response};
 use crate::api::error::ApiError;
 use crate::api::types::{
     CoordinatorHealth, HealthStatus, Probe, RegistrationPolicy, ServerRole, SweepReport, WorkerHeartbeatAge,
@@ -57,7 +57,7 @@ pub(super) async fn health(State(rest): RestState) -> Result<Response, ApiError>
         raft_problem: raft.problem,
         registration: if rest.keys.is_open() { RegistrationPolicy::Open } else { RegistrationPolicy::KeyRequired },
     };
-    Ok(answer(StatusCode::OK, body))
+    Ok(json_response(StatusCode::OK, body))
 }
 
 fn status(workers: WorkerCount) -> HealthStatus {
@@ -73,7 +73,7 @@ fn status(workers: WorkerCount) -> HealthStatus {
 pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> {
     let message = match rest.consensus.read(READ_TIMEOUT).await {
         Some(state) if state.cluster.is_some() => {
-            return Ok(answer(StatusCode::OK, Probe { status: "ready", role: ServerRole::Coordinator }));
+            return Ok(json_response(StatusCode::OK, Probe { status: "ready", role: ServerRole::Coordinator }));
         }
         Some(_) => "not ready: the cluster is forming",
         None => "not ready: cannot reach a leader with a quorum",
@@ -82,12 +82,12 @@ pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> 
 }
 
 pub(super) async fn live() -> Response {
-    answer(StatusCode::OK, Probe { status: "live", role: ServerRole::Coordinator })
+    json_response(StatusCode::OK, Probe { status: "live", role: ServerRole::Coordinator })
 }
 
 pub(super) async fn started(State(rest): RestState) -> Result<Response, ApiError> {
     if rest.state().cluster.is_some() {
-        return Ok(answer(StatusCode::OK, Probe { status: "started", role: ServerRole::Coordinator }));
+        return Ok(json_response(StatusCode::OK, Probe { status: "started", role: ServerRole::Coordinator }));
     }
     let message = "not started: the cluster has not formed, or this coordinator has not joined it";
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_started", message))

@@ -50,7 +50,7 @@ pub(super) async fn list(
             pipeline.spec.source = redaction::program(&pipeline.spec.source).into();
         }
     }
-    Ok(reading.answer(GroupHistory { revisions }))
+    Ok(reading.respond(GroupHistory { revisions }))
 }
 
 pub(super) async fn roll_back(
@@ -95,5 +95,5 @@ pub(super) async fn definitions(State(rest): RestState) -> Response {
     let connectors = reading.state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
     let groups =
         reading.state.groups_in_order().into_iter().map(|(id, group)| current(&reading.state, id, group)).collect();
-    AuditDetail::attach("all secrets were read".into(), reading.answer(ClusterDefinitions { connectors, groups }))
+    AuditDetail::attach("all secrets were read".into(), reading.respond(ClusterDefinitions { connectors, groups }))
 }

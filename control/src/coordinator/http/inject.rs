@@ -5,7 +5,7 @@
 
 use super::views::{newest, placement};
 use super::worker_call::WorkerCall;
-use super::{RestContext, RestState, answer, groups};
+use super::{RestContext, RestState, groups, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
 use crate::api::types::{EventRouted, InjectedEvent, PipelineStatus, PlacementView};
@@ -30,12 +30,14 @@ pub(super) async fn inject(
     let path = |of: &PlacementView| format!("/api/v1/pipelines/{}/events", of.pipeline_id);
     let body = serde_json::to_vec(&event).expect("names and JSON values can be written");
     for other in &others {
-        WorkerCall::post(&path(other), &headers, body.clone()).ask(&rest, &reading.state, &other.worker_id).await?;
+        WorkerCall::post(&path(other), &headers, body.clone())
+            .fetch_json(&rest, &reading.state, &other.worker_id)
+            .await?;
     }
     let response =
-        WorkerCall::post(&path(&target), &headers, body).ask(&rest, &reading.state, &target.worker_id).await?;
+        WorkerCall::post(&path(&target), &headers, body).fetch_json(&rest, &reading.state, &target.worker_id).await?;
     let body = EventRouted { routed_to: target.pipeline_name, worker_id: target.worker_id, worker_response: response };
-    Ok(answer(StatusCode::OK, body))
+    Ok(json_response(StatusCode::OK, body))
 }
 
 /// Routes events to the pipelines of a group.
@@ -62,8 +64,10 @@ impl<'a> EventRouter<'a> {
     /// Returns the primary target of an event, and the others that receive a copy. All must be running.
     pub(super) fn targets(&self, event: &InjectedEvent) -> Result<(PlacementView, Vec<PlacementView>), ApiError> {
         let readers = self.readers.get(event.event_type.as_str()).map_or(&[][..], Vec::as_slice);
-        let replicas =
-            readers.iter().filter(|(_, is_row)| *is_row).flat_map(|(name, _)| taking(self.group, self.state, name));
+        let replicas = readers
+            .iter()
+            .filter(|(_, is_row)| *is_row)
+            .flat_map(|(name, _)| active_replicas(self.group, self.state, name));
         let placed = replicas.map(|(key, of)| running(placement(key, of, self.state, self.rest.clock.now_ms())));
         let mut of_tables = placed.collect::<Result<Vec<_>, _>>()?;
         let is_for_streams =
@@ -85,7 +89,7 @@ fn target(
     event: &InjectedEvent,
 ) -> Result<PlacementView, ApiError> {
     let spec = routed(&group.spec, &event.event_type).ok_or_else(|| ApiError::routing("the group has no pipelines"))?;
-    let replicas = taking(group, state, &spec.name);
+    let replicas = active_replicas(group, state, &spec.name);
     let replica = replicas.first().map_or(0, |(key, pipeline)| {
         let any = || rest.next_turn() % u64::from(pipeline.replicas.max(1));
         let of_key = if pipeline.replicas > 1 { rest.compiler.replica(state, key, event) } else { Some(0) };
@@ -108,7 +112,7 @@ fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
 }
 
 /// Returns the replicas that process records: the newest ones, unless they are waiting for their predecessors.
-pub(super) fn taking<'s>(
+pub(super) fn active_replicas<'s>(
     group: &'s PipelineGroup,
     state: &'s ClusterState,
     name: &str,

@@ -6,7 +6,7 @@
 
 use super::inject::EventRouter;
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestContext, RestState, answer, groups};
+use super::{RestContext, RestState, groups, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
 use crate::api::limits::BATCH_BODY_BYTES;
@@ -22,10 +22,10 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// The maximum nesting depth of an event.
-const LEVELS: u32 = 64;
+const MAX_DEPTH: u32 = 64;
 
 /// The number of lines after which the task yields.
-const LINES_AT_ONCE: usize = 256;
+const LINES_PER_YIELD: usize = 256;
 
 impl BatchResult {
     fn fail(&mut self, events: usize, error: String) {
@@ -54,7 +54,7 @@ pub(super) async fn inject(
     let reading = rest.read().await;
     let group = groups::find_unpaused(&reading.state, &id)?;
     let mut result = BatchResult::default();
-    let shares = share_out(&rest, group, &reading.state, &batch.events_text, &mut result).await?;
+    let shares = route_events(&rest, group, &reading.state, &batch.events_text, &mut result).await?;
     let mut last_failure = None;
     for share in shares.into_values() {
         let mut is_copy = share.is_copy.iter();
@@ -63,17 +63,17 @@ pub(super) async fn inject(
             let path = format!("/api/v1/pipelines/{}/events-batch", share.placement.pipeline_id);
             let body = format!("{{\"events\":[{}]}}", call.join(","));
             let worker = &share.placement.worker_id;
-            let asked = WorkerCall::post(&path, &headers, body).ask(&rest, &reading.state, worker).await;
-            match asked.and_then(|response| parse_response::<EventsAccepted>(worker, response)) {
-                Ok(said) => {
-                    let accepted = said.accepted.min(call.len());
+            let outcome = WorkerCall::post(&path, &headers, body).fetch_json(&rest, &reading.state, worker).await;
+            match outcome.and_then(|response| parse_response::<EventsAccepted>(worker, response)) {
+                Ok(reply) => {
+                    let accepted = reply.accepted.min(call.len());
                     result.events_sent += accepted.saturating_sub(copies);
                     if accepted < call.len() {
                         let count = call.len() - accepted;
                         let name = &share.placement.pipeline_name;
                         result.fail(count, format!("pipeline {name} did not accept {count} events"));
                     }
-                    result.output_events.extend(said.output_events);
+                    result.output_events.extend(reply.output_events);
                 }
                 Err(error) => {
                     result.fail(call.len(), error.to_string());
@@ -86,11 +86,11 @@ pub(super) async fn inject(
         return Err(error);
     }
     result.processing_time_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-    Ok(answer(StatusCode::OK, result))
+    Ok(json_response(StatusCode::OK, result))
 }
 
 /// Reads all lines and finds the pipeline for each event.
-async fn share_out(
+async fn route_events(
     rest: &RestContext,
     group: &PipelineGroup,
     state: &ClusterState,
@@ -101,7 +101,7 @@ async fn share_out(
     let router = EventRouter::new(rest, group, state);
     let mut count = 0;
     for (at, line) in text.lines().enumerate() {
-        if at % LINES_AT_ONCE == LINES_AT_ONCE - 1 {
+        if at % LINES_PER_YIELD == LINES_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
         let event = match read(line.trim()) {
@@ -145,7 +145,7 @@ fn read(line: &str) -> Result<Option<InjectedEvent>, &'static str> {
         LineContent::Event(_, text) => text,
     };
     let mut written = String::new();
-    match write_event(&mut written, text, LEVELS) {
+    match write_event(&mut written, text, MAX_DEPTH) {
         Some(event) if event.too_deep => return Err("nested deeper than 64"),
         Some(_) => {}
         None => return Err("not an event: Type { key: value, … }, Type(value, …) or JSON"),

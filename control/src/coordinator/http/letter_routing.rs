@@ -25,38 +25,40 @@ pub(super) fn divide(
         return BTreeMap::from([(same, letters)]);
     };
     let mut divided: BTreeMap<usize, Vec<Letter>> = BTreeMap::new();
-    for letter in letters {
-        let targets = if subscriptions(&program.plan, &letter).any(|of| of.table.is_some()) {
+    for dead_letter in letters {
+        let targets = if subscriptions(&program.plan, &dead_letter).any(|of| of.table.is_some()) {
             // Every replica has the whole table.
             0..replicas.len()
         } else {
-            let fields = state.partition_key(first).and_then(|field| with_key(&program.plan, &letter, field));
+            let fields = state.partition_key(first).and_then(|field| with_key(&program.plan, &dead_letter, field));
             let event = fields.map(|fields| InjectedEvent { event_type: String::new(), fields });
             let owner = event.and_then(|event| rest.compiler.replica(state, first, &event)).map_or(same, usize::from);
             owner..owner + 1
         };
         for target in targets {
-            divided.entry(target).or_default().push(letter.clone());
+            divided.entry(target).or_default().push(dead_letter.clone());
         }
     }
     divided
 }
 
 /// Returns the subscriptions that match the dead letter's topic.
-fn subscriptions<'p>(plan: &'p Plan, letter: &'p Letter) -> impl Iterator<Item = &'p Subscription> {
+fn subscriptions<'p>(plan: &'p Plan, dead_letter: &'p Letter) -> impl Iterator<Item = &'p Subscription> {
     plan.subscriptions.iter().filter(move |of| {
         let connector = plan.connectors.get(of.connector as usize).map(|connector| &*connector.name);
-        let matches = of.topic.as_ref().zip(letter.topic.as_deref()).is_some_and(|(of, topic)| of.matches(topic));
-        matches && connector == letter.connector.as_deref()
+        let matches = of.topic.as_ref().zip(dead_letter.topic.as_deref()).is_some_and(|(of, topic)| of.matches(topic));
+        matches && connector == dead_letter.connector.as_deref()
     })
 }
 
 /// Returns the fields of a dead letter's record, if the key is among them or in its topic.
-fn with_key(plan: &Plan, letter: &Letter, key: &str) -> Option<Map<String, Value>> {
-    let patterns = subscriptions(plan, letter).filter_map(|of| of.topic.as_ref());
-    let mut levels = patterns.flat_map(|pattern| pattern.fields(letter.topic.as_deref().unwrap_or_default()));
+fn with_key(plan: &Plan, dead_letter: &Letter, key: &str) -> Option<Map<String, Value>> {
+    let patterns = subscriptions(plan, dead_letter).filter_map(|of| of.topic.as_ref());
+    let mut levels = patterns.flat_map(|pattern| pattern.fields(dead_letter.topic.as_deref().unwrap_or_default()));
     let Some((_, text)) = levels.find(|(name, _)| **name == *key) else {
-        return serde_json::from_str::<Map<String, Value>>(&letter.raw).ok().filter(|fields| fields.contains_key(key));
+        return serde_json::from_str::<Map<String, Value>>(&dead_letter.raw)
+            .ok()
+            .filter(|fields| fields.contains_key(key));
     };
     let is_number = matches!(plan.type_of_field(key), Some(Type::Int | Type::Float));
     let value = if is_number { serde_json::from_str(text).ok()? } else { Value::from(text) };

@@ -3,10 +3,10 @@
 //! A name without a replica number covers all replicas, including removed ones. Every response lists the unreachable
 //! workers, whose dead letters it omits.
 
-use super::inject::taking;
+use super::inject::active_replicas;
 use super::views::{newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestContext, RestState, answer, groups, letter_routing};
+use super::{RestContext, RestState, groups, json_response, letter_routing};
 use crate::api::CLUSTER_BASE;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
@@ -17,7 +17,7 @@ use crate::api::types::{
 };
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::worker::letters::turn_to_send;
+use crate::worker::letters::lock_replay;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 /// The pipeline in a request path. The name may be omitted if the group has only one pipeline.
 #[derive(Deserialize)]
-pub(super) struct LetterPath {
+pub(super) struct DeadLetterPath {
     #[serde(alias = "id")]
     group: String,
     pipeline: Option<String>,
@@ -40,10 +40,10 @@ pub(super) struct LetterPath {
 type ReplicaId = (u16, Uuid);
 
 /// One worker's response for each replica.
-type ReplicaAnswers<T> = Vec<(ReplicaId, T)>;
+type ReplicaResponses<T> = Vec<(ReplicaId, T)>;
 
 /// The context of a dead-letter request for one pipeline.
-struct LetterQuery {
+struct DlqQuery {
     rest: Arc<RestContext>,
     state: Arc<ClusterState>,
     /// The first of its newest replicas, and its id.
@@ -61,12 +61,12 @@ fn dlq_path(id: Uuid, below: &str) -> String {
     format!("/api/v1/pipelines/{id}/dlq{below}")
 }
 
-impl LetterQuery {
-    async fn about(
-        LetterPath { group, pipeline }: LetterPath,
+impl DlqQuery {
+    async fn resolve(
+        DeadLetterPath { group, pipeline }: DeadLetterPath,
         rest: Arc<RestContext>,
         headers: HeaderMap,
-    ) -> Result<LetterQuery, ApiError> {
+    ) -> Result<DlqQuery, ApiError> {
         let state = rest.read().await.state;
         let label = pipeline.map_or_else(|| only(&state, &group), Ok)?;
         let (name, number) = label.split_once('#').map_or((&*label, None), |(name, number)| (name, Some(number)));
@@ -83,10 +83,10 @@ impl LetterQuery {
         if named.is_empty() {
             return Err(ApiError::no_pipeline(&label));
         }
-        Ok(LetterQuery { rest, state, first, named, removed, is_replicated, headers })
+        Ok(DlqQuery { rest, state, first, named, removed, is_replicated, headers })
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
         worker: &str,
         method: Method,
@@ -94,22 +94,22 @@ impl LetterQuery {
         body: Bytes,
     ) -> Result<T, ApiError> {
         let request = WorkerCall { method, path, headers: &self.headers, body };
-        let answer = request.order(&self.rest, &self.state, worker).await?;
+        let answer = request.relay_json(&self.rest, &self.state, worker).await?;
         parse_response(worker, answer)
     }
 
     /// Sends a worker the same request for each of these replicas.
-    async fn ask_each<T: DeserializeOwned>(
+    async fn call_per_replica<T: DeserializeOwned>(
         &self,
         worker: &str,
         replicas: &[ReplicaId],
         method: &Method,
         selection: &Selection,
-    ) -> Result<ReplicaAnswers<T>, ApiError> {
+    ) -> Result<ReplicaResponses<T>, ApiError> {
         let paths: Vec<String> =
             replicas.iter().map(|(_, id)| dlq_path(*id, &format!("?{}", selection.query()))).collect();
-        let asked: Vec<_> = paths.iter().map(|path| self.ask(worker, method.clone(), path, Bytes::new())).collect();
-        let answers = join_all(asked).await;
+        let calls: Vec<_> = paths.iter().map(|path| self.call(worker, method.clone(), path, Bytes::new())).collect();
+        let answers = join_all(calls).await;
         replicas.iter().zip(answers).map(|(replica, answer)| Ok((*replica, answer?))).collect()
     }
 
@@ -118,19 +118,21 @@ impl LetterQuery {
         if self.removed.is_empty() {
             return Vec::new();
         }
-        let owners: LetterOwners = self.ask(worker, Method::GET, "/api/v1/dlq", Bytes::new()).await.unwrap_or_default();
+        let owners: LetterOwners =
+            self.call(worker, Method::GET, "/api/v1/dlq", Bytes::new()).await.unwrap_or_default();
         self.removed.iter().filter(|(_, id)| owners.pipeline_ids.contains(id)).copied().collect()
     }
 
     /// Queries one worker for all replicas.
-    async fn ask_worker<T: DeserializeOwned>(
+    async fn query_worker<T: DeserializeOwned>(
         &self,
         worker: &str,
         method: &Method,
         selection: &Selection,
-    ) -> Result<ReplicaAnswers<T>, ApiError> {
-        let of_removed = async { self.ask_each(worker, &self.removed_on(worker).await, method, selection).await };
-        let (named, removed) = join(self.ask_each(worker, &self.named, method, selection), of_removed).await;
+    ) -> Result<ReplicaResponses<T>, ApiError> {
+        let of_removed =
+            async { self.call_per_replica(worker, &self.removed_on(worker).await, method, selection).await };
+        let (named, removed) = join(self.call_per_replica(worker, &self.named, method, selection), of_removed).await;
         Ok(named?.into_iter().chain(removed?).collect())
     }
 
@@ -138,7 +140,7 @@ impl LetterQuery {
     async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
         let key = &self.first.0;
         let state = &*self.state;
-        let replicas = taking(&state.groups[&key.group], state, &key.name);
+        let replicas = active_replicas(&state.groups[&key.group], state, &key.name);
         let now_ms = self.rest.clock.now_ms();
         let placements: Vec<_> = replicas.iter().map(|(key, it)| placement(key, it, state, now_ms)).collect();
         let to_all_replicas = replicas.len() > 1 && state.routes_records(replicas[0].0);
@@ -160,29 +162,29 @@ impl LetterQuery {
             let request = ReplayRequest { entries: Some(letters), to_all_replicas, ..ReplayRequest::default() };
             let path = dlq_path(replicas[index].1.id, "/replay");
             let body = json!(request).to_string().into();
-            let sent: Replayed = self.ask(&placements[index].worker_id, Method::POST, &path, body).await?;
+            let sent: Replayed = self.call(&placements[index].worker_id, Method::POST, &path, body).await?;
             dead_again += sent.dead_again;
         }
         Ok(dead_again)
     }
 
     /// Returns the worker of the first selected replica, or of replica 0 if that one was removed.
-    fn default_keeper(&self) -> String {
+    fn default_worker(&self) -> String {
         let replicas = self.state.replicas(&self.first.0);
-        let meant = replicas.get(usize::from(self.named[0].0)).or(replicas.first());
+        let selected = replicas.get(usize::from(self.named[0].0)).or(replicas.first());
         let now_ms = self.rest.clock.now_ms();
-        meant.map(|(key, pipeline)| placement(key, pipeline, &self.state, now_ms).worker_id).unwrap_or_default()
+        selected.map(|(key, pipeline)| placement(key, pipeline, &self.state, now_ms).worker_id).unwrap_or_default()
     }
 
-    async fn ask_if_there<T: DeserializeOwned>(
+    async fn query_if_available<T: DeserializeOwned>(
         &self,
         id: &WorkerId,
         worker: &WorkerRecord,
         method: &Method,
         selection: &Selection,
-    ) -> (String, Result<ReplicaAnswers<T>, String>) {
+    ) -> (String, Result<ReplicaResponses<T>, String>) {
         let answer = if matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining) {
-            self.ask_worker(id.as_str(), method, selection).await.map_err(|it| it.to_string())
+            self.query_worker(id.as_str(), method, selection).await.map_err(|it| it.to_string())
         } else {
             Err("the worker is unavailable".into())
         };
@@ -190,16 +192,20 @@ impl LetterQuery {
     }
 
     /// Queries all available workers. Returns their responses, and the errors of the others.
-    async fn ask_all<T: DeserializeOwned>(
+    async fn query_all<T: DeserializeOwned>(
         &self,
         method: &Method,
         selection: &Selection,
-    ) -> (Vec<(String, ReplicaAnswers<T>)>, Vec<SilentWorker>) {
-        let asked: Vec<_> =
-            self.state.workers.iter().map(|(id, worker)| self.ask_if_there(id, worker, method, selection)).collect();
+    ) -> (Vec<(String, ReplicaResponses<T>)>, Vec<SilentWorker>) {
+        let calls: Vec<_> = self
+            .state
+            .workers
+            .iter()
+            .map(|(id, worker)| self.query_if_available(id, worker, method, selection))
+            .collect();
         let mut answers = Vec::new();
         let mut silent = Vec::new();
-        for (worker, answer) in join_all(asked).await {
+        for (worker, answer) in join_all(calls).await {
             match answer {
                 Ok(answer) => answers.push((worker, answer)),
                 Err(reason) => silent.push(SilentWorker { worker_id: worker, reason }),
@@ -224,14 +230,14 @@ fn only(state: &ClusterState, group: &str) -> Result<String, ApiError> {
 
 pub(super) async fn list(
     State(rest): RestState,
-    PathParams(path): PathParams<LetterPath>,
+    PathParams(path): PathParams<DeadLetterPath>,
     QueryParams(selection): QueryParams<Selection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     selection.check()?;
-    let asked = LetterQuery::about(path, rest, headers).await?;
+    let query = DlqQuery::resolve(path, rest, headers).await?;
     let selection = Selection { limit: selection.limit.or(Some(PAGE_DEFAULT)), ..selection };
-    let (answers, silent) = asked.ask_all::<LetterList>(&Method::GET, &selection).await;
+    let (answers, silent) = query.query_all::<LetterList>(&Method::GET, &selection).await;
     let mut lists = Vec::new();
     let mut workers = Vec::new();
     for (worker_id, of_worker) in answers {
@@ -239,8 +245,9 @@ pub(super) async fn list(
         let mut last_id = 0;
         for ((replica, _), mut list) in of_worker {
             (total, last_id) = (total + list.total, last_id.max(list.last_id.unwrap_or_default()));
-            for letter in &mut list.entries {
-                (letter.worker_id, letter.replica) = (Some(worker_id.clone()), asked.is_replicated.then_some(replica));
+            for dead_letter in &mut list.entries {
+                (dead_letter.worker_id, dead_letter.replica) =
+                    (Some(worker_id.clone()), query.is_replicated.then_some(replica));
             }
             lists.push(list);
         }
@@ -249,20 +256,20 @@ pub(super) async fn list(
         }
     }
     let all = LetterList::merged(lists, &selection);
-    Ok(answer(StatusCode::OK, LetterList { workers: Some(workers), silent_workers: Some(silent), ..all }))
+    Ok(json_response(StatusCode::OK, LetterList { workers: Some(workers), silent_workers: Some(silent), ..all }))
 }
 
 pub(super) async fn clear(
     State(rest): RestState,
-    PathParams(path): PathParams<LetterPath>,
+    PathParams(path): PathParams<DeadLetterPath>,
     QueryParams(selection): QueryParams<Selection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     selection.check()?;
-    let asked = LetterQuery::about(path, rest, headers).await?;
-    let (answers, silent) = asked.ask_all::<LettersCleared>(&Method::DELETE, &selection).await;
+    let query = DlqQuery::resolve(path, rest, headers).await?;
+    let (answers, silent) = query.query_all::<LettersCleared>(&Method::DELETE, &selection).await;
     let cleared: u64 = answers.iter().flat_map(|(_, of_worker)| of_worker).map(|(_, answer)| answer.cleared).sum();
-    Ok(answer(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
+    Ok(json_response(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
 }
 
 /// Coordinators accept any value for `entries`, which applies to workers only.
@@ -277,41 +284,42 @@ pub(super) struct CoordinatorReplayBody {
 /// Fetches dead letters from the worker that stores them, replays them to the pipeline, and then deletes them.
 pub(super) async fn replay(
     State(rest): RestState,
-    PathParams(path): PathParams<LetterPath>,
+    PathParams(path): PathParams<DeadLetterPath>,
     headers: HeaderMap,
     OptionalJsonBody(again): OptionalJsonBody<CoordinatorReplayBody>,
 ) -> Result<Response, ApiError> {
-    let asked = LetterQuery::about(path, rest, headers).await?;
+    let query = DlqQuery::resolve(path, rest, headers).await?;
     let request = again.unwrap_or_default().request;
-    let _turn = turn_to_send(asked.first.1).await;
+    let _turn = lock_replay(query.first.1).await;
     let selection = request.selection();
-    let keeper = request.worker_id.unwrap_or_else(|| asked.default_keeper());
-    let pages: ReplicaAnswers<LetterList> = asked.ask_worker(&keeper, &Method::GET, &selection).await?;
+    let keeper = request.worker_id.unwrap_or_else(|| query.default_worker());
+    let pages: ReplicaResponses<LetterList> = query.query_worker(&keeper, &Method::GET, &selection).await?;
     let Some(last_id) = end_of_page(&pages, selection.limit.unwrap_or(usize::MAX)) else {
-        return Ok(answer(StatusCode::OK, Replayed::default()));
+        return Ok(json_response(StatusCode::OK, Replayed::default()));
     };
     let sent = Selection { until: Some(last_id), limit: None, ..selection };
     let mut all = Replayed { last_id, ..Replayed::default() };
     for (replica, LetterList { mut entries, has_more, .. }) in pages {
-        all.has_more |= has_more || entries.last().is_some_and(|letter| letter.id > last_id);
-        entries.retain(|letter| letter.id <= last_id);
+        all.has_more |= has_more || entries.last().is_some_and(|dead_letter| dead_letter.id > last_id);
+        entries.retain(|dead_letter| dead_letter.id <= last_id);
         if !entries.is_empty() {
             all.replayed += entries.len() as u64;
-            all.dead_again += asked.send(replica.0, entries).await?;
-            asked.ask_each::<LettersCleared>(&keeper, &[replica], &Method::DELETE, &sent).await?;
+            all.dead_again += query.send(replica.0, entries).await?;
+            query.call_per_replica::<LettersCleared>(&keeper, &[replica], &Method::DELETE, &sent).await?;
         }
     }
-    Ok(answer(StatusCode::OK, all))
+    Ok(json_response(StatusCode::OK, all))
 }
 
 /// Returns the highest ID up to which the pages of all replicas are complete and hold about `limit` dead letters in
 /// total.
 fn end_of_page(pages: &[(ReplicaId, LetterList)], limit: usize) -> Option<u64> {
-    let mut ids: Vec<u64> = pages.iter().flat_map(|(_, page)| &page.entries).map(|letter| letter.id).collect();
+    let mut ids: Vec<u64> =
+        pages.iter().flat_map(|(_, page)| &page.entries).map(|dead_letter| dead_letter.id).collect();
     ids.sort_unstable();
     ids.truncate(limit);
     let cut_short = pages.iter().filter(|(_, page)| page.has_more).filter_map(|(_, page)| page.entries.last());
-    Some(cut_short.fold(ids.pop()?, |end, letter| end.min(letter.id)))
+    Some(cut_short.fold(ids.pop()?, |end, dead_letter| end.min(dead_letter.id)))
 }
 
 #[cfg(test)]

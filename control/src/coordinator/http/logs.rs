@@ -1,6 +1,6 @@
 //! Proxies a pipeline's output, tap and recording streams from its worker.
 
-use super::flows::place;
+use super::flows::find_placement;
 use super::{RestContext, RestState};
 use crate::api::UNBUFFERED;
 use crate::api::auth::KEY_HEADER;
@@ -41,7 +41,7 @@ pub(super) async fn recording(
 
 async fn follow(rest: &RestContext, group: String, name: String, what: &str) -> Result<Response, ApiError> {
     let state = rest.read().await.state;
-    let placement = place(rest, &state, &group, &name)?;
+    let placement = find_placement(rest, &state, &group, &name)?;
     let id = WorkerId::new(&placement.worker_id);
     let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))?;
     let key = worker.api_key.as_ref().map(|key| (KEY_HEADER, key.expose()));
@@ -51,8 +51,8 @@ async fn follow(rest: &RestContext, group: String, name: String, what: &str) -> 
     if !following.status.is_success() {
         let status = following.status;
         let answer = following.whole().await?;
-        let said = serde_json::from_slice::<ErrorBody>(&answer.body);
-        return Err(match said {
+        let error_body = serde_json::from_slice::<ErrorBody>(&answer.body);
+        return Err(match error_body {
             Ok(body) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(body.error),
             _ => ApiError::routing(format!("worker {id} responded with {}", status.as_u16())),
         });

@@ -4,7 +4,7 @@
 
 use super::restore_times::RestoreTimes;
 use super::summary::{WorkerCount, events_processed, pipeline_count};
-use super::views::{newest, standing};
+use super::views::{newest, pipeline_status};
 use super::{RestContext, RestState};
 use crate::api::types::PipelineStatus;
 use crate::coordinator::liveness_report::ClusterHealth;
@@ -179,7 +179,7 @@ fn text(rest: &RestContext) -> String {
         "Index of the last committed Raft log entry.",
         raft.committed.unwrap_or(0),
     );
-    ours(rest, &state, &mut out);
+    rarog_metrics(rest, &state, &mut out);
     out.0
 }
 
@@ -191,7 +191,7 @@ fn labels_of(state: &ClusterState, key: &PipelineKey, more: &str) -> String {
 fn statuses(state: &ClusterState, now_ms: u64, out: &mut Exposition) {
     use PipelineStatus::{Degraded, Deploying, Failed, Moving, Paused, Running};
     let samples = state.groups.values().flat_map(|group| newest(group)).flat_map(|(key, pipeline)| {
-        let (_, current, _) = standing(key, pipeline, state, now_ms);
+        let (_, current, _) = pipeline_status(key, pipeline, state, now_ms);
         let sample = |status| (labels_of(state, key, &format!(",status=\"{status}\"")), u8::from(status == current));
         [Deploying, Running, Moving, Degraded, Failed, Paused].map(sample)
     });
@@ -214,7 +214,7 @@ fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &
 }
 
 /// Writes the `rarog_` metrics.
-fn ours(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
+fn rarog_metrics(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
     let raft = rest.consensus.raft_metrics();
     out.one(
         "rarog_raft_applied_index",

@@ -1,7 +1,7 @@
 //! The endpoints that list and start migrations.
 
 use super::views::label;
-use super::{RestState, answer, groups};
+use super::{RestState, groups, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
@@ -46,14 +46,14 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
     migrations.sort_by_key(|(id, migration)| (migration.started_ms, **id));
     let view = |(id, migration): (&Uuid, &Migration)| view(*id, migration, &reading.state, now_ms);
     let (migrations, pagination) = page.of(migrations.into_iter(), view)?;
-    Ok(reading.answer(MigrationList { migrations, total: pagination.total, pagination }))
+    Ok(reading.respond(MigrationList { migrations, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let found = id.parse::<Uuid>().ok().and_then(|id| reading.state.migrations.get_key_value(&id));
     let (id, migration) = found.ok_or_else(|| ApiError::no_migration(&id))?;
-    Ok(reading.answer(view(*id, migration, &reading.state, rest.clock.now_ms())))
+    Ok(reading.respond(view(*id, migration, &reading.state, rest.clock.now_ms())))
 }
 
 /// A pipeline by its name, `name#replica` if there are several.
@@ -96,7 +96,7 @@ pub(super) async fn migrate(
     rest.submit(change).await?;
     let body =
         MigrationStarted { migration_id: migration, pipeline: name, group_id: key.group, status: "started".into() };
-    Ok(answer(StatusCode::ACCEPTED, body))
+    Ok(json_response(StatusCode::ACCEPTED, body))
 }
 
 /// Spreads the load over the workers that are ready, with as few moves as possible.
@@ -113,5 +113,5 @@ pub(super) async fn rebalance(State(rest): RestState) -> Result<Response, ApiErr
         rest.submit(change).await?;
         started.extend(ids);
     }
-    Ok(answer(StatusCode::OK, Rebalanced { migrations_started: started.len(), migration_ids: started }))
+    Ok(json_response(StatusCode::OK, Rebalanced { migrations_started: started.len(), migration_ids: started }))
 }

@@ -113,7 +113,7 @@ pub struct StateRead {
 
 impl StateRead {
     /// Builds a JSON response, marked as stale if necessary.
-    pub fn answer(&self, body: impl Serialize) -> Response {
+    pub fn respond(&self, body: impl Serialize) -> Response {
         self.mark(Json(body).into_response())
     }
 
@@ -134,12 +134,12 @@ impl RestContext {
 
     /// Performs a linearizable read, falling back to the local state after [`READ_TIMEOUT`].
     pub async fn read(&self) -> StateRead {
-        let asked = Instant::now();
+        let started = Instant::now();
         let answer = self.consensus.read(READ_TIMEOUT).await;
         let mut last = self.last_read.lock();
         match answer {
             Some(state) => {
-                *last = (*last).max(asked);
+                *last = (*last).max(started);
                 StateRead { state, stale_ms: None }
             }
             None => {
@@ -182,11 +182,11 @@ pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     api::openapi(
         TITLE,
-        own.chain(crate::raft::calls_of_people()).chain(crate::overview::calls()).chain(crate::editor::calls()),
+        own.chain(crate::raft::admin_operations()).chain(crate::overview::calls()).chain(crate::editor::calls()),
     )
 }
 
-fn answer(status: StatusCode, body: impl Serialize) -> Response {
+fn json_response(status: StatusCode, body: impl Serialize) -> Response {
     (status, Json(body)).into_response()
 }
 

@@ -2,7 +2,7 @@
 
 use super::RestContext;
 use super::reported_problems;
-use super::views::{label, newest, since_ms, standing};
+use super::views::{label, newest, pipeline_status, since_ms};
 use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
@@ -68,8 +68,8 @@ fn problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::from_iter(raft.current_leader.is_none().then(Problem::no_leader));
     problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
-    let away = coordinators.iter().filter(|of| of.is_heard == Some(false) && !of.is_current);
-    problems.extend(away.map(|of| Problem::coordinator_away(of.id, &of.address)));
+    let down = coordinators.iter().filter(|of| of.is_heard == Some(false) && !of.is_current);
+    problems.extend(down.map(|of| Problem::coordinator_unreachable(of.id, &of.address)));
     let unhealthy = state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Unhealthy);
     problems.extend(unhealthy.map(|(id, worker)| {
         let because = worker.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -96,16 +96,16 @@ fn worker(id: &WorkerId, worker: &WorkerRecord, health: &ClusterHealth) -> Worke
 }
 
 fn pipelines(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> Vec<ObservedPipeline> {
-    let heard = health.workers.iter().filter(|(_, worker)| !worker.silent);
+    let responsive = health.workers.iter().filter(|(_, worker)| !worker.silent);
     let counted =
-        heard.flat_map(|(id, worker)| worker.metrics.pipelines.iter().map(move |of| ((id, &of.pipeline), of)));
+        responsive.flat_map(|(id, worker)| worker.metrics.pipelines.iter().map(move |of| ((id, &of.pipeline), of)));
     let counted: HashMap<(&WorkerId, &PipelineKey), &PipelineMetrics> = counted.collect();
     let mut pipelines = Vec::new();
     for group in state.groups.values() {
         let sources: HashMap<&str, &Arc<str>> =
             group.spec.pipelines.iter().map(|spec| (&*spec.name, &spec.source)).collect();
         pipelines.extend(newest(group).map(|(key, pipeline)| {
-            let (worker, status, reason) = standing(key, pipeline, state, now_ms);
+            let (worker, status, reason) = pipeline_status(key, pipeline, state, now_ms);
             ObservedPipeline {
                 id: pipeline.id,
                 group: group.spec.name.clone(),
@@ -144,5 +144,5 @@ fn moved(id: Uuid, migration: &Migration, state: &ClusterState) -> Option<Observ
         MigrationStatus::Failed { reason } => format!("could not move{from} to {}: {reason}", migration.target),
         _ => format!("moved{from} to {} ({why})", migration.target),
     };
-    Some(ObservedMove { id, pipeline, at, what })
+    Some(ObservedMove { id, pipeline, at, description: what })
 }

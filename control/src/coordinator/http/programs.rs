@@ -46,7 +46,7 @@ pub(super) async fn graph(
     let (plan, problems) = rest.compiler.inspect(&program.source, &rest.state().connectors);
     let named = |problem: DiagnosticView| ("program".to_string(), problem);
     let plan = plan.ok_or_else(|| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
-    Ok(Json(drawn(&plan)))
+    Ok(Json(program_graph(&plan)))
 }
 
 /// Returns the group with the new program, its current revision, and the previous pipeline definition.
@@ -97,7 +97,7 @@ pub(super) async fn changes(
     let sources = [old_source, &update.source].map(abbreviated);
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);
     let diff = diff.unified_diff().missing_newline_hint(false).to_string();
-    Ok(reading.answer(ProgramChanges { revision, is_new: before.is_none(), diff, operators }))
+    Ok(reading.respond(ProgramChanges { revision, is_new: before.is_none(), diff, operators }))
 }
 
 pub(super) async fn update(
@@ -118,7 +118,7 @@ fn check_size(source: &str) -> Result<(), ApiError> {
     if source.len() > PROGRAM_BYTES { Err(ApiError::too_large("the program", PROGRAM_BYTES, "bytes")) } else { Ok(()) }
 }
 
-fn drawn(plan: &Plan) -> ProgramGraph {
+fn program_graph(plan: &Plan) -> ProgramGraph {
     let mut nodes = Vec::new();
     let mut edges = Vec::new();
     for (id, node) in plan.nodes.iter().enumerate() {

@@ -20,8 +20,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Returns whether each node is reachable. The local node always is.
 async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorId) -> BTreeMap<CoordinatorId, bool> {
     let probe = async |member: &ClusterMember| {
-        let asked = rest.http.request(&member.url, Method::GET, "/health/live", &[], Bytes::new(), PROBE_TIMEOUT);
-        (member.node, member.node == own || asked.await.is_ok_and(|answer| answer.status.is_success()))
+        let request = rest.http.request(&member.url, Method::GET, "/health/live", &[], Bytes::new(), PROBE_TIMEOUT);
+        (member.node, member.node == own || request.await.is_ok_and(|answer| answer.status.is_success()))
     };
     join_all(members.iter().map(probe)).await.into_iter().collect()
 }

@@ -55,8 +55,8 @@ fn check(RequestGuard { rest, rules }: &RequestGuard, request: &Request) -> Resu
     rest.keys.admit(access, headers)?;
     // Server-to-server traffic is not rate-limited, because external clients do not control its volume.
     let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
-    let among_ourselves = access == Access::Servers || path.ends_with("/heartbeat");
-    if changes && !among_ourselves {
+    let is_internal = access == Access::Servers || path.ends_with("/heartbeat");
+    if changes && !is_internal {
         let peer = request.extensions().get::<ClientAddress>().map_or("", |peer| peer.ip());
         rest.rate.take(peer, Instant::now()).map_err(ApiError::rate_limited)?;
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const BYTES_PER_SECOND: f64 = 100e6;
 
 /// The minimum estimate, which accounts for connection setup.
-const LEAST_S: f64 = 0.1;
+const MIN_SECONDS: f64 = 0.1;
 
 /// A measurement stays valid until the state has grown by this factor.
 const GROWTH: u64 = 2;
@@ -21,7 +21,7 @@ impl RestoreTime {
     fn of(bytes: u64, restored: Option<RestoredState>) -> RestoreTime {
         let measured = restored.map_or(0.0, |restored| restored.took_ms as f64 / 1e3);
         let is_estimate = restored.is_none_or(|restored| bytes > restored.bytes.saturating_mul(GROWTH));
-        let estimate = (bytes as f64 / BYTES_PER_SECOND).max(LEAST_S);
+        let estimate = (bytes as f64 / BYTES_PER_SECOND).max(MIN_SECONDS);
         RestoreTime { seconds: if is_estimate { estimate.max(measured) } else { measured }, is_estimate }
     }
 }

@@ -96,8 +96,8 @@ pub(super) fn check_losses(
                 let is_misrouted = new.spec.replicas > 1
                     && state.worker_without_record_routing().is_some()
                     && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
-                let goes_on = rescaled.contains(&old.name) && !is_misrouted;
-                state_changes::of_pipeline(old, &plan(old), &new.spec, &new_plan, goes_on)
+                let inherits_state = rescaled.contains(&old.name) && !is_misrouted;
+                state_changes::of_pipeline(old, &plan(old), &new.spec, &new_plan, inherits_state)
             }
             None => state_changes::of_program(&plan(old), &Plan::default()),
         };

@@ -2,7 +2,7 @@
 //!
 //! A coordinator only relays them, so it holds at most one part of a transfer per request.
 
-use super::flows::place;
+use super::flows::find_placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState};
 use crate::api::error::ApiError;
@@ -29,7 +29,7 @@ pub(super) async fn checkpoint(
         Some(transfer) => (format!("checkpoint?transfer={transfer}"), TRANSFER_TIMEOUT),
         None => ("checkpoint".into(), WORKER_TIMEOUT),
     };
-    hand_on(&rest, group, name, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
+    relay(&rest, group, name, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
 }
 
 pub(super) async fn restore(
@@ -38,7 +38,7 @@ pub(super) async fn restore(
     headers: HeaderMap,
     JsonBody(body): JsonBody<Value, STATE_BODY_BYTES>,
 ) -> Result<Response, ApiError> {
-    hand_on(&rest, group, name, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
+    relay(&rest, group, name, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn download(
@@ -47,7 +47,7 @@ pub(super) async fn download(
     headers: HeaderMap,
 ) -> Result<Bytes, ApiError> {
     let path = format!("transfers/{transfer}/parts/{part}");
-    hand_on(&rest, group, name, WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
+    relay(&rest, group, name, WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
 }
 
 pub(super) async fn upload(
@@ -58,7 +58,7 @@ pub(super) async fn upload(
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}/parts/{part}");
     let call = WorkerCall { method: Method::PUT, ..WorkerCall::post(&path, &headers, body) };
-    hand_on(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
+    relay(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn restore_transfer(
@@ -68,7 +68,7 @@ pub(super) async fn restore_transfer(
     JsonBody(body): JsonBody<Value>,
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}/restore");
-    hand_on(&rest, group, name, WorkerCall::post(&path, &headers, body.to_string()), TRANSFER_TIMEOUT).await.map(json)
+    relay(&rest, group, name, WorkerCall::post(&path, &headers, body.to_string()), TRANSFER_TIMEOUT).await.map(json)
 }
 
 pub(super) async fn discard(
@@ -78,11 +78,11 @@ pub(super) async fn discard(
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}");
     let call = WorkerCall { method: Method::DELETE, ..WorkerCall::get(&path, &headers) };
-    hand_on(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
+    relay(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
 }
 
 /// Relays a call whose path is relative to that of the pipeline.
-async fn hand_on(
+async fn relay(
     rest: &RestContext,
     group: String,
     name: String,
@@ -90,7 +90,7 @@ async fn hand_on(
     timeout: Duration,
 ) -> Result<Bytes, ApiError> {
     let state = rest.read().await.state;
-    let placement = place(rest, &state, &group, &name)?;
+    let placement = find_placement(rest, &state, &group, &name)?;
     // Pass the epoch, because workers refuse to modify a cluster pipeline without it.
     let separator = if call.path.contains('?') { '&' } else { '?' };
     let path = format!("/api/v1/pipelines/{}/{}{separator}epoch={}", placement.pipeline_id, call.path, placement.epoch);

@@ -47,7 +47,7 @@ pub(super) async fn summary(State(rest): RestState) -> Response {
     let reading = rest.read().await;
     let workers = WorkerCount::of(&reading.state);
     let active = reading.state.groups.values().filter(|group| newest(group).any(|(_, it)| it.placement.is_some()));
-    reading.answer(ClusterSummary {
+    reading.respond(ClusterSummary {
         total_workers: workers.total,
         healthy_workers: workers.ready,
         unhealthy_workers: workers.unhealthy,
@@ -68,18 +68,18 @@ pub(super) async fn metrics(State(rest): RestState) -> Response {
         let views = placements(group, &reading.state, rest.clock.now_ms());
         for ((key, _), view) in newest(group).zip(views) {
             let seen = health.workers.get(&WorkerId::new(&view.worker_id));
-            let Some(said) = seen.and_then(|it| it.metrics.pipelines.iter().find(|it| it.pipeline == *key)) else {
+            let Some(reported) = seen.and_then(|it| it.metrics.pipelines.iter().find(|it| it.pipeline == *key)) else {
                 continue;
             };
             pipelines.push(ReplicaMetrics {
                 pipeline_name: view.pipeline_name,
                 group_name: group.spec.name.clone(),
                 worker_id: view.worker_id,
-                events_in: said.events_in,
-                events_out: said.events_out,
-                connector_health: said.connectors.clone(),
+                events_in: reported.events_in,
+                events_out: reported.events_out,
+                connector_health: reported.connectors.clone(),
             });
         }
     }
-    reading.answer(ClusterMetrics { pipelines })
+    reading.respond(ClusterMetrics { pipelines })
 }

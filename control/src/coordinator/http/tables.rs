@@ -1,6 +1,6 @@
 //! The tables and views of a group. Rows are fetched from the worker of a pipeline that has the table.
 
-use super::inject::taking;
+use super::inject::active_replicas;
 use super::views::placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups};
@@ -26,7 +26,7 @@ fn tables(rest: &RestContext, state: &ClusterState, group: &PipelineGroup) -> Ve
 pub(super) async fn list(State(rest): RestState, PathParams(group): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let (_, group) = groups::find(&reading.state, &group)?;
-    Ok(reading.answer(DeclaredTables { tables: tables(&rest, &reading.state, group) }))
+    Ok(reading.respond(DeclaredTables { tables: tables(&rest, &reading.state, group) }))
 }
 
 pub(super) async fn rows(
@@ -47,26 +47,26 @@ pub(super) async fn rows(
     }
     let pipelines = known.iter().filter(|known| *known.table == name).filter_map(|known| known.pipeline.as_deref());
     let placements = pipelines
-        .flat_map(|pipeline| taking(group, state, pipeline))
+        .flat_map(|pipeline| active_replicas(group, state, pipeline))
         .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()))
         .filter(|of| replica.is_none_or(|name| of.pipeline_name == name));
     // A pipeline that is waiting for a connection can still serve its rows.
-    let asked = placements.min_by_key(|of| (!matches!(of.status, PipelineStatus::Running), of.worker_id.is_empty()));
-    let asked = asked.ok_or_else(|| {
+    let target = placements.min_by_key(|of| (!matches!(of.status, PipelineStatus::Running), of.worker_id.is_empty()));
+    let target = target.ok_or_else(|| {
         replica
             .filter(|_| known.iter().any(|of| *of.table == name))
             .map_or_else(|| no_table(&name, &known), ApiError::no_pipeline)
     })?;
-    if asked.worker_id.is_empty() {
+    if target.worker_id.is_empty() {
         return Err(ApiError::routing(format!(
             "no worker runs pipeline {}, which has table {name}",
-            asked.pipeline_name
+            target.pipeline_name
         )));
     }
-    let path = format!("/api/v1/pipelines/{}/tables/{name}?{}", asked.pipeline_id, uri.query().unwrap_or_default());
-    let mut answer = WorkerCall::get(&path, &headers).order(&rest, state, &asked.worker_id).await?;
+    let path = format!("/api/v1/pipelines/{}/tables/{name}?{}", target.pipeline_id, uri.query().unwrap_or_default());
+    let mut answer = WorkerCall::get(&path, &headers).relay_json(&rest, state, &target.worker_id).await?;
     if let Some(members) = answer.as_object_mut() {
-        members.insert("pipeline".into(), json!(asked.pipeline_name));
+        members.insert("pipeline".into(), json!(target.pipeline_name));
     }
-    Ok(reading.answer(answer))
+    Ok(reading.respond(answer))
 }

@@ -11,7 +11,7 @@ use crate::api::types::{
     TopologyRoute, TopologyWorker,
 };
 use crate::model::state::ClusterState;
-use crate::worker::graph::redact_earlier;
+use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) async fn topology(State(rest): RestState) -> Response {
     let reading = rest.read().await;
     let health = rest.monitor.health();
-    reading.answer(of(&reading.state, &RestoreTimes::of(&health), rest.clock.now_ms()))
+    reading.respond(of(&reading.state, &RestoreTimes::of(&health), rest.clock.now_ms()))
 }
 
 fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopology {
@@ -93,10 +93,10 @@ pub(super) async fn operators(
     let (_, group) = groups::find(&reading.state, &id)?;
     let placements = placements(group, &reading.state, rest.clock.now_ms());
     let Some(running) = placements.iter().find(|it| it.status == PipelineStatus::Running) else {
-        return Ok(reading.answer(StreamGraph::default()));
+        return Ok(reading.respond(StreamGraph::default()));
     };
     let path = format!("/api/v1/pipelines/{}/topology", running.pipeline_id);
-    let mut graph = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &running.worker_id).await?;
-    redact_earlier(&mut graph);
-    Ok(reading.answer(graph))
+    let mut graph = WorkerCall::get(&path, &headers).fetch_json(&rest, &reading.state, &running.worker_id).await?;
+    redact_legacy(&mut graph);
+    Ok(reading.respond(graph))
 }

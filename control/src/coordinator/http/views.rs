@@ -17,10 +17,10 @@ use crate::model::state::{
 use crate::overview::Moment;
 
 /// How long a pipeline may take to start on a new worker before it counts as degraded.
-const PATIENCE_MS: u64 = 5_000;
+const START_GRACE_MS: u64 = 5_000;
 
 /// A state handover between replicas that takes longer than this is probably stuck.
-const TAKEOVER_PATIENCE_MS: u64 = 15_000;
+const TAKEOVER_GRACE_MS: u64 = 15_000;
 
 impl GroupView {
     /// Builds the view at the Unix time `now_ms`.
@@ -143,7 +143,7 @@ pub fn placements(group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> V
 }
 
 pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterState, now_ms: u64) -> PlacementView {
-    let (worker, status, reason) = standing(key, pipeline, state, now_ms);
+    let (worker, status, reason) = pipeline_status(key, pipeline, state, now_ms);
     PlacementView {
         pipeline_name: label(key, pipeline),
         worker_id: worker.map_or_else(String::new, ToString::to_string),
@@ -173,7 +173,7 @@ pub fn since_ms(pipeline: &PipelineState, status: PipelineStatus, state: &Cluste
 }
 
 /// Returns a pipeline's current or previous worker, its status, and the reason if it is not running.
-pub fn standing<'s>(
+pub fn pipeline_status<'s>(
     key: &PipelineKey,
     pipeline: &'s PipelineState,
     state: &ClusterState,
@@ -211,7 +211,7 @@ pub fn standing<'s>(
         );
         return (here, PipelineStatus::Failed, Some(message));
     }
-    let is_late = now_ms.saturating_sub(placement.since_ms) > PATIENCE_MS;
+    let is_late = now_ms.saturating_sub(placement.since_ms) > START_GRACE_MS;
     // A monitoring-only worker runs no cluster pipelines, even if it reuses the name of one that did.
     let worker = state.workers.get(&placement.worker).filter(|worker| worker.protocol > 0);
     let status = worker.map(|worker| worker.status);
@@ -225,7 +225,7 @@ pub fn standing<'s>(
         (Phase::Released | Phase::Stranded { .. } | Phase::Restarting { .. }, _) => {
             (here, PipelineStatus::Moving, None)
         }
-        (Phase::Running, _) if leaves(key, state) => (here, PipelineStatus::Moving, None),
+        (Phase::Running, _) if has_pending_migration(key, state) => (here, PipelineStatus::Moving, None),
         (Phase::Running, _) if state.settings_of(key.group, &key.name).is_paused => {
             (here, PipelineStatus::Paused, None)
         }
@@ -238,7 +238,7 @@ pub fn standing<'s>(
             (here, PipelineStatus::Degraded, Some(message))
         }
         (Phase::Deploying, Some(old)) => (Some(old), PipelineStatus::Moving, None),
-        (Phase::Standby, _) if now_ms.saturating_sub(placement.since_ms) > TAKEOVER_PATIENCE_MS => {
+        (Phase::Standby, _) if now_ms.saturating_sub(placement.since_ms) > TAKEOVER_GRACE_MS => {
             let message = "waiting for the previous replicas to stop, which they do when they receive a message on \
              rarog/marker/#: if the broker denies access to that topic, grant it";
             (here, PipelineStatus::Degraded, Some(message.into()))
@@ -247,7 +247,7 @@ pub fn standing<'s>(
     }
 }
 
-fn leaves(key: &PipelineKey, state: &ClusterState) -> bool {
+fn has_pending_migration(key: &PipelineKey, state: &ClusterState) -> bool {
     state.migrations.values().any(|it| it.status == MigrationStatus::Pending && it.pipeline == *key)
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 const TRACE_HEADER: &str = "traceparent";
 
 /// Worker error statuses that are passed through to the client.
-const REFUSALS: [StatusCode; 4] =
+const PASS_THROUGH_STATUSES: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::CONFLICT, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::GATEWAY_TIMEOUT];
 
 /// A request to a worker.
@@ -41,14 +41,14 @@ impl<'r> WorkerCall<'r> {
     }
 
     /// Returns the worker's JSON response. Any error becomes a 502 with the worker's message.
-    pub async fn ask(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
-        let answered = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
-        json(worker, &answered.map_err(|(status, said)| strange(worker, status, &said))?)
+    pub async fn fetch_json(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
+        let result = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
+        json(worker, &result.map_err(|(status, message)| unexpected_status(worker, status, &message))?)
     }
 
     /// Returns the worker's JSON response. Rejections that depend on the pipeline's state keep their status, because
     /// they are not cluster failures.
-    pub async fn order(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
+    pub async fn relay_json(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
         json(worker, &self.relay(rest, state, worker, WORKER_TIMEOUT).await?)
     }
 
@@ -60,12 +60,12 @@ impl<'r> WorkerCall<'r> {
         worker: &str,
         timeout: Duration,
     ) -> Result<Bytes, ApiError> {
-        let answered = self.send(rest, state, worker, timeout).await?;
-        answered.map_err(|(status, said)| {
-            if REFUSALS.contains(&status) {
-                ApiError::new(status, "not_accepted", said)
+        let result = self.send(rest, state, worker, timeout).await?;
+        result.map_err(|(status, message)| {
+            if PASS_THROUGH_STATUSES.contains(&status) {
+                ApiError::new(status, "not_accepted", message)
             } else {
-                strange(worker, status, &said)
+                unexpected_status(worker, status, &message)
             }
         })
     }
@@ -92,8 +92,8 @@ impl<'r> WorkerCall<'r> {
         if response.status.is_success() {
             return Ok(Ok(response.body));
         }
-        let said = serde_json::from_slice::<ErrorBody>(&response.body).ok().map(|body| body.error);
-        Ok(Err((response.status, said.unwrap_or_default())))
+        let message = serde_json::from_slice::<ErrorBody>(&response.body).ok().map(|body| body.error);
+        Ok(Err((response.status, message.unwrap_or_default())))
     }
 }
 
@@ -108,7 +108,7 @@ fn json(worker: &str, body: &[u8]) -> Result<Value, ApiError> {
         .map_err(|_| ApiError::routing(format!("the response of worker {worker} is not valid JSON")))
 }
 
-fn strange(worker: &str, status: StatusCode, said: &str) -> ApiError {
-    let colon = if said.is_empty() { "" } else { ": " };
-    ApiError::routing(format!("worker {worker} responded with {}{colon}{said}", status.as_u16()))
+fn unexpected_status(worker: &str, status: StatusCode, message: &str) -> ApiError {
+    let colon = if message.is_empty() { "" } else { ": " };
+    ApiError::routing(format!("worker {worker} responded with {}{colon}{message}", status.as_u16()))
 }

@@ -3,7 +3,7 @@
 //! Workers that use the agent protocol register over their socket. One that registers here is only monitored and gets
 //! no pipelines.
 
-use super::{RestState, answer};
+use super::{RestState, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::check_name;
@@ -29,14 +29,14 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
     let workers = reading.state.workers.iter();
     let view = |(id, worker)| WorkerView::of(id, worker, &reading.state, &health);
     let (workers, pagination) = page.of(workers, view)?;
-    Ok(reading.answer(WorkerList { workers, total: pagination.total, pagination }))
+    Ok(reading.respond(WorkerList { workers, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let id = WorkerId::new(&name);
     let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
-    Ok(reading.answer(WorkerView::of(&id, worker, &reading.state, &rest.monitor.health())))
+    Ok(reading.respond(WorkerView::of(&id, worker, &reading.state, &rest.monitor.health())))
 }
 
 pub(super) async fn register(
@@ -66,7 +66,7 @@ pub(super) async fn register(
         heartbeat_interval_secs: rest.heartbeat_interval_s,
         coordinators,
     };
-    Ok(answer(StatusCode::CREATED, body))
+    Ok(json_response(StatusCode::CREATED, body))
 }
 
 /// A REST registration runs no pipelines, so it must not replace an agent worker. An unhealthy worker may only be
@@ -93,12 +93,12 @@ pub(super) async fn heartbeat(
     }
     let HeartbeatRequest { events_processed, pipelines_running, .. } = it;
     rest.monitor.heartbeat(&worker, WorkerMetrics { events_processed, pipelines_running, ..WorkerMetrics::default() });
-    Ok(answer(StatusCode::OK, HeartbeatAcknowledged { acknowledged: true }))
+    Ok(json_response(StatusCode::OK, HeartbeatAcknowledged { acknowledged: true }))
 }
 
 pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     rest.submit(Change::Deregister { worker: WorkerId::new(&name) }).await?;
-    Ok(answer(StatusCode::OK, Deleted { deleted: true }))
+    Ok(json_response(StatusCode::OK, Deleted { deleted: true }))
 }
 
 /// Migrates all pipelines off a worker and deregisters it. After the timeout, the drain continues and the response
@@ -106,9 +106,9 @@ pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<
 pub(super) async fn drain(
     State(rest): RestState,
     PathParams(name): PathParams<String>,
-    OptionalJsonBody(asked): OptionalJsonBody<DrainRequest>,
+    OptionalJsonBody(request): OptionalJsonBody<DrainRequest>,
 ) -> Result<Response, ApiError> {
-    let wait = match asked.and_then(|it| it.timeout_secs) {
+    let wait = match request.and_then(|it| it.timeout_secs) {
         Some(seconds) if seconds > DRAIN_TIMEOUT_MAX_S => {
             return Err(ApiError::bad_request(format!(
                 "timeout_secs is {seconds}; the limit is {DRAIN_TIMEOUT_MAX_S}"
@@ -121,7 +121,7 @@ pub(super) async fn drain(
     let reading = rest.read().await;
     let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
     let answer_with = |status: DrainStatus, moved: usize| {
-        answer(StatusCode::OK, DrainReport { worker_id: name.clone(), pipelines_migrated: moved, status })
+        json_response(StatusCode::OK, DrainReport { worker_id: name.clone(), pipelines_migrated: moved, status })
     };
     if worker.status == WorkerStatus::Draining {
         return Ok(answer_with(DrainStatus::Draining, 0));

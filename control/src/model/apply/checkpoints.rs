@@ -19,7 +19,7 @@ pub(super) fn commit(
         let is_owner = |known: &PipelineState| known.epoch == id.epoch || is_last_of(known, id.epoch, worker, instance);
         if !state.pipeline(pipeline).is_some_and(is_owner) {
             overruled.push(pipeline.clone());
-        } else if state.checkpoints.get(pipeline).is_none_or(|known| is_news(known, *id, copies)) {
+        } else if state.checkpoints.get(pipeline).is_none_or(|known| is_update(known, *id, copies)) {
             let committed = CommittedCheckpoint { id: *id, copies: copies.clone(), bytes: *bytes, at_ms: now_ms };
             state.checkpoints.insert(pipeline.clone(), committed.into());
         }
@@ -28,7 +28,7 @@ pub(super) fn commit(
 }
 
 /// Returns whether the checkpoint is newer, or the same one with different holders.
-fn is_news(known: &CommittedCheckpoint, id: CheckpointId, copies: &[WorkerId]) -> bool {
+fn is_update(known: &CommittedCheckpoint, id: CheckpointId, copies: &[WorkerId]) -> bool {
     known.id < id || (known.id == id && known.copies != copies)
 }
 

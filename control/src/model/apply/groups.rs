@@ -102,7 +102,7 @@ pub(super) fn deploy(
 }
 
 /// Rejects a deployment that is based on an outdated revision of the group, unless it changes nothing.
-pub(super) fn is_as_seen(
+pub(super) fn check_revision(
     state: &ClusterState,
     spec: &GroupSpec,
     settings: &GroupSettings,
@@ -187,15 +187,15 @@ fn change(
     settings_before: &GroupSettings,
 ) -> NewReplicas {
     let GroupDeployment { spec, facts, rescaled, settings } = deployment;
-    let goes_back = |new: &PipelineSpec| {
+    let reverts_rescale = |new: &PipelineSpec| {
         let incarnation = state.groups.get(&id)?.incarnation_of(&new.name)?;
         let newest = PipelineKey { group: id, name: new.name.clone(), incarnation, replica: 0 };
-        let Rescaling { before, partition_key } = rescaling_ahead(state, &newest)?;
+        let Rescaling { before, partition_key } = pending_rescaling(state, &newest)?;
         let is_alike = state.replicas(&first(&newest, *before)).len() == usize::from(new.replicas)
             && (new.replicas == 1 || *partition_key == new.partition_key);
         is_alike.then_some((new.name.clone(), (newest, *before)))
     };
-    let back: BTreeMap<Arc<str>, (PipelineKey, u64)> = spec.pipelines.iter().filter_map(goes_back).collect();
+    let back: BTreeMap<Arc<str>, (PipelineKey, u64)> = spec.pipelines.iter().filter_map(reverts_rescale).collect();
     let of = |settings: &GroupSettings, name: &str| PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
     let runs_alike = |name: &str| of(settings_before, name).runs_like(&of(settings, name));
     let is_distributed = |settings: &GroupSettings, name: &str| of(settings, name).parallelism.is_distributed();
@@ -257,7 +257,7 @@ fn replicas_of(state: &ClusterState, first: &PipelineKey) -> Vec<PipelineKey> {
 }
 
 /// Returns an incarnation's rescale if none of its replicas has started, so that the predecessors still hold the state.
-fn rescaling_ahead<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&'s Rescaling> {
+fn pending_rescaling<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&'s Rescaling> {
     let has_begun = |(key, pipeline): (&PipelineKey, &PipelineState)| {
         state.checkpoints.contains_key(key) || pipeline.last_run.is_some()
     };
@@ -269,7 +269,7 @@ fn rescaling_ahead<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&
 fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newest: (u64, Option<String>)) {
     let partition_key = newest.1;
     let newest = first(&successor, newest.0);
-    let before = rescaling_ahead(state, &newest).cloned();
+    let before = pending_rescaling(state, &newest).cloned();
     if before.is_some() {
         for key in &replicas_of(state, &newest) {
             remove(state, now_ms, key);
@@ -340,5 +340,5 @@ fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     state.record_routing.remove(key);
     let pipeline = state.groups.get_mut(&key.group).and_then(|group| Arc::make_mut(group).pipelines.remove(key));
     let clients = pipeline.map(|it| it.clients).unwrap_or_default();
-    reports::bury(state, now_ms, &owner, clients, &BTreeMap::new());
+    reports::add_tombstones(state, now_ms, &owner, clients, &BTreeMap::new());
 }

@@ -82,7 +82,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             reports::report(state, now_ms, pipeline, *epoch, worker, phase, note)
         }
         Change::Clients { pipeline, epoch, clients } => reports::clients(state, now_ms, pipeline, *epoch, clients),
-        Change::Buried { sessions } => Ok(reports::buried(state, sessions)),
+        Change::Buried { sessions } => Ok(reports::remove_tombstones(state, sessions)),
         Change::ForgetMigrations { before_ms } => Ok(placements::forget(state, *before_ms)),
         Change::CatchUp { worker, seen } => Ok(catch_up::catch_up(state, now_ms, worker, seen)),
         Change::Audit { key, address, action } => {
@@ -99,7 +99,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         }
         Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
         | Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen } => {
-            groups::is_as_seen(state, spec, settings, *seen)?;
+            groups::check_revision(state, spec, settings, *seen)?;
             let routes_records = matches!(change, Change::DeployWithRecordRouting { .. });
             let deployment = groups::GroupDeployment { spec, facts, rescaled, settings };
             groups::deploy(state, now_ms, *id, deployment, *replace, routes_records)

@@ -29,7 +29,7 @@ pub(super) fn place(
     now_ms: u64,
     moves: &[Relocation],
 ) -> Result<CommandOutcome, CommandRefusal> {
-    let results: Vec<_> = moves.iter().map(|it| shift(state, now_ms, it)).collect();
+    let results: Vec<_> = moves.iter().map(|it| apply_move(state, now_ms, it)).collect();
     let refusal = results.iter().find_map(|result| result.as_ref().err());
     match refusal {
         Some(refusal) if results.iter().all(Result::is_err) => Err(refusal.clone()),
@@ -37,8 +37,8 @@ pub(super) fn place(
     }
 }
 
-fn shift(state: &mut ClusterState, now_ms: u64, it: &Relocation) -> Result<(), CommandRefusal> {
-    newest(state, &it.pipeline, it.seen)?;
+fn apply_move(state: &mut ClusterState, now_ms: u64, it: &Relocation) -> Result<(), CommandRefusal> {
+    check_epoch(state, &it.pipeline, it.seen)?;
     if let Some(worker) = &it.to {
         can_take(state, worker, &it.pipeline)?;
     }
@@ -79,7 +79,7 @@ pub(super) fn release(
     id: Uuid,
     reason: MigrationReason,
 ) -> Result<CommandOutcome, CommandRefusal> {
-    newest(state, key, seen)?;
+    check_epoch(state, key, seen)?;
     can_take(state, target, key)?;
     let source = state.pipeline(key).and_then(|pipeline| pipeline.placement.as_ref());
     let source = source.filter(|it| it.phase != Phase::Released).map(|it| it.worker.clone());
@@ -106,7 +106,7 @@ pub(super) fn release(
 
 /// Places a pipeline on the target of its pending migration, after the source has handed over the state. If the target
 /// is no longer eligible, the migration fails and the pipeline returns to the source.
-pub(super) fn arrive(state: &mut ClusterState, now_ms: u64, id: Uuid) {
+pub(super) fn finish_handover(state: &mut ClusterState, now_ms: u64, id: Uuid) {
     let Some(migration) = state.migrations.get(&id) else { return };
     let key = migration.pipeline.clone();
     let target = migration.target.clone();
@@ -226,7 +226,7 @@ fn ran_on(placement: Placement) -> Option<WorkerId> {
 }
 
 /// Rejects a command that is not based on the newest epoch.
-pub(super) fn newest<'s>(
+pub(super) fn check_epoch<'s>(
     state: &'s ClusterState,
     key: &PipelineKey,
     given: EpochNumber,
@@ -248,7 +248,7 @@ fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<()
     if !state.supports_routing(id, key) {
         return Err(CommandRefusal::NoTarget(id.clone()));
     }
-    if (worker.takes_pipelines() || keeps) && (has_it || room) {
+    if (worker.accepts_pipelines() || keeps) && (has_it || room) {
         Ok(())
     } else {
         Err(CommandRefusal::NoTarget(id.clone()))

@@ -22,7 +22,7 @@ pub(super) fn report(
     phase: &Phase,
     note: &Option<String>,
 ) -> Result<CommandOutcome, CommandRefusal> {
-    let pipeline = placements::newest(state, key, epoch)?;
+    let pipeline = placements::check_epoch(state, key, epoch)?;
     let Some(placement) = pipeline.placement.as_ref().filter(|it| it.worker == *worker) else {
         return Err(CommandRefusal::Invalid(format!("epoch {epoch} of {key} is not placed on {worker}")));
     };
@@ -32,11 +32,11 @@ pub(super) fn report(
     let migration = placement.migration;
     let pending = state.pending(key).map(|(id, _)| id);
     if matches!(phase, Phase::Running | Phase::Released | Phase::Stranded { .. }) {
-        note_run(state, key, *phase != Phase::Running);
+        record_run(state, key, *phase != Phase::Running);
     }
     match (phase, pending, migration) {
         (Phase::Released, Some(id), _) => {
-            placements::arrive(state, now_ms, id);
+            placements::finish_handover(state, now_ms, id);
             return Ok(CommandOutcome::Applied);
         }
         (Phase::Stranded { reason }, pending, _) => {
@@ -76,13 +76,13 @@ pub(super) fn report(
 }
 
 /// Records the current placement as the last run, and whether it has released its state.
-fn note_run(state: &mut ClusterState, key: &PipelineKey, has_let_go: bool) {
+fn record_run(state: &mut ClusterState, key: &PipelineKey, has_released: bool) {
     let Some(pipeline) = state.pipeline_mut(key) else { return };
     pipeline.last_run = pipeline.placement.as_ref().map(|it| LastRun {
         worker: it.worker.clone(),
         instance: it.instance,
         epoch: it.epoch,
-        has_let_go,
+        has_let_go: has_released,
     });
 }
 
@@ -101,7 +101,7 @@ pub(super) fn clients(
     epoch: EpochNumber,
     clients: &BTreeMap<String, ClientSession>,
 ) -> Result<CommandOutcome, CommandRefusal> {
-    let pipeline = placements::newest(state, key, epoch)?;
+    let pipeline = placements::check_epoch(state, key, epoch)?;
     if pipeline.placement.is_none() {
         return Err(CommandRefusal::Invalid(format!("{key} is not placed")));
     }
@@ -119,21 +119,21 @@ pub(super) fn clients(
         None => BTreeMap::new(),
     };
     let owner = owner(state, key);
-    bury(state, now_ms, &owner, before, clients);
+    add_tombstones(state, now_ms, &owner, before, clients);
     for (id, client) in clients {
         state.tombstones.remove(&names::session(id, &client.connector));
     }
     Ok(CommandOutcome::Applied)
 }
 
-pub(super) fn buried(state: &mut ClusterState, sessions: &[String]) -> CommandOutcome {
+pub(super) fn remove_tombstones(state: &mut ClusterState, sessions: &[String]) -> CommandOutcome {
     let gone = sessions.iter().filter(|name| state.tombstones.remove(*name).is_some()).count();
     applied_if(gone > 0)
 }
 
 /// Creates tombstones for the sessions of these clients. `still` holds the client IDs that remain in use. A sink that
 /// has only moved to another broker needs none, because its session ends with its connection.
-pub(super) fn bury(
+pub(super) fn add_tombstones(
     state: &mut ClusterState,
     now_ms: u64,
     owner: &str,

@@ -158,7 +158,7 @@ fn groups_are_spread_across_workers() {
     let mut fixture = Fixture::with_workers(4);
     fixture.deploy_filters(4);
     let keys: Vec<_> = (1..=4).map(|n| fixture.filter(n)).collect();
-    assert_eq!(fixture.where_are(&keys), ["worker-1", "worker-2", "worker-3", "worker-4"]);
+    assert_eq!(fixture.workers_of(&keys), ["worker-1", "worker-2", "worker-3", "worker-4"]);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn program_update_keeps_incarnation_and_worker() {
     );
     let a = key(1, "a", 0);
     let b = key(1, "b", 0);
-    assert_eq!(fixture.where_are(&[a.clone(), b.clone()]), ["worker-1", "worker-2"]);
+    assert_eq!(fixture.workers_of(&[a.clone(), b.clone()]), ["worker-1", "worker-2"]);
     let phases = [fixture.placement(&a), fixture.placement(&b)].map(|it| (it.epoch, it.phase.clone()));
     assert_eq!(phases, [(2, Phase::Deploying), (1, Phase::Running)]);
     let revisions = [&a, &b].map(|key| fixture.state.pipeline(key).expect("the entry exists").revision);
@@ -365,7 +365,7 @@ fn rejected_move_does_not_block_others() {
     let wrong = Relocation { seen: 7, ..fixture.move_to(&a, 2, None) };
     let right = fixture.move_to(&b, 1, None);
     assert_eq!(fixture.done(Change::Place { moves: vec![wrong, right] }), CommandOutcome::Applied);
-    assert_eq!(fixture.where_are(&[a, b]), ["worker-1", "worker-1"]);
+    assert_eq!(fixture.workers_of(&[a, b]), ["worker-1", "worker-1"]);
 }
 
 #[test]
@@ -429,7 +429,7 @@ fn released_report_moves_placement() {
     fixture.run_all();
     let a = fixture.filter(1);
     let migration = release(&mut fixture, &a, 2);
-    assert_eq!(fixture.where_are(std::slice::from_ref(&a)), ["worker-1"]);
+    assert_eq!(fixture.workers_of(std::slice::from_ref(&a)), ["worker-1"]);
     assert_eq!(fixture.state.migrations[&migration].epoch, 2);
     fixture.report(&a, Phase::Released);
     let placement = fixture.placement(&a).clone();

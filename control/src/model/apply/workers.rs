@@ -24,18 +24,18 @@ pub(super) fn register(
     state: &mut ClusterState,
     now_ms: u64,
     id: &WorkerId,
-    call: WorkerDetails<'_>,
+    details: WorkerDetails<'_>,
 ) -> Result<CommandOutcome, CommandRefusal> {
-    if state.drained.get(id) == Some(&call.instance) {
+    if state.drained.get(id) == Some(&details.instance) {
         return Err(CommandRefusal::Drained(id.clone()));
     }
-    let known = state.workers.get(id).filter(|known| known.instance == call.instance);
+    let known = state.workers.get(id).filter(|known| known.instance == details.instance);
     let is_new = known.is_none();
-    let worker = called(known, now_ms, call);
+    let worker = registered_record(known, now_ms, details);
     if known == Some(&worker) {
         return Ok(CommandOutcome::Unchanged);
     }
-    let takes_pipelines = worker.takes_pipelines();
+    let takes_pipelines = worker.accepts_pipelines();
     state.workers.insert(id.clone(), worker);
     if is_new {
         state.drained.remove(id);
@@ -47,20 +47,20 @@ pub(super) fn register(
 }
 
 /// Builds the record for a registration. An agent registers over its live socket, so it is ready immediately.
-fn called(known: Option<&WorkerRecord>, now_ms: u64, call: WorkerDetails<'_>) -> WorkerRecord {
+fn registered_record(known: Option<&WorkerRecord>, now_ms: u64, details: WorkerDetails<'_>) -> WorkerRecord {
     let status = match known.map(|known| known.status) {
         Some(WorkerStatus::Draining) => WorkerStatus::Draining,
-        Some(status) if call.protocol == 0 => status,
-        None if call.protocol == 0 => WorkerStatus::Registering,
+        Some(status) if details.protocol == 0 => status,
+        None if details.protocol == 0 => WorkerStatus::Registering,
         _ => WorkerStatus::Ready,
     };
     let same = known.filter(|known| known.status == status);
     WorkerRecord {
-        address: call.address.into(),
-        api_key: call.api_key.clone(),
-        instance: call.instance,
-        protocol: call.protocol,
-        capacity: call.capacity,
+        address: details.address.into(),
+        api_key: details.api_key.clone(),
+        instance: details.instance,
+        protocol: details.protocol,
+        capacity: details.capacity,
         status,
         reason: same.and_then(|known| known.reason.clone()),
         since_ms: same.map_or(now_ms, |known| known.since_ms),

@@ -11,10 +11,10 @@ use crate::model::state::{MigrationReason, MigrationStatus, Phase, Placement, Wo
 
 /// How long a drained worker waits for its successors to run. If it holds a successor's state, it waits until that
 /// successor is running or degraded.
-const SUCCESSOR_PATIENCE_MS: u64 = 5_000;
+const SUCCESSOR_TIMEOUT_MS: u64 = 5_000;
 
 /// The delay before a failed drain migration is retried, because each attempt briefly stops the pipeline.
-pub const AGAIN_AFTER_MS: u64 = 10_000;
+pub const DRAIN_RETRY_MS: u64 = 10_000;
 
 pub(super) fn drain(pass: &mut ReconcilePass<'_>) {
     let workers = pass.state.workers.iter();
@@ -24,7 +24,7 @@ pub(super) fn drain(pass: &mut ReconcilePass<'_>) {
         let plan = plan(pass, &id);
         pass.hand_over(&plan, MigrationReason::Drain);
         let leaves = pass.state.workers.get(&id).is_none_or(|worker| worker.leaves);
-        if !leaves && pass.state.placed_on(&id).is_empty() && !is_waited_for(pass, &id) {
+        if !leaves && pass.state.placed_on(&id).is_empty() && !has_pending_successors(pass, &id) {
             pass.issue(Change::Deregister { worker: id });
         }
     }
@@ -34,10 +34,10 @@ fn plan(pass: &ReconcilePass<'_>, id: &WorkerId) -> Vec<(PipelineKey, WorkerId)>
     let mut occupancy = Occupancy::of(&pass.state);
     let mut plan = Vec::new();
     for (key, pipeline) in pass.state.placed_on(id) {
-        if !pipeline.placement.as_ref().is_some_and(|it| can_go(pass, key, it)) {
+        if !pipeline.placement.as_ref().is_some_and(|it| can_migrate(pass, key, it)) {
             continue;
         }
-        if let Some(target) = occupancy.target(key, &|id| pass.is_fit(id)) {
+        if let Some(target) = occupancy.target(key, &|id| pass.is_eligible(id)) {
             occupancy.take(key, id);
             occupancy.put(key, &target);
             plan.push((key.clone(), target));
@@ -47,31 +47,31 @@ fn plan(pass: &ReconcilePass<'_>, id: &WorkerId) -> Vec<(PipelineKey, WorkerId)>
 }
 
 /// Returns whether a pipeline can migrate now. A stateful one must have started first.
-fn can_go(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> bool {
+fn can_migrate(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> bool {
     let is_stopping = pass.state.workers.get(&placement.worker).is_some_and(|worker| worker.leaves);
     if is_stopping && placement.phase.danger().is_some() {
         return false;
     }
-    let has_come = !matches!(placement.phase, Phase::Deploying | Phase::Released);
-    pass.state.pending(key).is_none() && (has_come || !pass.state.is_stateful(key)) && !has_just_failed(pass, key)
+    let has_started = !matches!(placement.phase, Phase::Deploying | Phase::Released);
+    pass.state.pending(key).is_none() && (has_started || !pass.state.is_stateful(key)) && !has_just_failed(pass, key)
 }
 
 /// Returns whether a drain migration to a still eligible worker has recently failed.
 fn has_just_failed(pass: &ReconcilePass<'_>, key: &PipelineKey) -> bool {
     pass.state.migrations.values().any(|it| {
-        let is_new = it.ended_ms.is_some_and(|ended| pass.now_ms < ended + AGAIN_AFTER_MS);
+        let is_new = it.ended_ms.is_some_and(|ended| pass.now_ms < ended + DRAIN_RETRY_MS);
         let has_failed = is_new && matches!(it.status, MigrationStatus::Failed { .. });
-        it.pipeline == *key && it.reason == MigrationReason::Drain && has_failed && pass.is_fit(&it.target)
+        it.pipeline == *key && it.reason == MigrationReason::Drain && has_failed && pass.is_eligible(&it.target)
     })
 }
 
 /// Returns whether a former pipeline of this worker is not yet running elsewhere.
-fn is_waited_for(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
+fn has_pending_successors(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
     let pipelines = pass.state.groups.values().flat_map(|group| &group.pipelines);
     let placed = pipelines.filter_map(|(key, pipeline)| Some((key, pipeline.placement.as_ref()?)));
     placed.filter(|(_, placement)| !matches!(placement.phase, Phase::Running | Phase::Degraded { .. })).any(
         |(key, it)| {
-            let is_new = pass.now_ms < it.since_ms + SUCCESSOR_PATIENCE_MS;
+            let is_new = pass.now_ms < it.since_ms + SUCCESSOR_TIMEOUT_MS;
             let comes = it.from.as_ref() == Some(id) && it.phase == Phase::Deploying && is_new;
             comes || pass.state.state_keeper(key) == Some(id)
         },

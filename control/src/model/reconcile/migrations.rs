@@ -19,7 +19,7 @@ pub const RELEASE_LIMIT_MS: u64 = 30_000;
 pub const ARRIVAL_LIMIT_MS: u64 = 30_000;
 
 /// How long finished migrations are retained.
-pub const MEMORY_MS: u64 = 60 * 60 * 1_000;
+pub const RETENTION_MS: u64 = 60 * 60 * 1_000;
 
 pub(super) fn settle(pass: &mut ReconcilePass<'_>) {
     let failed: Vec<(Uuid, String)> =
@@ -29,7 +29,7 @@ pub(super) fn settle(pass: &mut ReconcilePass<'_>) {
     }
     let pipelines = pass.state.groups.values().flat_map(|group| &group.pipelines);
     let back: Vec<(PipelineKey, WorkerId)> = pipelines
-        .filter_map(|(key, pipeline)| Some((key.clone(), way_back(pass, key, pipeline.placement.as_ref()?)?)))
+        .filter_map(|(key, pipeline)| Some((key.clone(), rollback_target(pass, key, pipeline.placement.as_ref()?)?)))
         .collect();
     let moves: Vec<_> = back.iter().map(|(key, worker)| pass.step(key, worker, None)).collect();
     if !moves.is_empty() {
@@ -42,7 +42,7 @@ fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<
     let target = &migration.target;
     let age_ms = pass.now_ms.saturating_sub(migration.started_ms);
     if migration.status == MigrationStatus::Pending {
-        let can_take = pass.state.workers.get(target).is_some_and(|it| it.takes_pipelines());
+        let can_take = pass.state.workers.get(target).is_some_and(|it| it.accepts_pipelines());
         if !can_take {
             return Some(format!("worker {target} can no longer accept it"));
         }
@@ -62,7 +62,7 @@ fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<
 }
 
 /// Returns the worker that a pipeline returns to after a failed migration.
-fn way_back(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> Option<WorkerId> {
+fn rollback_target(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> Option<WorkerId> {
     if placement.phase == Phase::Released {
         let is_free = pass.state.pending(key).is_none() && !pass.state.has_handed_over(key);
         let is_free = is_free && pass.observed.is_alive(&placement.worker);
@@ -72,14 +72,14 @@ fn way_back(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) 
     let keeper = pass.state.state_keeper(key).filter(|id| pass.observed.is_alive(id));
     if let Some(keeper) = keeper.filter(|id| **id != placement.worker) {
         let has_ended = matches!(placement.phase, Phase::Failed { .. }) || was_given_up;
-        return (has_ended && !has_come(placement)).then(|| keeper.clone());
+        return (has_ended && !has_started(placement)).then(|| keeper.clone());
     }
-    let source = placement.from.as_ref().filter(|id| pass.is_fit(id))?;
-    (was_given_up && !has_come(placement)).then(|| source.clone())
+    let source = placement.from.as_ref().filter(|id| pass.is_eligible(id))?;
+    (was_given_up && !has_started(placement)).then(|| source.clone())
 }
 
 /// Returns whether the placement has started successfully.
-fn has_come(placement: &Placement) -> bool {
+fn has_started(placement: &Placement) -> bool {
     !matches!(placement.phase, Phase::Deploying | Phase::Failed { .. })
 }
 
@@ -92,7 +92,7 @@ fn has_failed(state: &ClusterState, migration: Uuid) -> bool {
 }
 
 pub(super) fn forget(pass: &mut ReconcilePass<'_>) {
-    let before_ms = pass.now_ms.saturating_sub(MEMORY_MS);
+    let before_ms = pass.now_ms.saturating_sub(RETENTION_MS);
     if pass.state.migrations.values().any(|it| it.ended_ms.is_some_and(|ended| ended < before_ms)) {
         pass.issue(Change::ForgetMigrations { before_ms });
     }

@@ -31,7 +31,7 @@ use super::state::{ClusterState, MigrationReason};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-pub use migrations::{ARRIVAL_LIMIT_MS, MEMORY_MS, RELEASE_LIMIT_MS};
+pub use migrations::{ARRIVAL_LIMIT_MS, RELEASE_LIMIT_MS, RETENTION_MS};
 pub use rebalance::{REBALANCE_DELAY_MS, REBALANCE_LIMIT_MS};
 pub use retiring::RETIRE_AFTER_MS;
 
@@ -48,7 +48,7 @@ pub fn reconcile(
     let mut pass = ReconcilePass::new(state, observed, now_ms, draw);
     for _ in 0..ROUND_LIMIT_COUNT {
         let decided = pass.changes.len();
-        workers::judge(&mut pass);
+        workers::update_statuses(&mut pass);
         rescaling::begin(&mut pass);
         retiring::retire(&mut pass);
         migrations::settle(&mut pass);
@@ -70,7 +70,7 @@ pub fn rebalance(
     now_ms: u64,
     draw: &mut dyn FnMut() -> Uuid,
 ) -> Vec<Change> {
-    let observed = Observations::trusting(state, rates);
+    let observed = Observations::all_alive(state, rates);
     let mut pass = ReconcilePass::new(state, &observed, now_ms, draw);
     rebalance::spread(&mut pass);
     pass.changes
@@ -104,8 +104,8 @@ impl<'a> ReconcilePass<'a> {
     }
 
     /// Returns whether a worker accepts pipelines and is known to be alive.
-    fn is_fit(&self, worker: &WorkerId) -> bool {
-        self.state.workers.get(worker).is_some_and(|it| it.takes_pipelines()) && self.observed.is_alive(worker)
+    fn is_eligible(&self, worker: &WorkerId) -> bool {
+        self.state.workers.get(worker).is_some_and(|it| it.accepts_pipelines()) && self.observed.is_alive(worker)
     }
 
     /// Builds a move, which is recorded as a migration if `reason` is given.

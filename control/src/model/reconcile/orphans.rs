@@ -35,7 +35,7 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
     }
     let mut targets = Vec::new();
     let mut occupancy = Occupancy::of(&pass.state);
-    let fit = |id: &WorkerId| pass.is_fit(id);
+    let fit = |id: &WorkerId| pass.is_eligible(id);
     for key in keys {
         let Some(pipeline) = pass.state.pipeline(key) else { continue };
         let placement = pipeline.placement.as_ref();
@@ -47,8 +47,8 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
             occupancy.take(key, worker);
         }
         let with_state = pass.state.state_keeper(key).filter(|id| pass.observed.is_alive(id));
-        let kept = placement.and_then(|it| keeper(&pass.state, it)).filter(|id| occupancy.has_room(id));
-        let waits = with_state.is_none() && kept.is_some_and(|id| kept == old && is_about_to_be_fit(pass, id));
+        let kept = placement.and_then(|it| preferred_worker(&pass.state, it)).filter(|id| occupancy.has_room(id));
+        let waits = with_state.is_none() && kept.is_some_and(|id| kept == old && awaits_verdict(pass, id));
         let kept = with_state.or_else(|| kept.filter(|id| fit(id) && pass.state.supports_routing(id, key)));
         match kept.cloned().or_else(|| occupancy.target(key, &fit)) {
             Some(target) if !waits => {
@@ -69,14 +69,14 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
 
 /// Returns whether a worker's new instance has registered but has no liveness verdict yet. It gets one within a
 /// deadline.
-fn is_about_to_be_fit(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
-    let is_ready = pass.state.workers.get(id).is_some_and(|it| it.takes_pipelines());
+fn awaits_verdict(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
+    let is_ready = pass.state.workers.get(id).is_some_and(|it| it.accepts_pipelines());
     is_ready && !pass.observed.is_alive(id) && pass.observed.why_gone(id).is_none()
 }
 
 /// Returns the preferred worker if none holds the pipeline's state: a new instance of the same worker, or the source of
 /// an unfinished planned migration.
-fn keeper<'s>(state: &'s ClusterState, placement: &'s Placement) -> Option<&'s WorkerId> {
+fn preferred_worker<'s>(state: &'s ClusterState, placement: &'s Placement) -> Option<&'s WorkerId> {
     let worker = state.workers.get(&placement.worker)?;
     if worker.instance != placement.instance {
         return Some(&placement.worker);

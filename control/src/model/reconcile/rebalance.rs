@@ -24,7 +24,7 @@ pub(super) fn after_join(pass: &mut ReconcilePass<'_>) {
         return;
     }
     spread(pass);
-    if pass.now_ms >= since_ms + REBALANCE_LIMIT_MS || !waits(pass) {
+    if pass.now_ms >= since_ms + REBALANCE_LIMIT_MS || !has_deferred_moves(pass) {
         pass.issue(Change::Rebalanced);
     }
 }
@@ -36,22 +36,22 @@ pub(super) fn spread(pass: &mut ReconcilePass<'_>) {
 }
 
 fn plan(pass: &ReconcilePass<'_>) -> Vec<(PipelineKey, WorkerId)> {
-    let mut floor = BalancedWorkers::of(pass);
-    let mut plan = floor.homecomings();
-    while let Some((key, from, to)) = floor.next_move() {
-        floor.shift(&key, &from, &to);
+    let mut workers = BalancedWorkers::of(pass);
+    let mut plan = workers.affinity_moves();
+    while let Some((key, from, to)) = workers.next_move() {
+        workers.shift(&key, &from, &to);
         plan.push((key, to));
     }
     plan
 }
 
 /// Returns whether an overloaded worker has pipelines that cannot move yet because they are in transition.
-fn waits(pass: &ReconcilePass<'_>) -> bool {
-    let floor = BalancedWorkers::of(pass);
-    let on_the_move = |key: &PipelineKey| !floor.free.contains_key(key) && !floor.is_pinned(key);
-    let loads = floor.loads();
+fn has_deferred_moves(pass: &ReconcilePass<'_>) -> bool {
+    let workers = BalancedWorkers::of(pass);
+    let on_the_move = |key: &PipelineKey| !workers.movable.contains_key(key) && !workers.is_pinned(key);
+    let loads = workers.loads();
     let is_high = |load: &Load| loads.iter().any(|(other, _)| load.is_relieved_by(*other));
-    loads.iter().filter(|(load, _)| is_high(load)).any(|(_, id)| floor.occupancy.on(id).any(on_the_move))
+    loads.iter().filter(|(load, _)| is_high(load)).any(|(_, id)| workers.occupancy.on(id).any(on_the_move))
 }
 
 /// The eligible workers and their pipelines.
@@ -60,12 +60,12 @@ struct BalancedWorkers<'p, 's> {
     fit: BTreeSet<WorkerId>,
     occupancy: Occupancy<'p>,
     /// The movable pipelines, which run on an eligible worker and have no pending move, with their deployment order.
-    free: BTreeMap<PipelineKey, usize>,
+    movable: BTreeMap<PipelineKey, usize>,
 }
 
 impl<'p, 's> BalancedWorkers<'p, 's> {
     fn of(pass: &'p ReconcilePass<'s>) -> BalancedWorkers<'p, 's> {
-        let fit: BTreeSet<WorkerId> = pass.state.workers.keys().filter(|id| pass.is_fit(id)).cloned().collect();
+        let fit: BTreeSet<WorkerId> = pass.state.workers.keys().filter(|id| pass.is_eligible(id)).cloned().collect();
         let pending = pass.state.all_pending();
         let is_free = |key: &PipelineKey, pipeline: &PipelineState| {
             let placement = pipeline.placement.as_ref().filter(|it| fit.contains(&it.worker) && runs(it));
@@ -73,13 +73,13 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         };
         let free = pass.state.pipelines_where(is_free).into_iter().enumerate();
         let free = free.map(|(at, (key, _))| (key.clone(), at)).collect();
-        BalancedWorkers { pass, fit, occupancy: Occupancy::of(&pass.state), free }
+        BalancedWorkers { pass, fit, occupancy: Occupancy::of(&pass.state), movable: free }
     }
 
     /// Plans moves to the workers that pipelines have an affinity for.
-    fn homecomings(&mut self) -> Vec<(PipelineKey, WorkerId)> {
+    fn affinity_moves(&mut self) -> Vec<(PipelineKey, WorkerId)> {
         let mut away: Vec<(usize, PipelineKey, WorkerId)> = self
-            .free
+            .movable
             .iter()
             .filter(|(key, _)| !self.is_pinned(key))
             .filter_map(|(key, at)| Some((*at, key.clone(), self.home(key)?)))
@@ -119,7 +119,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
                 && !self.is_pinned(key)
                 && self.occupancy.siblings(key, to) <= self.occupancy.siblings(key, from)
         };
-        let free = self.occupancy.on(from).filter_map(|key| Some((key, self.free.get(key)?)));
+        let free = self.occupancy.on(from).filter_map(|key| Some((key, self.movable.get(key)?)));
         let hottest = free.filter(|(key, _)| can_go(key)).max_by(|(a, a_at), (b, b_at)| {
             self.pass.observed.rate(a).total_cmp(&self.pass.observed.rate(b)).then_with(|| b_at.cmp(a_at))
         });
@@ -130,7 +130,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     fn shift(&mut self, key: &PipelineKey, from: &WorkerId, to: &WorkerId) {
         self.occupancy.take(key, from);
         self.occupancy.put(key, to);
-        self.free.remove(key);
+        self.movable.remove(key);
     }
 
     fn worker_of(&self, key: &PipelineKey) -> Option<&'p WorkerId> {

@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     fn seen(fixture: Fixture) -> Cluster {
-        let observed = Observations::trusting(&fixture.state, BTreeMap::new());
+        let observed = Observations::all_alive(&fixture.state, BTreeMap::new());
         Cluster { fixture, observed }
     }
 
@@ -68,7 +68,7 @@ impl Cluster {
 
     fn filters(&self, count: u128) -> Vec<String> {
         let keys: Vec<_> = (1..=count).map(|number| self.fixture.filter(number)).collect();
-        self.fixture.where_are(&keys)
+        self.fixture.workers_of(&keys)
     }
 
     fn status(&self, number: u32) -> WorkerStatus {
@@ -226,7 +226,7 @@ fn rebalance_respects_affinity() {
     cluster.fixture.now_ms += REBALANCE_DELAY_MS;
     cluster.pass();
     let keys = ["a", "b", "c", "d", "e"].map(|name| key(1, name, 0));
-    assert_eq!(cluster.fixture.where_are(&keys), ["worker-1", "worker-1", "worker-1", "worker-2", "worker-2"]);
+    assert_eq!(cluster.fixture.workers_of(&keys), ["worker-1", "worker-1", "worker-1", "worker-2", "worker-2"]);
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn drain_hands_over_state() {
     let (mut cluster, a) = Cluster::stateful(2);
     cluster.fixture.set_status(1, WorkerStatus::Draining);
     assert!(matches!(&cluster.pass()[..], [Change::Release { to, .. }] if *to == worker(2)));
-    assert_eq!(cluster.fixture.where_are(std::slice::from_ref(&a)), ["worker-1"]);
+    assert_eq!(cluster.fixture.workers_of(std::slice::from_ref(&a)), ["worker-1"]);
     cluster.fixture.report(&a, Phase::Released);
     assert_eq!(cluster.pass(), [], "it is waited for");
     cluster.fixture.report(&a, Phase::Running);
@@ -338,7 +338,7 @@ fn migration_rolls_back_to_draining_source() {
         let placement = cluster.fixture.placement(&a);
         assert_eq!((&placement.worker, placement.epoch), (&worker(1), 3));
         // The drain then retries with an eligible worker.
-        cluster.fixture.now_ms += draining::AGAIN_AFTER_MS;
+        cluster.fixture.now_ms += draining::DRAIN_RETRY_MS;
         cluster.fixture.report(&a, Phase::Running);
         assert!(matches!(&cluster.pass()[..], [Change::Release { .. }]));
     }
@@ -371,7 +371,7 @@ fn failing_pipeline_does_not_migrate_forever() {
         assert_eq!(cluster.fixture.placement(&a).worker, worker(place));
         cluster.fixture.report(&a, failed());
         cluster.pass();
-        cluster.fixture.now_ms += draining::AGAIN_AFTER_MS;
+        cluster.fixture.now_ms += draining::DRAIN_RETRY_MS;
         cluster.pass();
     }
     assert_eq!(cluster.pass(), []);
@@ -387,7 +387,7 @@ fn failed_handover_is_retried_after_delay() {
     cluster.fixture.report(&a, Phase::Stranded { reason: "it is too large".into() });
     cluster.fixture.report(&a, Phase::Running);
     assert_eq!(cluster.pass(), []);
-    cluster.fixture.now_ms += draining::AGAIN_AFTER_MS;
+    cluster.fixture.now_ms += draining::DRAIN_RETRY_MS;
     assert!(matches!(&cluster.pass()[..], [Change::Release { .. }]));
 }
 
@@ -588,7 +588,7 @@ fn old_migrations_are_pruned() {
     cluster.lose(1);
     cluster.pass();
     cluster.fixture.run_all();
-    cluster.fixture.now_ms += MEMORY_MS;
+    cluster.fixture.now_ms += RETENTION_MS;
     assert_eq!(cluster.pass(), []);
     cluster.fixture.now_ms += 1;
     assert_eq!(cluster.pass().len(), 1);

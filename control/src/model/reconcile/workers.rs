@@ -6,22 +6,22 @@ use crate::model::ids::{PipelineKey, WorkerId};
 use crate::model::observations::Liveness;
 use crate::model::state::WorkerStatus;
 
-pub(super) fn judge(pass: &mut ReconcilePass<'_>) {
+pub(super) fn update_statuses(pass: &mut ReconcilePass<'_>) {
     // Handle recovered workers first, so that they can be failover targets.
     let ids: Vec<WorkerId> = pass.state.workers.keys().cloned().collect();
     for id in &ids {
         if pass.observed.workers.get(id) == Some(&Liveness::Alive) {
-            welcome(pass, id);
+            mark_ready(pass, id);
         }
     }
     for id in &ids {
         if let Some(why) = pass.observed.why_gone(id).map(str::to_string) {
-            lose(pass, id, why);
+            mark_lost(pass, id, why);
         }
     }
 }
 
-fn welcome(pass: &mut ReconcilePass<'_>, id: &WorkerId) {
+fn mark_ready(pass: &mut ReconcilePass<'_>, id: &WorkerId) {
     let Some(worker) = pass.state.workers.get(id) else { return };
     if matches!(worker.status, WorkerStatus::Unhealthy | WorkerStatus::Registering) {
         let instance = worker.instance;
@@ -30,7 +30,7 @@ fn welcome(pass: &mut ReconcilePass<'_>, id: &WorkerId) {
     }
 }
 
-fn lose(pass: &mut ReconcilePass<'_>, id: &WorkerId, why: String) {
+fn mark_lost(pass: &mut ReconcilePass<'_>, id: &WorkerId, why: String) {
     let Some(worker) = pass.state.workers.get(id) else { return };
     let keys: Vec<PipelineKey> = pass.state.placed_on(id).into_iter().map(|(key, _)| key.clone()).collect();
     // A fully drained worker is deregistered instead.

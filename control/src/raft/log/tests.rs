@@ -110,7 +110,7 @@ impl LogHistory {
     }
 
     /// Applies a step. Fails if the disk does.
-    async fn take(&mut self, step: &Step, after: &Content) -> Result<(), String> {
+    async fn apply(&mut self, step: &Step, after: &Content) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let last_after = after.entries.last().map(|entry| entry.log_id).or(after.purged);
         match step {
@@ -138,11 +138,11 @@ impl LogHistory {
 
 /// Applies steps until the disk fails. Returns the expected contents before and after the failed step, and the commit
 /// position.
-async fn take_until_failure(disk: &Arc<MemoryDisk>, steps: &[Step]) -> (Content, Content, Option<LogId>) {
+async fn apply_until_failure(disk: &Arc<MemoryDisk>, steps: &[Step]) -> (Content, Content, Option<LogId>) {
     let Ok(mut history) = LogHistory::new(disk) else { return Default::default() };
     for step in steps {
         let after = history.after(step);
-        if history.take(step, &after).await.is_err() {
+        if history.apply(step, &after).await.is_err() {
             return (history.content, after, history.committed);
         }
     }
@@ -156,11 +156,11 @@ proptest! {
     fn durable_writes_survive_any_crash(steps in prop::collection::vec(step(), 1..16), seed: u64) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("no thread is made");
         let whole = Arc::new(MemoryDisk::new());
-        runtime.block_on(take_until_failure(&whole, &steps));
+        runtime.block_on(apply_until_failure(&whole, &steps));
         for write in 0..=whole.writes() {
             let disk = Arc::new(MemoryDisk::new());
             disk.fail_at(write);
-            let (before, after, committed) = runtime.block_on(take_until_failure(&disk, &steps));
+            let (before, after, committed) = runtime.block_on(apply_until_failure(&disk, &steps));
             disk.crash(seed.wrapping_add(write));
             let mut log = RaftLog::open(disk.clone(), Flush::Inline).expect("a crash damages nothing");
             let found = content(&log);

@@ -119,7 +119,7 @@ impl AvroSchema {
     }
 
     fn value(&self, schema: &Schema, reader: &mut AvroReader<'_>, out: &mut DecodedPayload) -> Result<(), Rejection> {
-        match self.resolve(schema).map_err(|why| reader.invalid(why))? {
+        match self.resolve(schema).map_err(|reason| reader.invalid(reason))? {
             Schema::Record(record) => {
                 out.open(b'{')?;
                 for field in &record.fields {

@@ -79,7 +79,7 @@ impl AvroWriter<'_> {
             } else {
                 self.value(&field.schema, value)
             };
-            written.map_err(|why| format!("{}: {why}", field.name))
+            written.map_err(|reason| format!("{}: {reason}", field.name))
         });
         self.depth -= 1;
         written
@@ -103,7 +103,7 @@ impl AvroWriter<'_> {
 
     fn variant(&mut self, variants: &[Schema], value: &Value) -> Result<(), String> {
         let start = self.out.len();
-        let mut why = String::from("the union is empty");
+        let mut reason = String::from("the union is empty");
         // A float would round, so the other variants come first.
         let (floats, others): (Vec<_>, Vec<_>) = (0..).zip(variants).partition(|(_, of)| matches!(of, Schema::Float));
         for (index, variant) in
@@ -112,11 +112,11 @@ impl AvroWriter<'_> {
             self.long(index);
             match self.value(variant, value) {
                 Ok(()) => return Ok(()),
-                Err(error) => why = error,
+                Err(error) => reason = error,
             }
             self.out.truncate(start);
         }
-        Err(why)
+        Err(reason)
     }
 
     /// Returns `None` if the value does not have the type.
@@ -147,8 +147,8 @@ impl AvroWriter<'_> {
             Schema::Decimal(decimal) => self.decimal(decimal, value)?,
             other => {
                 let unit = timestamp_unit(other)?;
-                let of_text = || Some(i128::from(parse_rfc3339(value.as_str()?.as_bytes())?).div_euclid(unit) as i64);
-                self.long(value.as_i64().or_else(of_text)?);
+                let from_text = || Some(i128::from(parse_rfc3339(value.as_str()?.as_bytes())?).div_euclid(unit) as i64);
+                self.long(value.as_i64().or_else(from_text)?);
             }
         }
         Some(())

@@ -75,7 +75,7 @@ impl SparkplugTopic<'_> {
         (device != Some("") && levels.next().is_none()).then_some(topic)
     }
 
-    fn is_of_node(&self, kind: MessageKind) -> bool {
+    fn is_node_message(&self, kind: MessageKind) -> bool {
         self.kind == kind && self.device.is_empty()
     }
 }
@@ -148,10 +148,10 @@ fn bd_seq(payload: &Payload) -> Option<u64> {
 
 /// Records a message of a node, and returns whether messages are missing before it.
 fn advance(node: &mut EdgeNode, topic: &SparkplugTopic<'_>, payload: &Payload) -> bool {
-    if topic.is_of_node(MessageKind::Birth) {
+    if topic.is_node_message(MessageKind::Birth) {
         (node.seq, node.bd_seq, node.time) = (None, bd_seq(payload), 0);
     }
-    let Some(seq) = payload.seq.filter(|_| !topic.is_of_node(MessageKind::Death)).map(|seq| seq as u8) else {
+    let Some(seq) = payload.seq.filter(|_| !topic.is_node_message(MessageKind::Death)).map(|seq| seq as u8) else {
         return false;
     };
     node.time = node.time.max(payload.timestamp.unwrap_or_default());
@@ -170,7 +170,7 @@ fn write_metrics(
 ) -> Result<Option<(Rejection, Vec<u8>)>, Rejection> {
     let birth = node.and_then(|node| node.births.get(topic.device));
     let type_of = |name: &str| birth.and_then(|birth| birth.types.get(name)).copied().unwrap_or_default();
-    let is_will = topic.is_of_node(MessageKind::Death);
+    let is_will = topic.is_node_message(MessageKind::Death);
     let session = node.and_then(|node| node.bd_seq).filter(|_| is_will);
     let is_stale = session.is_some_and(|session| bd_seq(payload).is_some_and(|own| own != session));
     // An NDEATH is written when the node connects, so its timestamp can be older than the node's last message.

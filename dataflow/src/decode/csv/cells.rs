@@ -14,8 +14,8 @@ pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<Csv
     let mut rest = Some(row);
     std::iter::from_fn(move || {
         let row = rest.take()?;
-        let Some((cell, behind)) = cell(row, delimiter) else { return Some(None) };
-        rest = behind;
+        let Some((cell, after)) = cell(row, delimiter) else { return Some(None) };
+        rest = after;
         Some(Some(cell))
     })
 }
@@ -24,9 +24,9 @@ pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<Csv
 fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
     let is_blank = |c: char| matches!(c, ' ' | '\t') && c != char::from(delimiter);
     if let Some(inside) = row.trim_start_matches(is_blank).strip_prefix('"') {
-        let (text, behind) = quoted(inside)?;
-        let behind = behind.trim_start_matches(is_blank);
-        let rest = if behind.is_empty() { None } else { Some(behind.strip_prefix(char::from(delimiter))?) };
+        let (text, after) = quoted(inside)?;
+        let after = after.trim_start_matches(is_blank);
+        let rest = if after.is_empty() { None } else { Some(after.strip_prefix(char::from(delimiter))?) };
         return Some((CsvCell { text, quoted: true }, rest));
     }
     let (text, rest) = match memchr::memchr(delimiter, row.as_bytes()) {

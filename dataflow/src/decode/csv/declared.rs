@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Fields that hold the event type.
 const TYPES: [&str; 2] = ["event_type", "type"];
 /// Default timestamp columns if the program declares none. They match regardless of case and punctuation.
-const TOLD_TIMES: [&str; 2] = ["timestamp", "ts"];
+const DEFAULT_TIME_COLUMNS: [&str; 2] = ["timestamp", "ts"];
 
 /// The fields that are declared consistently across events as numbers or as bools.
 #[derive(Debug, Default)]
@@ -52,13 +52,13 @@ impl CsvLayout {
         let mut missing: BTreeMap<String, Option<Arc<str>>> = BTreeMap::new();
         for name in fields.keys().filter(|name| !is_column(name)) {
             // Two fields with the same normalized name are ambiguous, so neither gets a column.
-            missing.entry(letters(name)).and_modify(|other| *other = None).or_insert(Some(name.clone()));
+            missing.entry(normalize_name(name)).and_modify(|other| *other = None).or_insert(Some(name.clone()));
         }
-        for name in TOLD_TIMES.into_iter().filter(|name| !is_column(name) && !fields.contains_key(*name)) {
+        for name in DEFAULT_TIME_COLUMNS.into_iter().filter(|name| !is_column(name) && !fields.contains_key(*name)) {
             missing.entry(name.into()).or_insert(Some(name.into()));
         }
         let is_free = |name: &str| !fields.contains_key(name) && !TIME_NAMES.contains(&name);
-        for key in [letters, |name: &str| letters(without_unit(name))] {
+        for key in [normalize_name, |name: &str| normalize_name(without_unit(name))] {
             for column in self.columns.iter_mut().filter(|column| is_free(&column.name)) {
                 if let Some(name) = missing.get_mut(&key(&column.name)).and_then(Option::take) {
                     column.name = name;
@@ -121,7 +121,7 @@ fn fields(tables: &InputTables) -> BTreeMap<Arc<str>, CellContent> {
 }
 
 /// Lowercases a name and removes whitespace and punctuation.
-pub(super) fn letters(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 

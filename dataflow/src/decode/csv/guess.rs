@@ -9,7 +9,7 @@
 //! Invariant: a data row is never mistaken for a header, which would drop it. Such input is rejected.
 
 use super::cells::{CsvCell, cells};
-use super::declared::letters;
+use super::declared::normalize_name;
 use super::number::{is_grouped, is_json_number};
 use super::row_end::{RowScan, RowScanner};
 use super::{CellContent, CsvColumn, CsvLayout, DecimalMark};
@@ -51,7 +51,7 @@ impl SampleRow<'_> {
 
     /// Returns the non-empty cells, normalized for comparison with field names.
     fn names(&self) -> BTreeSet<String> {
-        self.cells.iter().filter(|cell| !cell.text.is_empty()).map(|cell| letters(&cell.text)).collect()
+        self.cells.iter().filter(|cell| !cell.text.is_empty()).map(|cell| normalize_name(&cell.text)).collect()
     }
 }
 
@@ -67,9 +67,9 @@ pub struct WantedColumns {
 /// Infers the layout. `is_whole` means that no more lines will be supplied. Returns `None` if more lines are needed, or
 /// an error if the input is unreadable.
 pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Option<CsvGuess>, String> {
-    let (said, above) = separator_line(text);
+    let (declared, above) = separator_line(text);
     let sample = |delimiter: u8| rows(text, above, delimiter, is_whole);
-    let candidates = said.map_or(DELIMITERS.to_vec(), |said| vec![said]);
+    let candidates = declared.map_or(DELIMITERS.to_vec(), |declared| vec![declared]);
     let samples: Vec<Sample<'_>> = candidates.into_iter().map(|delimiter| (delimiter, sample(delimiter))).collect();
     if !wanted.fields.is_empty() && !samples.iter().any(|(_, rows)| starts_with_header(rows, wanted)) {
         let layout = layout_of_fields(samples, &wanted.fields, is_whole);
@@ -79,10 +79,13 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     let (delimiter, rows) = match named {
         Some((sample, _)) => samples.into_iter().nth(sample),
         // Without any delimiter there is one column.
-        None => samples.into_iter().fold(None, better).filter(|(_, rows)| said.is_some() || widest(rows).0 > 0),
+        None => samples
+            .into_iter()
+            .fold(None, better)
+            .filter(|(_, rows)| declared.is_some() || most_common_width(rows).0 > 0),
     }
     .unwrap_or_else(|| (b',', sample(b',')));
-    let (_, width) = widest(&rows);
+    let (_, width) = most_common_width(&rows);
     let is_title = |row: &SampleRow<'_>| row.filled() == 0 || width > 1 && row.filled() * 2 <= width;
     let header = named.map(|(_, header)| header).or_else(|| rows.iter().position(|row| !is_title(row)));
     let Some(header) = header else {
@@ -128,7 +131,7 @@ fn starts_with_header(rows: &[SampleRow<'_>], wanted: &WantedColumns) -> bool {
 }
 
 fn normalized(names: &[Arc<str>]) -> BTreeSet<String> {
-    names.iter().map(|name| letters(name)).collect()
+    names.iter().map(|name| normalize_name(name)).collect()
 }
 
 /// The layout of rows without a header, or `None` until the first row is complete.
@@ -165,7 +168,7 @@ impl CsvLayout {
     /// ```
     pub fn of_rows(names: impl IntoIterator<Item = impl Into<Arc<str>>>, text: &str) -> CsvLayout {
         let samples = DELIMITERS.into_iter().map(|delimiter| (delimiter, rows(text, 0, delimiter, true)));
-        let best = samples.fold(None, better).filter(|(_, rows)| widest(rows).0 > 0);
+        let best = samples.fold(None, better).filter(|(_, rows)| most_common_width(rows).0 > 0);
         let (delimiter, rows) = best.unwrap_or((b',', Vec::new()));
         let data: Vec<&SampleRow<'_>> = rows.iter().collect();
         CsvLayout { decimal_mark: decimal_mark(delimiter, &data), ..CsvLayout::new(delimiter, names) }
@@ -176,8 +179,8 @@ impl CsvLayout {
 fn separator_line(text: &str) -> (Option<u8>, usize) {
     let end = text.find('\n').map_or(text.len(), |at| at + 1);
     let line = text[..end].trim_end_matches(['\r', '\n']).trim_matches('"');
-    let said = line.get(..4).filter(|word| word.eq_ignore_ascii_case("sep=")).map(|_| &line.as_bytes()[4..]);
-    match said {
+    let declared = line.get(..4).filter(|word| word.eq_ignore_ascii_case("sep=")).map(|_| &line.as_bytes()[4..]);
+    match declared {
         Some([delimiter]) if delimiter.is_ascii() => (Some(*delimiter), end),
         _ => (None, 0),
     }
@@ -206,14 +209,14 @@ fn wanted_header(samples: &[Sample<'_>], wanted: &WantedColumns) -> Option<(usiz
 /// Picks the sample with more rows of equal width, or the earlier one on a tie.
 fn better<'t>(best: Option<Sample<'t>>, other: Sample<'t>) -> Option<Sample<'t>> {
     match best {
-        Some(best) if widest(&best.1).0 >= widest(&other.1).0 => Some(best),
+        Some(best) if most_common_width(&best.1).0 >= most_common_width(&other.1).0 => Some(best),
         Some(_) => Some(other),
         None => Some(other),
     }
 }
 
 /// Returns `(row count, width)` for the most common row width above one, or `(0, 1)` if there is none.
-fn widest(rows: &[SampleRow<'_>]) -> (usize, usize) {
+fn most_common_width(rows: &[SampleRow<'_>]) -> (usize, usize) {
     let widths = rows.iter().map(|row| row.cells.len()).filter(|width| *width > 1);
     let mut counts = std::collections::BTreeMap::new();
     for width in widths {
@@ -254,7 +257,7 @@ fn is_value(cell: &str) -> bool {
 }
 
 /// Returns whether all values in a column are spreadsheet serial dates in this century.
-fn counts_days(column: usize, data: &[&SampleRow<'_>]) -> bool {
+fn has_serial_dates(column: usize, data: &[&SampleRow<'_>]) -> bool {
     let mut cells = data.iter().filter_map(|row| row.cells.get(column)).filter(|cell| !cell.text.is_empty()).peekable();
     let is_day = |cell: &CsvCell<'_>| {
         let number = cell.text.replacen(',', ".", 1);
@@ -282,7 +285,7 @@ fn columns(header: &[CsvCell<'_>], data: &[&SampleRow<'_>]) -> Vec<CsvColumn> {
             *number += 1;
         }
         taken.insert(name.clone(), 2);
-        let content = if counts_days(index, data) { CellContent::Day } else { CellContent::Any };
+        let content = if has_serial_dates(index, data) { CellContent::Day } else { CellContent::Any };
         CsvColumn { name, content, unnamed, declared: Default::default() }
     };
     header.iter().enumerate().map(column).collect()
@@ -303,7 +306,7 @@ struct MarkEvidence {
 }
 
 impl MarkEvidence {
-    fn see(&mut self, cell: &str) {
+    fn observe(&mut self, cell: &str) {
         let points = cell.matches('.').count();
         let commas = cell.matches(',').count();
         let is_number = |text: &str| is_json_number(text);
@@ -324,13 +327,13 @@ impl MarkEvidence {
 
     /// Resolves ambiguous evidence. A mark before three digits is a thousands separator if the column also has small
     /// numbers without a mark, or if the delimiter is a comma.
-    fn settled(self, delimiter: u8) -> (bool, bool) {
+    fn resolve(self, delimiter: u8) -> (bool, bool) {
         match (self.point, self.comma) {
             _ if self.dotted => (false, false),
             (false, false) if delimiter == b',' => (self.grouped_by_comma || self.grouped_by_point, false),
             (false, false) if self.small => (self.grouped_by_comma, self.grouped_by_point),
             (false, false) => (self.grouped_by_point, self.grouped_by_comma),
-            told => told,
+            known => known,
         }
     }
 }
@@ -343,9 +346,9 @@ fn decimal_mark(delimiter: u8, data: &[&SampleRow<'_>]) -> DecimalMark {
     for column in 0..width {
         let mut evidence = MarkEvidence::default();
         for cell in data.iter().filter_map(|row| row.cells.get(column)) {
-            evidence.see(&cell.text);
+            evidence.observe(&cell.text);
         }
-        let (point, comma) = evidence.settled(delimiter);
+        let (point, comma) = evidence.resolve(delimiter);
         points += usize::from(point);
         commas += usize::from(comma);
     }

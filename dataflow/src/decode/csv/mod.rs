@@ -20,9 +20,9 @@ pub use guess::{CsvGuess, WantedColumns, guess};
 pub use row_end::{RowScan, RowScanner};
 
 use cells::{CsvCell, cells};
-use declared::{letters, without_unit};
+use declared::{normalize_name, without_unit};
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::eval::written_time::other_meaning;
+use rarog_lang::eval::written_time::numeric_ambiguity;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -170,14 +170,14 @@ impl CsvLayout {
     }
 
     /// Returns whether there are multiple columns and the line has one field for each.
-    pub(crate) fn is_filled_by(&self, line: &[u8]) -> bool {
+    pub(crate) fn is_complete_row(&self, line: &[u8]) -> bool {
         let line = String::from_utf8_lossy(line);
         let cells: Option<Vec<CsvCell<'_>>> = cells(line.trim_end_matches(['\n', '\r']), self.delimiter).collect();
         self.columns.len() > 1 && cells.is_some_and(|cells| cells.len() == self.columns.len())
     }
 
     fn write_row(&self, json: &mut String, row: &str, missing: &mut u64) -> Result<bool, CsvError> {
-        if self.is_header_again(row) || is_frame(row) {
+        if self.is_repeated_header(row) || is_table_border(row) {
             return Ok(false);
         }
         let mut fields = 0;
@@ -201,12 +201,14 @@ impl CsvLayout {
     }
 
     /// Returns whether the row repeats the header, as in concatenated files.
-    fn is_header_again(&self, row: &str) -> bool {
+    fn is_repeated_header(&self, row: &str) -> bool {
         let first = |text: &str| text.chars().find(|c| c.is_alphanumeric()).map(|c| c.to_lowercase().next());
         let named = self.columns.iter().find(|column| !column.unnamed).filter(|_| self.columns.len() > 1);
         let is_same = |(cell, column): (Option<CsvCell<'_>>, &CsvColumn)| {
             let name = if column.unnamed { "" } else { &column.name };
-            cell.is_some_and(|cell| [&*cell.text, without_unit(&cell.text)].map(letters).contains(&letters(name)))
+            cell.is_some_and(|cell| {
+                [&*cell.text, without_unit(&cell.text)].map(normalize_name).contains(&normalize_name(name))
+            })
         };
         named.is_some_and(|named| first(row) == first(&named.name))
             && cells(row, self.delimiter).count() == self.columns.len()
@@ -233,18 +235,18 @@ impl CsvLayout {
         let number = match column.content {
             CellContent::Text => None,
             CellContent::Any if cell.quoted && !self.all_quoted => None,
-            CellContent::Any | CellContent::Day => number::written(&cell.text, self.decimal_mark),
+            CellContent::Any | CellContent::Day => number::inferred(&cell.text, self.decimal_mark),
             CellContent::Integer => number::integer(&cell.text, self.decimal_mark),
             CellContent::Number => number::declared(&cell.text, self.decimal_mark),
             CellContent::Time => {
-                number::written(&cell.text, self.decimal_mark).filter(|number| other_meaning(number).is_none())
+                number::inferred(&cell.text, self.decimal_mark).filter(|number| numeric_ambiguity(number).is_none())
             }
         };
         match number {
-            Some(day) if column.content == CellContent::Day => write_json_string(json, &number::day(&day)),
+            Some(day) if column.content == CellContent::Day => write_json_string(json, &number::serial_date(&day)),
             Some(number) => json.push_str(&number),
             None if column.content == CellContent::Time => {
-                let number = number::written(&cell.text, self.decimal_mark);
+                let number = number::inferred(&cell.text, self.decimal_mark);
                 write_json_string(json, number.as_deref().unwrap_or(&cell.text));
             }
             None => match column.declared.spelling(&cell.text) {
@@ -259,7 +261,7 @@ impl CsvLayout {
 }
 
 /// Returns whether the row is a table border as printed by database shells: `+----+-----+`.
-fn is_frame(row: &str) -> bool {
+fn is_table_border(row: &str) -> bool {
     // Three dashes are required, because `--` denotes a missing value.
     row.contains("---")
         && row.contains(['+', '|'])

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 /// Returns the field as a JSON number if it is unambiguously one. `007`, `+49 30 1234` and integers of more than 64
 /// bits are strings.
-pub(super) fn written(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
+pub(super) fn inferred(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     if !cell.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
         return None;
     }
@@ -40,12 +40,12 @@ pub(in crate::decode) fn is_code(text: &str) -> bool {
 }
 
 /// Converts a spreadsheet serial date (days since the end of 1899) to a local time.
-pub(super) fn day(number: &str) -> String {
+pub(super) fn serial_date(number: &str) -> String {
     /// The Unix epoch as a serial date.
-    const FIRST_DAY: i64 = 25_569;
+    const EPOCH_DAY: i64 = 25_569;
     const DAY_SECONDS: f64 = 86_400.0;
     let (day, part) = number.split_once('.').unwrap_or((number, "0"));
-    let days = day.parse::<i64>().unwrap_or(FIRST_DAY) - FIRST_DAY;
+    let days = day.parse::<i64>().unwrap_or(EPOCH_DAY) - EPOCH_DAY;
     // Spreadsheets write enough digits for seconds.
     let seconds = (format!("0.{part}").parse::<f64>().unwrap_or(0.0) * DAY_SECONDS).round() as i64;
     let time = to_text(&Value::Time((days * 86_400 + seconds) * 1_000_000_000));
@@ -60,7 +60,7 @@ pub(super) fn integer(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
 
 /// Parses a field of a numeric column. With a decimal comma, `1.234` is 1234.
 pub(super) fn declared(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
-    written(cell, mark).or_else(|| {
+    inferred(cell, mark).or_else(|| {
         let cell = cell.replace('\u{2212}', "-");
         ungrouped(cell.strip_prefix('+').unwrap_or(&cell), mark).map(Cow::Owned)
     })

@@ -8,11 +8,11 @@ use memchr::{memchr, memchr3};
 #[derive(Clone, Debug)]
 pub struct RowScanner {
     delimiter: u8,
-    place: RowPlace,
+    state: RowState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RowPlace {
+enum RowState {
     /// At the start of a field, after whitespace only.
     Begin,
     /// In a field without quotes.
@@ -39,12 +39,12 @@ pub enum RowScan {
 impl RowScanner {
     /// Creates a scanner at the start of a row.
     pub fn new(delimiter: u8) -> RowScanner {
-        RowScanner { delimiter, place: RowPlace::Begin }
+        RowScanner { delimiter, state: RowState::Begin }
     }
 
     /// Returns whether a line break here would be part of a field.
     pub fn is_in_quotes(&self) -> bool {
-        self.place == RowPlace::Quoted
+        self.state == RowState::Quoted
     }
 
     /// Continues scanning with the next bytes. After a row ends, the scanner is at the start of the next one.
@@ -52,28 +52,28 @@ impl RowScanner {
         let mut at = 0;
         while at < bytes.len() {
             let rest = &bytes[at..];
-            let skipped = match self.place {
-                RowPlace::Bare => memchr3(self.delimiter, b'\n', b'\r', rest),
-                RowPlace::Quoted => memchr(b'"', rest),
-                RowPlace::Begin | RowPlace::Quote | RowPlace::Closed => Some(0),
+            let skipped = match self.state {
+                RowState::Bare => memchr3(self.delimiter, b'\n', b'\r', rest),
+                RowState::Quoted => memchr(b'"', rest),
+                RowState::Begin | RowState::Quote | RowState::Closed => Some(0),
             };
             let Some(skipped) = skipped else { return RowScan::Open };
             let byte = rest[skipped];
             at += skipped + 1;
-            self.place = match (self.place, byte) {
-                (RowPlace::Quoted, _) => RowPlace::Quote,
-                (RowPlace::Quote, b'"') => RowPlace::Quoted,
+            self.state = match (self.state, byte) {
+                (RowState::Quoted, _) => RowState::Quote,
+                (RowState::Quote, b'"') => RowState::Quoted,
                 (_, b'\n' | b'\r') => {
-                    self.place = RowPlace::Begin;
+                    self.state = RowState::Begin;
                     let is_pair = byte == b'\r' && bytes.get(at) == Some(&b'\n');
                     return RowScan::End(at + usize::from(is_pair));
                 }
-                (_, byte) if byte == self.delimiter => RowPlace::Begin,
-                (RowPlace::Quote | RowPlace::Closed, b' ' | b'\t') => RowPlace::Closed,
-                (RowPlace::Quote | RowPlace::Closed, _) => return RowScan::Misquoted(at - 1),
-                (RowPlace::Begin, b' ' | b'\t') => RowPlace::Begin,
-                (RowPlace::Begin, b'"') => RowPlace::Quoted,
-                (RowPlace::Begin | RowPlace::Bare, _) => RowPlace::Bare,
+                (_, byte) if byte == self.delimiter => RowState::Begin,
+                (RowState::Quote | RowState::Closed, b' ' | b'\t') => RowState::Closed,
+                (RowState::Quote | RowState::Closed, _) => return RowScan::Misquoted(at - 1),
+                (RowState::Begin, b' ' | b'\t') => RowState::Begin,
+                (RowState::Begin, b'"') => RowState::Quoted,
+                (RowState::Begin | RowState::Bare, _) => RowState::Bare,
             };
         }
         RowScan::Open

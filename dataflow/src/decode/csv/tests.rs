@@ -112,13 +112,13 @@ fn row_boundaries_are_independent_of_input_splits() {
         let mut start = 0;
         let mut at = 0;
         for piece in text.as_bytes().chunks(size) {
-            let behind = at + piece.len();
-            while let RowScan::End(length) = scanner.scan(&text.as_bytes()[at..behind]) {
+            let end = at + piece.len();
+            while let RowScan::End(length) = scanner.scan(&text.as_bytes()[at..end]) {
                 at += length;
                 rows.push(text[start..at].trim_end_matches(['\n', '\r']));
                 start = at;
             }
-            at = behind;
+            at = end;
         }
         // A CRLF that is split across reads yields an extra empty row.
         rows.retain(|row| !row.is_empty());

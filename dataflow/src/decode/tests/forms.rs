@@ -1,6 +1,6 @@
 //! Tests of event types, fields and timestamps in each input format (docs/language.md).
 
-use super::plans::{Of, lines, messages, plan, reasons, rows};
+use super::plans::{TestInput, lines, messages, plan, reasons, rows};
 use crate::batch::Chunk;
 use crate::decode::{DecodedMessages, Decoder};
 use rarog_lang::plan::{TimeNotation, TimeUnit};
@@ -15,7 +15,7 @@ fn text(text: &str) -> Value {
 
 #[test]
 fn event_type_takes_precedence_over_type() {
-    let decoder = Decoder::new(&plan(&[Of::any("A", &["i", "type", "event_type", "data"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &["i", "type", "event_type", "data"])]));
     let input = r#"{"event_type":"A","i":1}
 {"type":"A","i":2}
 {"event_type":"A","type":"inner","i":3}
@@ -56,7 +56,7 @@ fn event_type_takes_precedence_over_type() {
 #[test]
 fn time_field_precedence() {
     let fields = [("s", Type::Str), ("at", Type::Time), ("later", Type::Time)];
-    let decoder = Decoder::new(&plan(&[Of::any("A", &[]), Of::declared("D", &fields, &["at"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &[]), TestInput::declared("D", &fields, &["at"])]));
     for (line, time) in [
         (r#"{"type":"A"}"#, 0),
         (r#"{"type":"A","ts":3,"timestamp":2,"@timestamp":1}"#, MS),
@@ -91,7 +91,7 @@ fn time_field_precedence() {
 }
 
 /// Decodes lines. Returns the event times in ms, the columns, and the messages of dead letters and warnings.
-fn times_and_words(of: Of, text: &str) -> (Vec<i64>, Vec<Vec<Value>>, Vec<String>) {
+fn decode_with_diagnostics(of: TestInput, text: &str) -> (Vec<i64>, Vec<Vec<Value>>, Vec<String>) {
     let decoded = lines(&Decoder::new(&plan(&[of])), text.as_bytes());
     let times = decoded.inputs[0].as_ref().map(|rows| rows.time.iter().map(|time| time / MS).collect());
     let dead = decoded.dead.iter().map(|dead| format!("{}: {}", dead.reason, dead.detail));
@@ -103,7 +103,7 @@ fn times_and_words(of: Of, text: &str) -> (Vec<i64>, Vec<Vec<Value>>, Vec<String
 fn timestamps_use_declared_format() {
     let fields = [("at", Type::Time), ("until", Type::Time), ("all", Type::Array(Type::Time.into()))];
     let times = TimeNotation { unit: Some(TimeUnit::Seconds), zone: Some("Europe/Berlin".into()), format: None };
-    let of = Of { times, whole: true, ..Of::declared("D", &fields, &["at", "until", "all"]) };
+    let of = TestInput { times, whole: true, ..TestInput::declared("D", &fields, &["at", "until", "all"]) };
     let text = r#"{"type":"D","at":7,"until":"2023-08-20 11:09","all":[8,"9",null,"1970-01-01T01:00:10"]}"#;
     let decoded = lines(&Decoder::new(&plan(&[of])), text.as_bytes());
     let of_rows = decoded.inputs[0].as_ref();
@@ -120,7 +120,7 @@ fn timestamps_use_declared_format() {
 
 #[test]
 fn nested_time_field() {
-    let nested = || Of { time_field: Some("meta.sent.at"), ..Of::any("A", &["i"]) };
+    let nested = || TestInput { time_field: Some("meta.sent.at"), ..TestInput::any("A", &["i"]) };
     let text = r#"{"type":"A","i":1,"meta":{"sent":{"at":"1970-01-01T00:00:05Z"}},"ts":9}
 {"type":"A","i":2,"meta":{"sent":{"at":null}},"ts":9}
 {"type":"A","i":3,"meta":"1970-01-01T00:00:05Z","ts":9}
@@ -128,12 +128,12 @@ fn nested_time_field() {
 {"type":"A","i":6,"meta.sent.at":6,"meta":{"sent":{"at":7}}}
 {"type":"A","i":7,"meta":{"sent":{"at":"soon"}},"ts":9}
 "#;
-    let (times, _, words) = times_and_words(nested(), text);
+    let (times, _, diagnostics) = decode_with_diagnostics(nested(), text);
     assert_eq!(times, [5000, 9, 9, 5000, 6]);
-    let way_out = "its format is not recognized; specify it: .from(…, time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\")";
+    let hint = "its format is not recognized; specify it: .from(…, time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\")";
     assert_eq!(
-        words,
-        [format!("bad_event_time: field meta.sent.at of A has the invalid timestamp \"soon\": {way_out}")]
+        diagnostics,
+        [format!("bad_event_time: field meta.sent.at of A has the invalid timestamp \"soon\": {hint}")]
     );
 }
 
@@ -145,24 +145,24 @@ fn invalid_timestamp_warns_once_or_rejects() {
 {"type":"A","timestamp":null}
 {"type":"A","timestamp":true}
 "#;
-    let why = "field timestamp of A has the invalid timestamp \"2023-08-20T11:09:07\": it has no time zone; specify one: .from(…, time_zone: \"Europe/Berlin\")";
-    let (times, _, words) = times_and_words(Of::any("A", &[]), text);
+    let reason = "field timestamp of A has the invalid timestamp \"2023-08-20T11:09:07\": it has no time zone; specify one: .from(…, time_zone: \"Europe/Berlin\")";
+    let (times, _, diagnostics) = decode_with_diagnostics(TestInput::any("A", &[]), text);
     assert_eq!(times, [5, 5, 6, 6, 6]);
-    assert_eq!(words, [format!("Some(20): {why}. The record is treated as having no timestamp")]);
-    let (times, _, words) = times_and_words(Of { timed: true, ..Of::any("A", &[]) }, text);
+    assert_eq!(diagnostics, [format!("Some(20): {reason}. The record is treated as having no timestamp")]);
+    let (times, _, diagnostics) = decode_with_diagnostics(TestInput { timed: true, ..TestInput::any("A", &[]) }, text);
     assert_eq!(times, [5, 6, 6]);
     let of_bool = "field timestamp of A has the invalid timestamp true: it is neither a string nor a number; if it is not a timestamp, declare it: event A: timestamp: any";
-    assert_eq!(words, [format!("bad_event_time: {why}"), format!("bad_event_time: {of_bool}")]);
-    let of = Of { timed: true, ..Of::declared("A", &[("timestamp", Type::Any)], &[]) };
-    let (times, _, words) = times_and_words(of, text);
+    assert_eq!(diagnostics, [format!("bad_event_time: {reason}"), format!("bad_event_time: {of_bool}")]);
+    let of = TestInput { timed: true, ..TestInput::declared("A", &[("timestamp", Type::Any)], &[]) };
+    let (times, _, diagnostics) = decode_with_diagnostics(of, text);
     assert_eq!(times, [5, 5, 6, 6, 6]);
-    assert_eq!(words, [format!("Some(20): {why}. The record is treated as having no timestamp")]);
+    assert_eq!(diagnostics, [format!("Some(20): {reason}. The record is treated as having no timestamp")]);
 }
 
 #[test]
 fn rejected_records_are_rolled_back() {
     let fields = [("at", Type::Time), ("f", Type::Float), ("n", Type::Int), ("tags", Type::Array(Type::Str.into()))];
-    let decoder = Decoder::new(&plan(&[Of::declared("D", &fields, &["f"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::declared("D", &fields, &["f"])]));
     let deep = |depth: usize| format!(r#"{{"type":"D","x":{}{}}}"#, "[".repeat(depth), "]".repeat(depth));
     let large = |bytes: usize| format!(r#"{{"type":"D","x":"{}"}}"#, "x".repeat(bytes - 19));
     let bad = [
@@ -200,8 +200,8 @@ fn rejected_records_are_rolled_back() {
 
 #[test]
 fn unread_types_are_validated_and_advance_clock() {
-    let unread = Of { read: false, ..Of::declared("U", &[("at", Type::Time), ("n", Type::Int)], &[]) };
-    let decoder = Decoder::new(&plan(&[Of::any("A", &["i"]), unread]));
+    let unread = TestInput { read: false, ..TestInput::declared("U", &[("at", Type::Time), ("n", Type::Int)], &[]) };
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &["i"]), unread]));
     let input = "{\"type\":\"U\",\"at\":5,\"ts\":9}\n{\"type\":\"V\",\"ts\":6}\n{\"type\":\"A\",\"ts\":4}\n{\"type\":\"U\",\"n\":true}\n";
     let decoded = lines(&decoder, input.as_bytes());
     assert_eq!(decoded.chunk.clocks, [5 * MS, 6 * MS, 6 * MS]);
@@ -212,7 +212,7 @@ fn unread_types_are_validated_and_advance_clock() {
 
 #[test]
 fn missing_timestamp_is_inherited() {
-    let decoder = Decoder::new(&plan(&[Of::any("A", &[])]));
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &[])]));
     let mut carry_chain = crate::decode::TimeCarryChain::default();
     let chunks = [
         r#"{"type":"A"}"#,
@@ -240,7 +240,7 @@ fn missing_timestamp_is_inherited() {
 
 #[test]
 fn decodes_plain_and_escaped_strings() {
-    let decoder = Decoder::new(&plan(&[Of::declared("D", &[("s", Type::Str)], &["s", "x"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::declared("D", &[("s", Type::Str)], &["s", "x"])]));
     let input = "{\"type\":\"D\",\"s\":\"plain é\",\"x\":\"a\\nb\"}\n{\"s\":\"\\u00e9\\\"\",\"type\":\"D\"}\n{\"type\":\"D\",\"x\":\"z\"}";
     let decoded = lines(&decoder, input.as_bytes());
     let expected = [[text("plain é"), text("a\nb")], [text("é\""), Value::Null], [Value::Null, text("z")]];
@@ -249,7 +249,7 @@ fn decodes_plain_and_escaped_strings() {
 
 #[test]
 fn invalid_utf8_dead_letter_keeps_bytes() {
-    let decoder = Decoder::new(&plan(&[Of::any("A", &["s"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &["s"])]));
     let input = b"{\"type\":\"A\",\"s\":\"\xff\"}\n{\"type\":\"A\",\"s\":\"\xc3\xa9\"}\n\xff\n";
     let decoded = lines(&decoder, input);
     assert_eq!(reasons(&decoded), [("bad_json", 0), ("bad_json", 2)]);
@@ -260,7 +260,7 @@ fn invalid_utf8_dead_letter_keeps_bytes() {
 
 #[test]
 fn whole_records_exclude_envelope() {
-    let of = Of { whole: true, ..Of::declared("D", &[("f", Type::Float)], &[]) };
+    let of = TestInput { whole: true, ..TestInput::declared("D", &[("f", Type::Float)], &[]) };
     let decoder = Decoder::new(&plan(&[of]));
     let input = r#"{"type":"D","f":1,"o":{"p":null}}
 {"event_type":"D","type":"x","f":1.5}
@@ -274,7 +274,7 @@ fn whole_records_exclude_envelope() {
 
 #[test]
 fn messages_use_topic_and_arrival_time() {
-    let decoder = Decoder::new(&plan(&[Of::any("A", &["i"])]));
+    let decoder = Decoder::new(&plan(&[TestInput::any("A", &["i"])]));
     let now = 1_700_000_000 * NS;
     let list: [(&[u8], Option<&str>); 14] = [
         (b"{\"i\":1}", Some("x/A")),
@@ -315,8 +315,10 @@ fn messages_use_topic_and_arrival_time() {
 
 #[test]
 fn decodes_evt_lines() {
-    let decoder =
-        Decoder::new(&plan(&[Of::any("A", &["i", "field_0"]), Of::declared("D", &[("f", Type::Float)], &["f"])]));
+    let decoder = Decoder::new(&plan(&[
+        TestInput::any("A", &["i", "field_0"]),
+        TestInput::declared("D", &[("f", Type::Float)], &["f"]),
+    ]));
     let input = b"# x\nA { i: 1 }\n@100 A(7)\nD { f: x }\n\nD { f: 2 }\nnonsense\n{\"type\":\"A\",\"i\":3,\"ts\":4}\n{\"i\":4}\n{\nA { i: \xff }\nBATCH 200\n{\"type\":\"A\",\"ts\":4}";
     let decoded = decoder.evt(Chunk::default(), input, 0);
     let expected = [
@@ -337,7 +339,7 @@ fn decodes_evt_lines() {
 #[test]
 fn size_limit_excludes_topic_fields() {
     let event: std::sync::Arc<str> = "A".into();
-    let mut plan = plan(&[Of::any("A", &["device"])]);
+    let mut plan = plan(&[TestInput::any("A", &["device"])]);
     let topic = rarog_lang::topic::TopicPattern::parse("tele/{device}").ok();
     let untyped = rarog_lang::plan::UntypedMessage::OwnEvent;
     plan.subscriptions[0] = rarog_lang::plan::Subscription { event, topic, untyped, ..Default::default() };

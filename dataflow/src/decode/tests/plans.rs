@@ -8,7 +8,7 @@ use rarog_lang::span::Span;
 use rarog_lang::value::{Type, Value};
 
 /// An input of a plan.
-pub struct Of {
+pub struct TestInput {
     pub event: &'static str,
     pub declared: Option<Vec<(&'static str, Type)>>,
     pub time_field: Option<&'static str>,
@@ -20,10 +20,10 @@ pub struct Of {
     pub read: bool,
 }
 
-impl Of {
+impl TestInput {
     /// An undeclared type of which these columns are read.
-    pub fn any(event: &'static str, columns: &[&'static str]) -> Of {
-        Of {
+    pub fn any(event: &'static str, columns: &[&'static str]) -> TestInput {
+        TestInput {
             event,
             declared: None,
             time_field: None,
@@ -36,13 +36,13 @@ impl Of {
     }
 
     /// A declared type of which these columns are read.
-    pub fn declared(event: &'static str, fields: &[(&'static str, Type)], columns: &[&'static str]) -> Of {
+    pub fn declared(event: &'static str, fields: &[(&'static str, Type)], columns: &[&'static str]) -> TestInput {
         let time_field = fields.iter().find(|(_, ty)| *ty == Type::Time).map(|(name, _)| *name);
-        Of { declared: Some(fields.to_vec()), time_field, ..Of::any(event, columns) }
+        TestInput { declared: Some(fields.to_vec()), time_field, ..TestInput::any(event, columns) }
     }
 }
 
-pub fn plan(inputs: &[Of]) -> Plan {
+pub fn plan(inputs: &[TestInput]) -> Plan {
     // Untyped messages take their type from the last topic level.
     let all = Subscription { untyped: UntypedMessage::LastPart, ..Subscription::default() };
     let mut plan = Plan { subscriptions: vec![all], ..Plan::default() };

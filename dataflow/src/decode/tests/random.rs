@@ -1,7 +1,7 @@
 //! Differential tests against the reference decoder, with arbitrary documents, fixed-shape producers and mutated bytes.
 //! Lines are decoded in chunks, where templates apply, and individually, where they do not.
 
-use super::plans::{Of, lines, messages, plan};
+use super::plans::{TestInput, lines, messages, plan};
 use super::reference::{Outcome, alike, maps_alike, outcome, times_alike, types};
 use crate::batch::{Chunk, phase};
 use crate::decode::Decoder;
@@ -123,7 +123,7 @@ impl Random {
         format!("\"{}\":{}", self.pick(&KEYS), self.value(depth))
     }
 
-    fn inputs(&mut self) -> Vec<Of> {
+    fn inputs(&mut self) -> Vec<TestInput> {
         let types = types();
         let events = ["A", "B", "a_type_with_a_long_name", "U"];
         events
@@ -135,8 +135,11 @@ impl Random {
                     declared.into_iter().map(|name| (name, types[self.below(types.len())].clone())).collect();
                 let more = ["type", "data", "timestamp", "z", "event_type"];
                 let columns: Vec<_> = names.iter().chain(&more).filter(|_| self.one_in(2)).copied().collect();
-                let mut of =
-                    if self.one_in(2) { Of::any(event, &columns) } else { Of::declared(event, &fields, &columns) };
+                let mut of = if self.one_in(2) {
+                    TestInput::any(event, &columns)
+                } else {
+                    TestInput::declared(event, &fields, &columns)
+                };
                 of.whole = self.one_in(2);
                 of.timed = self.one_in(2);
                 if self.one_in(3) {
@@ -247,13 +250,13 @@ fn outcomes(decoded: &DecodedChunk, count: usize) -> Vec<Outcome> {
 }
 
 /// Returns whether an outcome matches the reference. `arrival` is the time of records without a timestamp.
-fn same(ours: &Outcome, reference: &Outcome, inputs: &[Of], arrival: i64) -> bool {
+fn same(ours: &Outcome, reference: &Outcome, inputs: &[TestInput], arrival: i64) -> bool {
     match (ours, reference) {
-        (Outcome::Row(a, time, columns, whole), Outcome::Row(b, told, expected, record)) => {
+        (Outcome::Row(a, time, columns, whole), Outcome::Row(b, expected_time, expected, record)) => {
             let same_columns = columns.iter().zip(expected).all(|(a, b)| alike(a, b));
             let same_whole = !inputs[*a].whole || maps_alike(whole, record);
             a == b
-                && time.is_some_and(|time| times_alike(time, told.unwrap_or(arrival)))
+                && time.is_some_and(|time| times_alike(time, expected_time.unwrap_or(arrival)))
                 && columns.len() == expected.len()
                 && same_columns
                 && same_whole
@@ -264,7 +267,7 @@ fn same(ours: &Outcome, reference: &Outcome, inputs: &[Of], arrival: i64) -> boo
 }
 
 /// Checks a chunk as lines, and returns the number of decoded records.
-fn check_lines(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) -> u64 {
+fn check_lines(decoder: &Decoder, inputs: &[TestInput], chunk: &[Vec<u8>]) -> u64 {
     let mut text = chunk.join(&b'\n');
     text.push(b'\n');
     let decoded = lines(decoder, &text);
@@ -287,7 +290,7 @@ fn check_lines(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) -> u64 {
     decoded.records
 }
 
-fn check_messages(decoder: &Decoder, inputs: &[Of], chunk: &[Vec<u8>]) {
+fn check_messages(decoder: &Decoder, inputs: &[TestInput], chunk: &[Vec<u8>]) {
     const TOPICS: [Option<&str>; 4] = [None, Some("A"), Some("B"), Some("V")];
     const ARRIVAL: i64 = i64::MAX - 1;
     let topic = |index: usize| TOPICS[index / 5 % 4];

@@ -3,9 +3,9 @@
 //! Documented differences from serde_json: numbers outside the float range are null, and integers outside i64 are
 //! floats.
 
-use super::plans::Of;
+use super::plans::TestInput;
 use crate::decode::JSON_DEPTH;
-use rarog_lang::eval::convert::convert_written;
+use rarog_lang::eval::convert::convert_lenient;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::eval::written_time::TimeReader;
 use rarog_lang::value::{Map, Type, Value};
@@ -56,10 +56,10 @@ pub fn parse(line: &[u8]) -> Option<Json> {
 }
 
 /// The time fields that apply if the program declares none.
-const USUAL: [&str; 3] = ["@timestamp", "timestamp", "ts"];
+const DEFAULT_TIME_FIELDS: [&str; 3] = ["@timestamp", "timestamp", "ts"];
 
 /// Decodes a line for these inputs.
-pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
+pub fn outcome(line: &[u8], inputs: &[TestInput], topic: Option<&str>) -> Outcome {
     let Some(json) = parse(line) else { return Outcome::Dead("bad_json") };
     let Json::Object(object) = json else { return Outcome::Dead("not_object") };
     let text = |key: &str| object.get(key).and_then(Json::as_str);
@@ -98,24 +98,24 @@ pub fn outcome(line: &[u8], inputs: &[Of], topic: Option<&str>) -> Outcome {
     let times = input.map(|input| inputs[input].times.clone()).unwrap_or_default();
     let times = TimeReader::try_from(times).expect("the notation is right");
     let inner = if let Some(Value::Map(data)) = all.get("data") { data } else { &all };
-    let told = {
-        let mut usual = [inner, &all].into_iter().flat_map(|map| USUAL.map(|key| map.get(key))).flatten();
+    let default_time = {
+        let mut usual = [inner, &all].into_iter().flat_map(|map| DEFAULT_TIME_FIELDS.map(|key| map.get(key))).flatten();
         usual.find_map(|value| time(value, &times))
     };
-    let Some(index) = input else { return Outcome::Unread(told) };
+    let Some(index) = input else { return Outcome::Unread(default_time) };
     let of = &inputs[index];
     let declared = of.time_field.and_then(|field| field_at(&record, field)).filter(|value| **value != Value::Null);
     let time = match declared.map(|value| time(value, &times)) {
         Some(Some(time)) => Some(time),
         Some(None) => return Outcome::Dead("bad_event_time"),
-        None if told.is_none() && of.timed && of.read && is_missed(&[inner, &all], of) => {
+        None if default_time.is_none() && of.timed && of.read && expects_timestamp(&[inner, &all], of) => {
             return Outcome::Dead("bad_event_time");
         }
-        None => told,
+        None => default_time,
     };
     for (name, ty) in of.declared.iter().flatten() {
         if let Some(value) = record.get_mut(*name).or_else(|| beside.get_mut(*name)) {
-            match written(ty, std::mem::take(value), &times) {
+            match coerce(ty, std::mem::take(value), &times) {
                 Some(converted) => *value = converted,
                 None => return Outcome::Dead("bad_field"),
             }
@@ -140,8 +140,8 @@ fn time(value: &Value, times: &TimeReader) -> Option<i64> {
 }
 
 /// Returns whether the first default time field is present and not declared with another type.
-fn is_missed(maps: &[&Map; 2], of: &Of) -> bool {
-    let fields = maps.iter().flat_map(|map| USUAL.map(|key| (key, map.get(key).unwrap_or(&Value::Null))));
+fn expects_timestamp(maps: &[&Map; 2], of: &TestInput) -> bool {
+    let fields = maps.iter().flat_map(|map| DEFAULT_TIME_FIELDS.map(|key| (key, map.get(key).unwrap_or(&Value::Null))));
     let first = fields.into_iter().find(|(_, value)| **value != Value::Null);
     let is_declared = |key: &str| of.declared.iter().flatten().any(|(name, ty)| *name == key && *ty != Type::Time);
     first.is_some_and(|(key, _)| !is_declared(key))
@@ -157,12 +157,12 @@ fn field_at<'r>(record: &'r Map, path: &str) -> Option<&'r Value> {
 }
 
 /// Coerces a value to a declared type.
-fn written(ty: &Type, value: Value, times: &TimeReader) -> Option<Value> {
+fn coerce(ty: &Type, value: Value, times: &TimeReader) -> Option<Value> {
     match (ty, value) {
         (Type::Time, value) if value != Value::Null => time(&value, times).map(Value::Time),
         (Type::Str, number @ (Value::Int(_) | Value::Float(_))) => Some(Value::Str(to_text(&number).into())),
         (Type::Array(element), Value::Array(items)) => {
-            let items: Option<_> = items.iter().map(|item| written(element, item.clone(), times)).collect();
+            let items: Option<_> = items.iter().map(|item| coerce(element, item.clone(), times)).collect();
             items.map(|items| Value::Array(Arc::new(items)))
         }
         (Type::Map(..) | Type::Record(..), Value::Map(map)) => {
@@ -172,12 +172,12 @@ fn written(ty: &Type, value: Value, times: &TimeReader) -> Option<Value> {
                     Type::Record(_, fields) => fields.iter().find(|(field, _)| field == key).map(|(_, ty)| ty),
                     _ => None,
                 };
-                Some((key.clone(), ty.map_or_else(|| Some(value.clone()), |ty| written(ty, value.clone(), times))?))
+                Some((key.clone(), ty.map_or_else(|| Some(value.clone()), |ty| coerce(ty, value.clone(), times))?))
             };
             let map: Option<Map> = map.iter().map(entry).collect();
             map.map(|map| Value::Map(Arc::new(map)))
         }
-        (ty, value) => convert_written(ty, value),
+        (ty, value) => convert_lenient(ty, value),
     }
 }
 

@@ -1,7 +1,7 @@
 //! A column of stored records, which supports appending, trimming at the front and gathering rows. Strings are copied,
 //! so that a few stored records do not keep whole input chunks in memory.
 
-use super::room::{trim, trim_text};
+use super::capacity::{trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
 use crate::cpu::prefetch;
 use rarog_lang::eval::order::same_key;

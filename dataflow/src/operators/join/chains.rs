@@ -45,7 +45,7 @@ impl Chains {
     }
 
     /// Returns whether the load factor has reached one.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.links.len() >= self.heads.len()
     }
 
@@ -87,8 +87,8 @@ impl Chains {
         std::iter::from_fn(move || {
             while next != NONE && next >= front {
                 let row = next;
-                let (of, behind) = self.links[row as usize];
-                next = behind;
+                let (of, older) = self.links[row as usize];
+                next = older;
                 if of == tag {
                     return Some(row);
                 }
@@ -110,7 +110,7 @@ mod tests {
         for row in 0..200u64 {
             chains.push((row % 3 != 0).then_some(((row % 5) << 32) | (row % 2)));
         }
-        assert!(chains.is_crowded());
+        assert!(chains.is_full());
         let found: Vec<u32> = chains.walk((4 << 32) | 1, 50).collect();
         let expected: Vec<u32> = (50..200).rev().filter(|row| row % 3 != 0 && row % 5 == 4 && row % 2 == 1).collect();
         assert_eq!(found, expected);

@@ -185,7 +185,7 @@ fn conditions(join: &Join, within: &[(u32, Expr, Expr)]) -> Vec<Expr> {
 fn route(from: usize, classes: &[EquivalenceClass], inputs: &mut [JoinInput], conditions: &[Expr]) -> Vec<LookupStep> {
     let mut found = vec![false; inputs.len()];
     found[from] = true;
-    let mut asked = vec![false; conditions.len()];
+    let mut applied = vec![false; conditions.len()];
     let mut steps = Vec::new();
     for _ in 1..inputs.len() {
         let shared = |input: usize| -> Vec<(usize, usize)> {
@@ -200,10 +200,10 @@ fn route(from: usize, classes: &[EquivalenceClass], inputs: &mut [JoinInput], co
         };
         let step = step(input, &shared, inputs);
         found[input] = true;
-        let ready = |place: &usize| !asked[*place] && reads(&conditions[*place]).iter().all(|(read, _)| found[*read]);
+        let ready = |place: &usize| !applied[*place] && reads(&conditions[*place]).iter().all(|(read, _)| found[*read]);
         let ready: Vec<usize> = (0..conditions.len()).filter(ready).collect();
         for place in &ready {
-            asked[*place] = true;
+            applied[*place] = true;
         }
         let condition = ready.iter().map(|place| conditions[*place].clone());
         let condition = condition.reduce(|all, next| Expr::And(Box::new(all), Box::new(next)));
@@ -280,8 +280,8 @@ mod tests {
     fn conditions_are_pushed_down() {
         let residual = Expr::And(Box::new(less((0, 1), (2, 1))), Box::new(less((0, 2), (1, 2))));
         let layout = JoinLayout::new(&join(3, vec![], Some(residual)));
-        let asked: Vec<_> = layout.routes[0].iter().map(|step| step.condition.clone()).collect();
-        assert_eq!(asked, [Some(less((0, 2), (1, 2))), Some(less((0, 1), (2, 1)))]);
+        let applied: Vec<_> = layout.routes[0].iter().map(|step| step.condition.clone()).collect();
+        assert_eq!(applied, [Some(less((0, 2), (1, 2))), Some(less((0, 1), (2, 1)))]);
         assert!(layout.routes[0].iter().all(|step| step.index.is_none()));
     }
 }

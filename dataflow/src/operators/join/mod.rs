@@ -10,6 +10,7 @@
 //! time by more than the window, and on an outer side it is then emitted if unmatched. Work is done per chunk, but
 //! results depend only on per-record clocks, never on chunk boundaries.
 
+mod capacity;
 mod cells;
 mod chains;
 mod formulas;
@@ -19,7 +20,6 @@ mod lookup;
 mod records;
 mod reorder_buffer;
 mod results;
-mod room;
 mod saved;
 mod side;
 #[cfg(test)]
@@ -44,7 +44,7 @@ pub struct Join {
     layout: JoinLayout,
     window: i64,
     /// For each input, whether it is an outer side that emits unmatched records.
-    kept: Vec<bool>,
+    is_outer: Vec<bool>,
     arrival_order: Arc<ArrivalOrder>,
     filters: Vec<InputFilter>,
     waiting: ReorderBuffer,
@@ -80,7 +80,7 @@ impl Join {
             results: JoinResults::new(join, &layout, context),
             watermark: context.watermark(),
             entered: 1,
-            kept,
+            is_outer: kept,
             layout,
         }
     }
@@ -111,7 +111,7 @@ impl Join {
             let mut next: Vec<u32> = self.sides.iter().map(|side| side.records.len() as u32).collect();
             for (input, new_records) in new_records.iter().enumerate() {
                 let rows: Vec<u32> = (0..new_records.time.len() as u32).collect();
-                self.sides[input].append(new_records, &rows, self.kept[input]);
+                self.sides[input].append(new_records, &rows, self.is_outer[input]);
             }
             for place in &mut places {
                 let next = &mut next[place.input as usize];
@@ -138,7 +138,7 @@ impl Join {
             sorted.to_mut().sort_by_key(time);
         }
         let first = self.sides[input].records.len() as u32;
-        self.sides[input].append(&passed.new_records, &sorted, self.kept[input]);
+        self.sides[input].append(&passed.new_records, &sorted, self.is_outer[input]);
         let numbered =
             |(&row, number): (&u32, u32)| WaitingRecord { row: number, ..place(input, order, passed, chunk, row) };
         places.extend(sorted.iter().zip(first..).map(numbered));
@@ -154,13 +154,13 @@ impl Join {
             let input = entry.input as usize;
             let join_input = &self.layout.inputs[input];
             // A single outer input emits its records when they expire.
-            if join_input.is_keyed(&self.sides[input].records, entry.row as usize) && self.kept != [true] {
+            if join_input.is_keyed(&self.sides[input].records, entry.row as usize) && self.is_outer != [true] {
                 self.lookups.look_up(index, &self.sides, entering, &mut found);
             }
             self.sides[input].enter(join_input, entry.number);
         }
         self.lookups.finish(&self.sides, entering, &mut found);
-        for input in (0..self.sides.len()).filter(|input| self.kept[*input]) {
+        for input in (0..self.sides.len()).filter(|input| self.is_outer[*input]) {
             for row in &found.rows[input] {
                 self.sides[input].match_row(*row);
             }
@@ -170,7 +170,7 @@ impl Join {
     }
 
     /// Expires the records that the watermark has passed. Returns the unmatched ones of outer sides.
-    fn leave(&mut self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Vec<Rows> {
+    fn expire(&mut self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Vec<Rows> {
         let w = progress.last();
         let mut parts = Vec::new();
         for input in 0..self.sides.len() {
@@ -178,10 +178,10 @@ impl Join {
             let mut left = Vec::new();
             while let Some(time) = side.records.time.get(side.front) {
                 let end = time.saturating_add(self.window);
-                if !has_left(end, w) {
+                if !is_expired(end, w) {
                     break;
                 }
-                if self.kept[input] && !side.matched[side.front] {
+                if self.is_outer[input] && !side.matched[side.front] {
                     let index = progress.reaches(end.saturating_add(1)) as u64;
                     left.push((index << phase::BITS | phase::FIRED, end, side.front as u32));
                 }
@@ -194,7 +194,7 @@ impl Join {
 }
 
 /// Returns whether the watermark has passed the end of a record's window.
-fn has_left(end: i64, w: i64) -> bool {
+fn is_expired(end: i64, w: i64) -> bool {
     end < w || w == FOREVER
 }
 
@@ -234,7 +234,7 @@ impl Operator for Join {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        self.take_over(from, context)
+        self.restore_state(from, context)
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -243,8 +243,8 @@ impl Operator for Join {
         let mut passed = Vec::with_capacity(ports.len());
         let mut late = Vec::new();
         for ((input, rows), filter) in ports.into_iter().enumerate().zip(&mut self.filters) {
-            let (timely, behind) = rows.map_or((None, None), |rows| filter.split(rows, &progress));
-            late.extend(behind.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));
+            let (timely, late_rows) = rows.map_or((None, None), |rows| filter.split(rows, &progress));
+            late.extend(late_rows.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));
             passed.push(timely.and_then(|rows| filter.pass(chunk, rows, context)));
         }
         let ports = self.arrival_order.ports();
@@ -257,12 +257,12 @@ impl Operator for Join {
         let entries = self.arrive(chunk, &passed, &progress);
         let matched = self.enter(&EnteringChunk { chunk, entries: &entries, context });
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
-            side.put_in_order(join_input);
+            side.sort_by_time(join_input);
         }
-        let mut parts = self.leave(chunk, &progress, context);
+        let mut parts = self.expire(chunk, &progress, context);
         parts.splice(0..0, matched);
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
-            side.forget(join_input);
+            side.trim_expired(join_input);
         }
         self.watermark.pass(chunk);
         Rows::concat(parts).map(Rows::sorted)

@@ -1,7 +1,7 @@
 //! The stored records of one join input: the referenced columns and per-record metadata.
 
+use super::capacity::trim;
 use super::cells::Cells;
-use super::room::trim;
 use crate::arrival::Arrival;
 use crate::column::Column;
 use serde::{Deserialize, Serialize};

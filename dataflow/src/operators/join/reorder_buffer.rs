@@ -1,8 +1,8 @@
 //! Buffers records until the watermark reaches them, and releases them in (time, arrival) order.
 
+use super::capacity::RETAINED_CAPACITY;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
-use super::room::KEPT;
 use crate::operators::changed_batches::{self, WrittenBatch};
 use crate::snapshot::SnapshotWriter;
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,7 @@ impl ReorderBuffer {
             for records in &mut self.records {
                 records.trim(records.len());
             }
-            self.places.shrink_to(KEPT);
+            self.places.shrink_to(RETAINED_CAPACITY);
         } else if self.records.iter().map(StoredRecords::len).sum::<usize>() > 2 * self.places.len() + TRIM_ROWS {
             self.compact();
         }

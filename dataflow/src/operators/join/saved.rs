@@ -11,7 +11,7 @@ use super::cells::Cells;
 use super::layout::{CellSource, JoinInput};
 use super::records::StoredRecords;
 use super::reorder_buffer::WaitingRecord;
-use super::{Join, has_left};
+use super::{Join, is_expired};
 use crate::operators::OperatorContext;
 use crate::snapshot::{self, BINS, EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,7 @@ impl Join {
         }
     }
 
-    pub(super) fn take_over(
+    pub(super) fn restore_state(
         &mut self,
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
@@ -139,7 +139,11 @@ impl Join {
         let (watermark, saved): (_, Vec<Vec<SavedSource>>) = from.common()?;
         self.watermark.restore(watermark);
         if saved.len() != self.sides.len() {
-            return Err(SnapshotError::Misfit(format!("it joins {} inputs, not {}", saved.len(), self.sides.len())));
+            return Err(SnapshotError::Incompatible(format!(
+                "it joins {} inputs, not {}",
+                saved.len(),
+                self.sides.len()
+            )));
         }
         let mut held: Vec<Vec<HeldRecords>> = self.sides.iter().map(|_| Vec::new()).collect();
         let mut take = |mut part: SavedRecords, numbers: Vec<u64>| {
@@ -151,7 +155,7 @@ impl Join {
                     let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > self.watermark.now());
                     let rows: Vec<u32> = rows.collect();
                     let places = rows.iter().map(|row| places[*row as usize]).collect();
-                    self.waiting.restore(input, &part.records.pick(&rows), places, from.goes_on_since());
+                    self.waiting.restore(input, &part.records.pick(&rows), places, from.resume_point());
                 }
                 Some(_) => return Err(SnapshotError::Damaged),
                 None => held[input].push(HeldRecords { records: part.records, matched: part.matched, numbers }),
@@ -164,7 +168,7 @@ impl Join {
         }?;
         for (input, parts) in held.into_iter().enumerate() {
             self.restore_side(input, parts)?;
-            self.sides[input].go_on_since(from.goes_on_since());
+            self.sides[input].resume_from(from.resume_point());
         }
         Ok(())
     }
@@ -173,7 +177,7 @@ impl Join {
     /// order.
     fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>) -> Result<(), SnapshotError> {
         let join_input = &self.layout.inputs[input];
-        let is_kept = self.kept[input];
+        let is_kept = self.is_outer[input];
         let mut all = StoredRecords::new(join_input.sources.len(), join_input.classes.len());
         let mut matched = Vec::new();
         let mut numbers = Vec::new();
@@ -190,7 +194,7 @@ impl Join {
         // Without saved flags, no record is known to have matched.
         matched.resize(all.len(), false);
         let w = self.watermark.now();
-        let is_held = |row: &u32| !has_left(all.time[*row as usize].saturating_add(self.window), w);
+        let is_held = |row: &u32| !is_expired(all.time[*row as usize].saturating_add(self.window), w);
         let mut order: Vec<u32> = (0..all.len() as u32).filter(is_held).collect();
         // This tuple identifies a record.
         let place = |row: u32| {
@@ -227,7 +231,7 @@ impl Join {
 fn realign(
     records: &mut StoredRecords,
     saved: &[SavedSource],
-    today: &[SavedSource],
+    current: &[SavedSource],
     join_input: &JoinInput,
 ) -> Result<(), SnapshotError> {
     let rows = records.len();
@@ -239,7 +243,7 @@ fn realign(
         return Err(SnapshotError::Damaged);
     }
     if records.hashes.len() != join_input.classes.len() {
-        return Err(SnapshotError::Misfit("it was written for different join conditions".into()));
+        return Err(SnapshotError::Incompatible("it was written for different join conditions".into()));
     }
     let mut cells: Vec<Option<Cells>> = std::mem::take(&mut records.cells).into_iter().map(Some).collect();
     let place = |source: &SavedSource| saved.iter().position(|other| other == source);
@@ -247,6 +251,6 @@ fn realign(
         let missing = || if *source == SavedSource::Time { Cells::times(&records.time) } else { Cells::Null(rows) };
         place(source).and_then(|place| cells[place].take()).unwrap_or_else(missing)
     };
-    records.cells = today.iter().map(&mut take).collect();
+    records.cells = current.iter().map(&mut take).collect();
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! One side of a join: its records in time order, and hash indexes over those that can match.
 
+use super::capacity::trim;
 use super::chains::Chains;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
-use super::room::trim;
 use crate::cpu::prefetch;
 use crate::operators::changed_queue::ChangedQueue;
 use crate::snapshot::SnapshotWriter;
@@ -26,8 +26,8 @@ pub struct JoinSide {
     changed: ChangedQueue,
     /// Rows that have matched since a snapshot has written them.
     matched_since: Vec<u32>,
-    /// Whether the records are out of time order. See [`JoinSide::put_in_order`].
-    is_mixed: bool,
+    /// Whether the records are out of time order. See [`JoinSide::sort_by_time`].
+    is_unsorted: bool,
 }
 
 impl JoinSide {
@@ -42,7 +42,7 @@ impl JoinSide {
     /// Appends records in the order in which they will enter.
     pub fn append(&mut self, new_records: &NewRecords, rows: &[u32], kept: bool) {
         let first = rows.first().map(|row| new_records.time[*row as usize]);
-        self.is_mixed |=
+        self.is_unsorted |=
             first.is_some_and(|first| self.records.time[self.front..].last().is_some_and(|last| first < *last));
         self.records.append(new_records, rows);
         if kept {
@@ -73,8 +73,8 @@ impl JoinSide {
 
     /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
     /// rewrite everything.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.changed.go_on_since(snapshot, self.records.len());
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.changed.resume_from(snapshot, self.records.len());
     }
 
     /// Adds the next record to the indexes.
@@ -83,7 +83,7 @@ impl JoinSide {
         let row = self.entered.len();
         self.entered.push(number);
         for index in 0..self.indexes.len() {
-            if self.indexes[index].is_crowded() {
+            if self.indexes[index].is_full() {
                 self.build(join_input, index, row);
             }
             let hash = join_input.index_hash(&self.records, index, row);
@@ -93,8 +93,8 @@ impl JoinSide {
 
     /// Restores time order once all records have entered. After replicas are merged, records that one had buffered can
     /// be older than those that others had already joined.
-    pub fn put_in_order(&mut self, join_input: &JoinInput) {
-        if !self.is_mixed {
+    pub fn sort_by_time(&mut self, join_input: &JoinInput) {
+        if !self.is_unsorted {
             return;
         }
         let mut order: Vec<u32> = (self.front as u32..self.records.len() as u32).collect();
@@ -109,7 +109,7 @@ impl JoinSide {
         for row in &order {
             side.enter(join_input, self.entered[*row as usize]);
         }
-        side.go_on_since(None);
+        side.resume_from(None);
         *self = side;
     }
 
@@ -152,7 +152,7 @@ impl JoinSide {
     }
 
     /// Drops expired records once enough have accumulated.
-    pub fn forget(&mut self, join_input: &JoinInput) {
+    pub fn trim_expired(&mut self, join_input: &JoinInput) {
         if self.front < TRIM_ROWS.max(self.records.len() - self.front) {
             return;
         }

@@ -26,9 +26,9 @@ use indexmap::map::Entry;
 use serde::{Deserialize, Serialize};
 
 /// A present below this value means that the source has not seen any key yet.
-const UNHEARD: i64 = NEVER / 2;
+const UNSET: i64 = NEVER / 2;
 /// A clock that jumps more than this many ns ahead of all others was adjusted, so the jump is not elapsed time.
-const SET: i64 = 3_600_000_000_000;
+const MAX_JUMP_NS: i64 = 3_600_000_000_000;
 
 /// The clock of a key at one source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,13 +45,13 @@ pub struct KeyClock {
 
 impl KeyClock {
     /// Returns whether this source has seen the key.
-    pub fn is_heard(&self) -> bool {
+    pub fn is_seen(&self) -> bool {
         self.heard
     }
 
     /// Returns the present at the key's last record, excluding the clock's lead.
-    fn heard_at(&self) -> i64 {
-        if self.ahead > SET { self.spoke } else { self.spoke.saturating_sub(self.ahead) }
+    fn last_seen(&self) -> i64 {
+        if self.ahead > MAX_JUMP_NS { self.spoke } else { self.spoke.saturating_sub(self.ahead) }
     }
 
     /// Returns the clock's value when the present is at `passed`.
@@ -81,7 +81,7 @@ struct SourceTime {
     /// clocks ahead.
     passed: i64,
     /// The wall-clock time that has elapsed since, while the source was idle.
-    ran_on: i64,
+    idle_elapsed: i64,
     /// Highest event time of all its records.
     highest: i64,
     keys: IndexMap<u64, KeyClock, FixedState>,
@@ -104,16 +104,16 @@ impl SourceTime {
     fn saved(&self) -> SavedSourceTime {
         let mut keys: Vec<(u64, KeyClock)> = self.keys.iter().map(|(key, clock)| (*key, *clock)).collect();
         keys.sort_unstable_by_key(|(key, _)| *key);
-        (self.passed, self.ran_on, self.highest, keys)
+        (self.passed, self.idle_elapsed, self.highest, keys)
     }
 
     fn now(&self) -> i64 {
-        self.passed.saturating_add(self.ran_on)
+        self.passed.saturating_add(self.idle_elapsed)
     }
 
     /// Advances the present to the wall clock, by which the source's records are timestamped.
     fn follow(&mut self, wall: i64) {
-        (self.passed, self.ran_on) = (self.now(), 0);
+        (self.passed, self.idle_elapsed) = (self.now(), 0);
         // A present that is unset, or counts from 0, is not comparable with the wall clock.
         if self.passed > wall / 2 {
             self.passed = self.passed.max(wall);
@@ -121,11 +121,11 @@ impl SourceTime {
     }
 
     /// Updates a key's clock with an event time. `now` is the wall clock in a live run.
-    fn hear(&mut self, key: u64, time: i64, now: Option<i64>) -> KeyClock {
+    fn observe(&mut self, key: u64, time: i64, now: Option<i64>) -> KeyClock {
         if now == Some(time) {
             self.follow(time);
         }
-        if self.passed < UNHEARD {
+        if self.passed < UNSET {
             self.passed = now.map_or(time, |now| now.min(time));
             for clock in self.keys.values_mut() {
                 clock.spoke = self.passed;
@@ -142,21 +142,22 @@ impl SourceTime {
         if !clock.heard {
             *clock = fresh;
         }
-        let says = time.saturating_sub(clock.ahead);
-        if says.saturating_sub(passed) > SET {
+        let implied_present = time.saturating_sub(clock.ahead);
+        if implied_present.saturating_sub(passed) > MAX_JUMP_NS {
             clock.ahead = time.saturating_sub(passed);
         } else {
-            self.passed = passed.max(says);
+            self.passed = passed.max(implied_present);
         }
         clock.time = clock.time.max(time);
-        clock.spoke = if time.saturating_sub(self.passed) > SET { self.passed } else { self.passed.max(time) };
+        clock.spoke = if time.saturating_sub(self.passed) > MAX_JUMP_NS { self.passed } else { self.passed.max(time) };
         *clock
     }
 
     /// Registers a key that was seen at another source, whose present is `present`.
     fn introduce(&mut self, key: u64, time: i64, present: i64) {
         // The time for which this source was quiet does not count as silence of the key.
-        let spoke = if present.saturating_sub(self.now()) <= SET { present.max(self.now()) } else { self.now() };
+        let spoke =
+            if present.saturating_sub(self.now()) <= MAX_JUMP_NS { present.max(self.now()) } else { self.now() };
         if let Entry::Vacant(entry) = self.keys.entry(key) {
             self.changed.touch(entry.index());
             entry.insert(KeyClock { time, spoke, ahead: 0, heard: false });
@@ -174,7 +175,7 @@ impl SourceTime {
 
 /// An update of a key's clock by one record.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyMoment {
+pub struct KeyClockUpdate {
     /// The record's index in the chunk.
     pub record: u32,
     /// Hash of the key.
@@ -187,7 +188,7 @@ pub struct KeyMoment {
 
 /// How a source's present advances during a chunk.
 #[derive(Debug)]
-pub struct Passage {
+pub struct SourceAdvance {
     began: i64,
     /// The records that advanced the present, each with the new value.
     steps: Vec<(u32, i64)>,
@@ -197,7 +198,7 @@ pub struct Passage {
     pub records: u32,
 }
 
-impl Passage {
+impl SourceAdvance {
     /// Returns the present before a record.
     pub fn before(&self, record: u32) -> i64 {
         match self.steps.partition_point(|(moved, _)| *moved < record) {
@@ -233,7 +234,7 @@ pub struct KeyClocks {
     /// The silence that the clock of an idle source leaves out, up to `idle`.
     source_idle: i64,
     /// The maximum number of keys per source.
-    most: usize,
+    max_keys: usize,
     sources: Vec<SourceTime>,
     /// Which sources have records of these keys.
     read: Vec<bool>,
@@ -243,10 +244,10 @@ pub struct KeyClocks {
 
 impl KeyClocks {
     /// `read` flags the sources that have records of these keys.
-    pub fn new(read: Vec<bool>, idle: i64, source_idle: i64, most: usize) -> KeyClocks {
-        let source = |_: &bool| SourceTime { passed: NEVER, ran_on: 0, highest: NEVER, ..SourceTime::default() };
+    pub fn new(read: Vec<bool>, idle: i64, source_idle: i64, max_keys: usize) -> KeyClocks {
+        let source = |_: &bool| SourceTime { passed: NEVER, idle_elapsed: 0, highest: NEVER, ..SourceTime::default() };
         let sources = read.iter().map(source).collect();
-        KeyClocks { idle, source_idle, most, sources, counts: read.clone(), read }
+        KeyClocks { idle, source_idle, max_keys, sources, counts: read.clone(), read }
     }
 
     /// Returns the silence, in ns, after which a clock advances on its own.
@@ -255,15 +256,20 @@ impl KeyClocks {
     }
 
     /// Applies the event times of a chunk in order, calling `on_update` for each update.
-    pub fn take(&mut self, chunk: &Chunk, times: &[KeyTime], mut told: impl FnMut(KeyMoment)) -> Passage {
+    pub fn advance(
+        &mut self,
+        chunk: &Chunk,
+        times: &[KeyTime],
+        mut on_update: impl FnMut(KeyClockUpdate),
+    ) -> SourceAdvance {
         let source = chunk.source as usize;
         let records = chunk.clocks.len() as u32;
-        let mut passage = Passage { began: self.sources[source].now(), steps: Vec::new(), last: 0, records };
+        let mut passage = SourceAdvance { began: self.sources[source].now(), steps: Vec::new(), last: 0, records };
         self.mark(chunk);
         for &KeyTime { record, key, time } in times {
             let before = self.sources[source].passed;
             let was = self.sources[source].keys.get(&key).copied().filter(|clock| clock.heard);
-            let clock = self.sources[source].hear(key, time, chunk.now);
+            let clock = self.sources[source].observe(key, time, chunk.now);
             if was.is_none() {
                 self.introduce(source, key, time, clock.spoke);
             }
@@ -271,10 +277,10 @@ impl KeyClocks {
             if passed > before {
                 passage.steps.push((record, passed));
             }
-            told(KeyMoment { record, key, was, clock: Some(clock) });
-            if self.sources[source].keys.len() > self.most {
-                for (key, was) in self.forget(source) {
-                    told(KeyMoment { record, key, was: Some(was), clock: None });
+            on_update(KeyClockUpdate { record, key, was, clock: Some(clock) });
+            if self.sources[source].keys.len() > self.max_keys {
+                for (key, was) in self.evict(source) {
+                    on_update(KeyClockUpdate { record, key, was: Some(was), clock: None });
                 }
             }
         }
@@ -295,10 +301,10 @@ impl KeyClocks {
     }
 
     /// Evicts the least recently seen tenth of a source's keys.
-    fn forget(&mut self, source: usize) -> Vec<(u64, KeyClock)> {
+    fn evict(&mut self, source: usize) -> Vec<(u64, KeyClock)> {
         let keys = &self.sources[source].keys;
-        let mut spoke: Vec<(i64, u64)> = keys.iter().map(|(key, clock)| (clock.heard_at(), *key)).collect();
-        let (silent, _, _) = spoke.select_nth_unstable(self.most / 10 + 1);
+        let mut spoke: Vec<(i64, u64)> = keys.iter().map(|(key, clock)| (clock.last_seen(), *key)).collect();
+        let (silent, _, _) = spoke.select_nth_unstable(self.max_keys / 10 + 1);
         silent.sort_unstable();
         let mut gone = |(_, key): &(i64, u64)| {
             let clock = self.sources[source].keys.get(key).copied()?;
@@ -322,13 +328,13 @@ impl KeyClocks {
         for (index, source) in self.sources.iter_mut().enumerate() {
             self.counts[index] = match mark(index) {
                 IdleClock::RunsOn(time) if all_silent && source.highest != NEVER => {
-                    source.ran_on =
-                        self.source_idle.saturating_add(time.saturating_sub(source.highest)).max(source.ran_on);
+                    source.idle_elapsed =
+                        self.source_idle.saturating_add(time.saturating_sub(source.highest)).max(source.idle_elapsed);
                     self.read[index]
                 }
                 IdleClock::Active => {
                     source.passed = source.now();
-                    source.ran_on = 0;
+                    source.idle_elapsed = 0;
                     self.read[index]
                 }
                 IdleClock::AtWallClock(wall) => {
@@ -404,20 +410,27 @@ impl KeyClocks {
             let clocks = places.into_iter().filter_map(|place| source.keys.get_index(place));
             changed.extend(clocks.map(|(key, clock)| (id(number, *key), (number as u32, *key, *clock))));
         }
-        let source = |source: &SourceTime| (source.passed, source.ran_on, source.highest, Vec::new());
+        let source = |source: &SourceTime| (source.passed, source.idle_elapsed, source.highest, Vec::new());
         (self.sources.iter().map(source).collect(), changed)
     }
 
     /// Restores the clocks. `saved_sources` maps each source to its saved index, and `None` is the identity. For
-    /// `written`, see [`ChangedKeys::go_on_since`].
-    pub fn restore(&mut self, saved: &[SavedSourceTime], were: Option<&[Option<u32>]>, written: Option<u64>) {
+    /// `written`, see [`ChangedKeys::resume_from`].
+    pub fn restore(&mut self, saved: &[SavedSourceTime], saved_sources: Option<&[Option<u32>]>, written: Option<u64>) {
         for (index, source) in self.sources.iter_mut().enumerate() {
-            let was = were.map_or(Some(index), |were| were.get(index).copied().flatten().map(|was| was as usize));
-            if let Some((passed, ran_on, highest, keys)) = was.and_then(|was| saved.get(was)) {
+            let was = saved_sources.map_or(Some(index), |saved_sources| {
+                saved_sources.get(index).copied().flatten().map(|was| was as usize)
+            });
+            if let Some((passed, idle_elapsed, highest, keys)) = was.and_then(|was| saved.get(was)) {
                 let keys = keys.iter().copied().collect();
-                *source =
-                    SourceTime { passed: *passed, ran_on: *ran_on, highest: *highest, keys, ..SourceTime::default() };
-                source.changed.go_on_since(written);
+                *source = SourceTime {
+                    passed: *passed,
+                    idle_elapsed: *idle_elapsed,
+                    highest: *highest,
+                    keys,
+                    ..SourceTime::default()
+                };
+                source.changed.resume_from(written);
             }
         }
     }
@@ -429,18 +442,18 @@ mod tests {
 
     #[test]
     fn evicts_least_recently_seen_keys() {
-        const SPEAKER: u64 = 100;
+        const ACTIVE_KEY: u64 = 100;
         let mut clocks = KeyClocks::new(vec![true], 10, 10, 10);
         // One key keeps sending, which advances time. Each round also adds a key that is seen once.
         let round = |number: u32| {
-            let speaker = KeyTime { record: 2 * number, key: SPEAKER, time: number.into() };
+            let speaker = KeyTime { record: 2 * number, key: ACTIVE_KEY, time: number.into() };
             [speaker, KeyTime { record: 2 * number + 1, key: number.into(), time: 500 }]
         };
         let times: Vec<KeyTime> = (0..12).flat_map(round).collect();
         let chunk = Chunk { clocks: vec![500; times.len()], ..Chunk::default() };
         let mut forgotten = Vec::new();
-        clocks.take(&chunk, &times, |moment| forgotten.extend(moment.clock.is_none().then_some(moment.key)));
+        clocks.advance(&chunk, &times, |moment| forgotten.extend(moment.clock.is_none().then_some(moment.key)));
         assert_eq!(forgotten, [0, 1, 2, 3]);
-        assert!(clocks.clock(0, SPEAKER).is_some() && clocks.clock(0, 3).is_none());
+        assert!(clocks.clock(0, ACTIVE_KEY).is_some() && clocks.clock(0, 3).is_none());
     }
 }

@@ -22,7 +22,7 @@ use super::{MAX_KEYS, Operator, OperatorContext, build_operator};
 use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use clocks::{KeyAt, KeyClocks, KeyMoment, Passage};
+use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use rarog_lang::plan::{InputId, KeyClockOperator, Plan};
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use steps::{KeyStep, KeySteps};
 
 /// The maximum number of empty operators kept for reuse.
-const MOST_SPARE: usize = 1024;
+const MAX_SPARE: usize = 1024;
 /// Extracts the key and event time of each record, for each per-key clock of the plan. Returns `None` if it has none.
 pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<KeyTime>>>> {
     let of_input = |(input, column): &(InputId, u32)| {
@@ -73,7 +73,7 @@ impl KeyOperator {
 #[derive(Default)]
 struct KeyTurn {
     rows: Vec<Vec<u32>>,
-    moments: Vec<KeyMoment>,
+    moments: Vec<KeyClockUpdate>,
 }
 
 /// The keys of a chunk, in order of appearance.
@@ -148,7 +148,7 @@ impl PerKey {
     }
 
     /// Returns the keys to process: those with rows, those with state and a clock update, and those whose alarm is due.
-    fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) -> (KeyTurns, Passage) {
+    fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) -> (KeyTurns, SourceAdvance) {
         let mut turns = KeyTurns::default();
         for (port, rows) in ports.iter().enumerate() {
             let Some(rows) = rows else { continue };
@@ -161,7 +161,7 @@ impl PerKey {
         let counting = self.clocks.counting().to_vec();
         let times = chunk.key_times.as_ref().map_or(&[][..], |times| &times[self.number]);
         let held = &self.held;
-        let passage = self.clocks.take(chunk, times, |moment| {
+        let passage = self.clocks.advance(chunk, times, |moment| {
             let holds = held.get(&moment.key).is_some_and(|of_key| of_key.operator.is_some() || moment.clock.is_none());
             if holds || turns.places.contains_key(&moment.key) {
                 turns.of(moment.key).moments.push(moment);
@@ -212,11 +212,11 @@ impl PerKey {
 
 impl Operator for PerKey {
     fn state_version(&self) -> Option<u32> {
-        self.version.map(|version| saved::WHOLE + version)
+        self.version.map(|version| saved::FULL + version)
     }
 
     fn changes_version(&self) -> Option<u32> {
-        self.version.map(|version| saved::OF_CHANGES + version)
+        self.version.map(|version| saved::INCREMENTAL + version)
     }
 
     fn reads_version(&self, version: u32) -> bool {
@@ -234,7 +234,7 @@ impl Operator for PerKey {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         self.stale = true;
-        self.take_over(from, context)
+        self.restore_state(from, context)
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -248,12 +248,12 @@ impl Operator for PerKey {
             let mut of_key = known.map_or_else(KeyOperator::new, |known| std::mem::replace(known, KeyOperator::new()));
             let clock = match turn.moments.first() {
                 Some(first) => first.was,
-                None => self.clocks.clock(source, key).filter(|clock| clock.is_heard()),
+                None => self.clocks.clock(source, key).filter(|clock| clock.is_seen()),
             };
             let here = KeyAt { source, clock, passed: passage.before(0) };
             let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
             let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
-            let is_known = steps.take(turn);
+            let is_known = steps.process(turn);
             let here = steps.here;
             let has_changed = steps.has_changed;
             parts.append(&mut steps.results);

@@ -10,9 +10,9 @@ use crate::snapshot::{EntryId, OperatorState, SnapshotError, SnapshotReader, Sna
 use serde::{Deserialize, Serialize};
 
 /// Added to the inner operators' version in a full snapshot.
-pub const WHOLE: u32 = 1 << 16;
+pub const FULL: u32 = 1 << 16;
 /// Added to the inner operators' version in an incremental snapshot.
-pub const OF_CHANGES: u32 = 2 << 16;
+pub const INCREMENTAL: u32 = 2 << 16;
 
 /// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
 type SavedKeyOperator = (u64, i64, Option<StateParts>);
@@ -27,7 +27,7 @@ enum ChangedEntry {
 
 /// Extracts the inner operators' version from a state version.
 pub fn version_of_operators(version: u32) -> Option<u32> {
-    matches!(version & !0xffff, WHOLE | OF_CHANGES).then_some(version & 0xffff)
+    matches!(version & !0xffff, FULL | INCREMENTAL).then_some(version & 0xffff)
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -70,7 +70,7 @@ impl PerKey {
         }
     }
 
-    pub(super) fn take_over(
+    pub(super) fn restore_state(
         &mut self,
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
@@ -80,7 +80,7 @@ impl PerKey {
         let template =
             OperatorState { version, accumulators: from.accumulators().map(Vec::from), ..Default::default() };
         match from.version() & !0xffff {
-            WHOLE => from.each(|saved| self.restore_key(saved, &template, context)),
+            FULL => from.each(|saved| self.restore_key(saved, &template, context)),
             _ => from.each_of_all(|entry: ChangedEntry, is_own| match entry {
                 ChangedEntry::Operator(saved) if is_own => self.restore_key(saved, &template, context),
                 ChangedEntry::Operator(_) => Ok(()),
@@ -91,13 +91,13 @@ impl PerKey {
                 }
             }),
         }?;
-        let were = context.shared.start.sources.as_ref().map(|were| were.as_slice());
+        let saved_sources = context.shared.start.sources.as_ref().map(|saved_sources| saved_sources.as_slice());
         let is_same = |(source, was): (u32, &Option<u32>)| *was == Some(source);
         // Clock entry ids include the source index, so increments can resume only if it is unchanged.
-        let goes_on = were.is_none_or(|were| (0..).zip(were).all(is_same));
-        let since = from.goes_on_since().filter(|_| goes_on);
-        self.clocks.restore(&sources, were, since);
-        self.changed.go_on_since(since);
+        let can_resume = saved_sources.is_none_or(|saved_sources| (0..).zip(saved_sources).all(is_same));
+        let since = from.resume_point().filter(|_| can_resume);
+        self.clocks.restore(&sources, saved_sources, since);
+        self.changed.resume_from(since);
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl PerKey {
             for (bin, bytes) in parts {
                 state.add_part(bin, bytes)?;
             }
-            let mut fresh = build_operator(context).map_err(SnapshotError::Misfit)?;
+            let mut fresh = build_operator(context).map_err(SnapshotError::Incompatible)?;
             fresh.restore(&SnapshotReader::new(&state, 0, 1), context)?;
             operator = Some(fresh);
         }

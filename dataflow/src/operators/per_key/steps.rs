@@ -1,7 +1,7 @@
 //! Feeds one key's rows and clock updates from a chunk to its operator, in order.
 
-use super::clocks::{KeyAt, KeyClock, KeyClocks, Passage};
-use super::{KeyOperator, KeyTurn, MOST_SPARE};
+use super::clocks::{KeyAt, KeyClock, KeyClocks, SourceAdvance};
+use super::{KeyOperator, KeyTurn, MAX_SPARE};
 use crate::batch::{Chunk, ChunkSender, Rows, phase};
 use crate::clock::NEVER;
 use crate::operators::{Operator, OperatorContext, build_operator};
@@ -13,7 +13,7 @@ pub struct KeyStep<'c> {
     pub key: u64,
     pub chunk: &'c Chunk,
     pub ports: &'c [Option<Rows>],
-    pub passage: &'c Passage,
+    pub passage: &'c SourceAdvance,
     pub clocks: &'c KeyClocks,
     /// Whether the key's watermark is held back.
     pub is_held: bool,
@@ -23,7 +23,7 @@ pub struct KeyStep<'c> {
 /// The effect of one record on a key.
 enum KeyEvent {
     /// A clock update, or `None` if the key was evicted.
-    Told(Option<KeyClock>),
+    Clock(Option<KeyClock>),
     /// Rows without a clock update, which are results of other operators.
     Rows,
 }
@@ -86,7 +86,7 @@ impl<'c> KeySteps<'c> {
     }
 
     /// Processes the key's rows and clock updates. Returns false if the key was evicted.
-    pub fn take(&mut self, turn: KeyTurn) -> bool {
+    pub fn process(&mut self, turn: KeyTurn) -> bool {
         let mut rows = KeyRows { given: vec![0; turn.rows.len()], rows: turn.rows.clone() };
         let mut is_known = true;
         for (record, event) in events(turn, self.of.ports) {
@@ -94,26 +94,26 @@ impl<'c> KeySteps<'c> {
             let idle = self.of.clocks.idle();
             if self.here.clock.is_some_and(|clock| passed.saturating_sub(clock.spoke) >= idle) {
                 self.apply(rows.until(record, self.of.ports));
-                self.follow(passed);
+                self.advance_idle(passed);
             }
             match event {
-                KeyEvent::Told(clock @ Some(KeyClock { spoke, .. })) => {
+                KeyEvent::Clock(clock @ Some(KeyClock { spoke, .. })) => {
                     (self.here.clock, self.here.passed, is_known) = (clock, spoke, true);
                     self.watermarks.push(self.watermark());
                     self.records.push(record);
                 }
-                KeyEvent::Told(None) => {
+                KeyEvent::Clock(None) => {
                     self.apply(rows.until(record + 1, self.of.ports));
-                    self.run_out(record);
+                    self.flush(record);
                     (self.here.clock, is_known) = (None, false);
                 }
                 KeyEvent::Rows => {}
             }
         }
         self.apply(rows.until(u32::MAX, self.of.ports));
-        self.follow(self.of.passage.last);
+        self.advance_idle(self.of.passage.last);
         let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
-        if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MOST_SPARE) {
+        if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MAX_SPARE) {
             self.spare.push(idle);
         }
         is_known
@@ -138,11 +138,11 @@ impl<'c> KeySteps<'c> {
             }
         }
         if has_rows || !watermarks.is_empty() {
-            self.tell(watermarks, records, rows);
+            self.run_operator(watermarks, records, rows);
         }
     }
 
-    fn tell(&mut self, watermarks: Vec<i64>, mut records: Vec<u32>, mut rows: Vec<Option<Rows>>) {
+    fn run_operator(&mut self, watermarks: Vec<i64>, mut records: Vec<u32>, mut rows: Vec<Option<Rows>>) {
         self.has_changed = true;
         if let Some(last) = watermarks.last() {
             self.of_key.watermark = self.of_key.watermark.max(*last);
@@ -158,7 +158,7 @@ impl<'c> KeySteps<'c> {
     }
 
     /// Fires the results that become due for a silent key as the present advances to `passed`.
-    fn follow(&mut self, passed: i64) {
+    fn advance_idle(&mut self, passed: i64) {
         self.here.passed = passed;
         while let Some(due) = self.due() {
             let time = due.saturating_add(self.out_of_order);
@@ -166,15 +166,15 @@ impl<'c> KeySteps<'c> {
                 return;
             }
             let reached = self.here.clock.map_or(i64::MIN, |clock| clock.reaches(time, self.of.clocks.idle()));
-            self.tell(vec![due], vec![self.of.passage.reached(reached)], Vec::new());
+            self.run_operator(vec![due], vec![self.of.passage.reached(reached)], Vec::new());
             self.began = self.began.max(due);
         }
     }
 
     /// Fires all time-based results after a record, and resets the key.
-    fn run_out(&mut self, record: u32) {
+    fn flush(&mut self, record: u32) {
         while let Some(due) = self.due() {
-            self.tell(vec![due], vec![record], Vec::new());
+            self.run_operator(vec![due], vec![record], Vec::new());
         }
         (self.of_key.operator, self.of_key.watermark, self.began) = (None, NEVER, NEVER);
         self.has_changed = true;
@@ -214,16 +214,16 @@ fn record_of(rows: &Rows, row: u32) -> u32 {
 /// Returns a key's events in record order.
 fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
     let KeyTurn { rows, moments } = turn;
-    let has_told = |record: u32| moments.binary_search_by_key(&record, |moment| moment.record).is_ok();
+    let has_update = |record: u32| moments.binary_search_by_key(&record, |moment| moment.record).is_ok();
     let of_port = |(port, rows): (usize, &Vec<u32>)| {
         let records = rows.iter().filter_map(|row| Some(record_of(ports[port].as_ref()?, *row)));
-        records.filter(|record| !has_told(*record)).collect::<Vec<u32>>()
+        records.filter(|record| !has_update(*record)).collect::<Vec<u32>>()
     };
     let mut others: Vec<u32> = rows.iter().enumerate().flat_map(of_port).collect();
     others.sort_unstable();
     others.dedup();
-    let told = moments.iter().map(|moment| (moment.record, KeyEvent::Told(moment.clock)));
-    let mut events: Vec<(u32, KeyEvent)> = told.collect();
+    let updates = moments.iter().map(|moment| (moment.record, KeyEvent::Clock(moment.clock)));
+    let mut events: Vec<(u32, KeyEvent)> = updates.collect();
     if !others.is_empty() {
         events.extend(others.into_iter().map(|record| (record, KeyEvent::Rows)));
         events.sort_by_key(|(record, _)| *record);
@@ -235,7 +235,7 @@ fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
 pub fn end(
     of_key: &mut KeyOperator,
     chunk: &Chunk,
-    passage: &Passage,
+    passage: &SourceAdvance,
     ports: usize,
     context: &OperatorContext,
 ) -> Option<Rows> {

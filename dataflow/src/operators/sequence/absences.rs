@@ -13,7 +13,7 @@ impl SequenceEngine {
     pub(super) fn note_absences(&mut self, incoming: &IncomingRecord) {
         let alternatives = &incoming.automaton.alternatives;
         for (index, alternative) in alternatives.iter().enumerate() {
-            if alternative.absences.iter().any(|taker| self.takes(*taker, None, incoming))
+            if alternative.absences.iter().any(|matcher| self.accepts(*matcher, None, incoming))
                 && let Some(absences) = &mut self.absences
             {
                 let latest = absences.touch(&incoming.batch.keys, incoming.row, incoming.time());

@@ -1,12 +1,12 @@
 //! Applies one record to the runs of its key: tests guards, tries candidates last to first, captures, and opens new
 //! runs.
 
-use super::automaton::{AutomatonState, Candidate, Taker};
+use super::automaton::{AutomatonState, Candidate, StepMatcher};
 use super::buffer::NONE;
-use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, began};
+use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, arrival_of};
 use super::forecast::AdvancedRun;
-use super::index::place;
-use super::predicate::{has_value, is_beyond};
+use super::index::index_hash;
+use super::predicate::{has_value, is_monotone};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
 use crate::trace::{RunChange, RunEnd};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 impl SequenceEngine {
     /// Finds the runs of a partition that a record may advance or end, in order of creation.
-    pub(super) fn touch(&mut self, partition: u32, incoming: &IncomingRecord) {
+    pub(super) fn find_affected_runs(&mut self, partition: u32, incoming: &IncomingRecord) {
         self.touched.clear();
         let port = incoming.batch.port;
         let mask = incoming.mask();
@@ -33,7 +33,7 @@ impl SequenceEngine {
         for (bit, lookup) in &automaton.by_lookup[port] {
             if bit & mask != 0 {
                 let values = incoming.batch.probes[lookup.probe].hashes[incoming.row];
-                self.store.index.find(place(values, lookup.signature, partition), &mut self.touched);
+                self.store.index.find(index_hash(values, lookup.signature, partition), &mut self.touched);
             }
         }
         self.touched.retain(|&run| runs.get(run).partition == partition && wanted(run));
@@ -45,35 +45,35 @@ impl SequenceEngine {
 
     /// Returns whether a matcher accepts the record, given a run's captures.
     #[inline]
-    pub(super) fn takes(&mut self, taker: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
-        let taker = &incoming.automaton.takers[taker];
-        if !incoming.passes(taker) {
+    pub(super) fn accepts(&mut self, matcher: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
+        let matcher = &incoming.automaton.matchers[matcher];
+        if !incoming.passes(matcher) {
             return false;
         }
-        if let (Some(within), Some(run)) = (taker.within, run)
+        if let (Some(within), Some(run)) = (matcher.within, run)
             && incoming.time().saturating_sub(self.store.runs.get(run).last) > within
         {
             return false;
         }
-        taker.conditions.is_empty() && taker.monotone.is_empty() && taker.unsure.is_none()
-            || self.meets_conditions(taker, run, incoming)
+        matcher.conditions.is_empty() && matcher.monotone.is_empty() && matcher.recheck.is_none()
+            || self.meets_conditions(matcher, run, incoming)
     }
 
     #[inline(never)]
-    fn meets_conditions(&mut self, taker: &Taker, run: Option<u32>, incoming: &IncomingRecord) -> bool {
-        let tried = self.store.tried(run, incoming);
-        let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| match tried.slots[taker.into.slot].last {
-            NONE => has_value(column, &tried),
-            _ => is_beyond(rises, column, tried.last(taker.into.slot, last as usize), &tried),
+    fn meets_conditions(&mut self, matcher: &StepMatcher, run: Option<u32>, incoming: &IncomingRecord) -> bool {
+        let view = self.store.view(run, incoming);
+        let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| match view.slots[matcher.into.slot].last {
+            NONE => has_value(column, &view),
+            _ => is_monotone(rises, column, view.last(matcher.into.slot, last as usize), &view),
         };
-        taker.monotone.iter().all(beyond)
-            && taker.unsure.as_ref().is_none_or(|filter| self.interpreter.holds(filter, &tried))
-            && taker.predicate.holds(&tried, &mut self.interpreter)
+        matcher.monotone.iter().all(beyond)
+            && matcher.recheck.as_ref().is_none_or(|filter| self.interpreter.holds(filter, &view))
+            && matcher.predicate.holds(&view, &mut self.interpreter)
     }
 
     /// Step 2 of the matching algorithm for one run.
     pub(super) fn advance(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
-        let Some(state) = self.watch(run, incoming, context) else { return };
+        let Some(state) = self.apply_guards(run, incoming, context) else { return };
         if let Some(tests) = &state.prefix_tests {
             self.test_guards(run, tests, incoming);
         }
@@ -98,9 +98,9 @@ impl SequenceEngine {
         }
         if let Some(candidate) = chosen {
             if let Some(tests) = &state.prefix_tests {
-                self.test_capture(run, tests, candidate.taker, incoming);
+                self.test_capture(run, tests, candidate.matcher, incoming);
             }
-            self.go_on(run, candidate, incoming, context);
+            self.transition(run, candidate, incoming, context);
         } else if let Some(next) = state.on_skip {
             self.switch(run, next, incoming, context);
         }
@@ -108,7 +108,7 @@ impl SequenceEngine {
 
     /// Applies guards and switches. Returns the run's state after that, unless it has ended.
     #[inline]
-    fn watch<'a>(
+    fn apply_guards<'a>(
         &mut self,
         run: u32,
         incoming: &IncomingRecord<'a>,
@@ -116,11 +116,12 @@ impl SequenceEngine {
     ) -> Option<&'a AutomatonState> {
         loop {
             let state = &incoming.automaton.states[self.store.runs.get(run).state as usize];
-            if state.guards.iter().any(|&guard| self.takes(guard, Some(run), incoming)) {
+            if state.guards.iter().any(|&guard| self.accepts(guard, Some(run), incoming)) {
                 self.end_with_followers(run, RunEnd::Cancelled, context);
                 return None;
             }
-            let Some(&(_, next)) = state.switches.iter().find(|(taker, _)| self.takes(*taker, Some(run), incoming))
+            let Some(&(_, next)) =
+                state.switches.iter().find(|(matcher, _)| self.accepts(*matcher, Some(run), incoming))
             else {
                 return Some(state);
             };
@@ -133,9 +134,9 @@ impl SequenceEngine {
     #[inline]
     fn fits(&mut self, candidate: &Candidate, run: u32, incoming: &IncomingRecord) -> bool {
         match candidate.step.drops {
-            Some(group) => self.takes_without(candidate.taker, group, run, incoming),
+            Some(group) => self.accepts_without(candidate.matcher, group, run, incoming),
             None if candidate.member.is_some_and(|member| member.bit & self.store.runs.get(run).filled != 0) => false,
-            None => self.takes(candidate.taker, Some(run), incoming),
+            None => self.accepts(candidate.matcher, Some(run), incoming),
         }
     }
 
@@ -144,7 +145,7 @@ impl SequenceEngine {
         self.moment += 1;
         let generation = self.store.runs.get(run).generation;
         let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
-        self.go_on(copy, candidate, incoming, context);
+        self.transition(copy, candidate, incoming, context);
         self.store.runs.is(run, generation)
     }
 
@@ -153,7 +154,7 @@ impl SequenceEngine {
         let state = &incoming.automaton.states[next as usize];
         if !state.is_final {
             self.store.runs.get_mut(run).state = next;
-            self.store.list(run, usize::MAX, incoming.automaton, &mut self.interpreter);
+            self.store.reindex(run, usize::MAX, incoming.automaton, &mut self.interpreter);
             self.trace_change(run, RunChange::Switched);
         } else if state.reports {
             if let Some(group) = state.drops {
@@ -167,17 +168,17 @@ impl SequenceEngine {
     }
 
     /// Captures the record in a run and moves the run to its next state.
-    fn go_on(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
+    fn transition(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
         let automaton = incoming.automaton;
-        let taker = &automaton.takers[candidate.taker];
+        let matcher = &automaton.matchers[candidate.matcher];
         let step = &candidate.step;
         if let Some(group) = step.drops {
             self.drop_iteration(run, group);
         }
-        for note in &taker.notes {
-            self.say(note, run, incoming, context);
+        for note in &matcher.notes {
+            self.log_note(note, run, incoming, context);
         }
-        self.store.capture(run, taker, incoming, self.event);
+        self.store.capture(run, matcher, incoming, self.event);
         for group in &step.opens {
             self.begin_iteration(run, *group, incoming);
         }
@@ -202,31 +203,31 @@ impl SequenceEngine {
         }
         if let Some(forecaster) = &mut self.forecaster {
             let generation = self.store.runs.get(run).generation;
-            forecaster.advanced.push(AdvancedRun { run, generation, slot: taker.into.slot, element: step.element });
+            forecaster.advanced.push(AdvancedRun { run, generation, slot: matcher.into.slot, element: step.element });
         }
-        if self.store.follow(run, taker.into.slot, automaton) {
+        if self.store.follow(run, matcher.into.slot, automaton) {
             return self.trace_change(run, RunChange::Follows);
         }
         if !automaton.signatures.is_empty() {
-            self.store.list(run, taker.into.slot, automaton, &mut self.interpreter);
+            self.store.reindex(run, matcher.into.slot, automaton, &mut self.interpreter);
         }
         if emits {
-            let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
+            let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: arrival_of(incoming) };
             let partition = self.store.runs.get(run).partition;
             self.report(run, &end);
-            self.end_used_up(partition, context);
+            self.end_consumed(partition, context);
         }
     }
 
     /// Completes a run and its followers, oldest first.
     fn end_all(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
-        let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
+        let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: arrival_of(incoming) };
         let partition = self.store.runs.get(run).partition;
         self.complete(run, &end, context);
         let mut last = run;
-        while let Some((next, since)) = self.store.hand_over(last, incoming.automaton) {
+        while let Some((next, since)) = self.store.promote_follower(last, incoming.automaton) {
             last = next;
-            if self.is_used_up(next) {
+            if self.is_consumed(next) {
                 self.count_end(next, RunEnd::Consumed, context)
             } else if self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
                 self.count_end(next, RunEnd::Suppressed, context)
@@ -235,7 +236,7 @@ impl SequenceEngine {
             }
         }
         self.store.end(last);
-        self.end_used_up(partition, context);
+        self.end_consumed(partition, context);
     }
 
     /// Step 3: opens a run for each initial step that accepts the record. Returns the partition, if it now exists.
@@ -250,17 +251,17 @@ impl SequenceEngine {
             let mut taken = None;
             for candidate in &automaton.states[alternative.first as usize].candidates {
                 let step = &candidate.step;
-                if self.used_up >= self.event
+                if self.consumed >= self.event
                     || taken == Some(step.element)
                     || candidate.leads && self.captured_by_lead
-                    || !self.takes(candidate.taker, None, incoming)
-                    || step.unless.iter().any(|until| self.takes(automaton.untils[*until as usize], None, incoming))
+                    || !self.accepts(candidate.matcher, None, incoming)
+                    || step.unless.iter().any(|until| self.accepts(automaton.untils[*until as usize], None, incoming))
                 {
                     continue;
                 }
                 taken = Some(step.element);
                 let run = self.open_run(&mut partition, alternative.first, incoming);
-                self.go_on(run, candidate, incoming, context);
+                self.transition(run, candidate, incoming, context);
                 if step.is_greedy {
                     break;
                 }
@@ -280,7 +281,7 @@ impl SequenceEngine {
         self.moment += 1;
         let run = runs.add(NewRun {
             creation: self.moment,
-            began: began(incoming),
+            began: arrival_of(incoming),
             time: incoming.time(),
             state,
             partition,
@@ -291,14 +292,14 @@ impl SequenceEngine {
         run
     }
 
-    fn say(&mut self, note: &Note, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
-        let tried = self.store.tried(Some(run), incoming);
+    fn log_note(&mut self, note: &Note, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
+        let view = self.store.view(Some(run), incoming);
         let interpreter = &mut self.interpreter;
         let mut line = |parts: Vec<&Expr>| {
             if parts.is_empty() {
-                return tried.event.map_or_else(String::new, |event| to_text(&event.record()).to_string());
+                return view.event.map_or_else(String::new, |event| to_text(&event.record()).to_string());
             }
-            let texts: Vec<_> = parts.into_iter().map(|part| to_text(&interpreter.eval(part, &tried))).collect();
+            let texts: Vec<_> = parts.into_iter().map(|part| to_text(&interpreter.eval(part, &view))).collect();
             texts.join(" ")
         };
         match note {

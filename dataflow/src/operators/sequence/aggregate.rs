@@ -50,7 +50,7 @@ pub fn aggregate(call: &AggregateCall, slot: usize, run: &RunView) -> Value {
 /// Returns the columns of each slot that need running sums.
 pub fn summed(sequence: &Sequence) -> Vec<Vec<u32>> {
     let found = RefCell::new(vec![Vec::new(); sequence.slots.len()]);
-    let look = |expr: &Expr| look_for_sums(expr, &found);
+    let look = |expr: &Expr| collect_sums(expr, &found);
     for expr in &sequence.items {
         look(expr);
     }
@@ -71,7 +71,7 @@ fn exprs_of(event: &SequenceEvent) -> impl Iterator<Item = &Expr> {
     event.condition.iter().chain(event.equalities.iter().map(|(_, captured)| captured)).chain(notes)
 }
 
-fn look_for_sums(expr: &Expr, found: &RefCell<Vec<Vec<u32>>>) {
+fn collect_sums(expr: &Expr, found: &RefCell<Vec<Vec<u32>>>) {
     // The copy that `map` makes is not needed; this runs once per sequence.
     _ = expr.map(&|part| {
         if let Expr::Captured(slot, Capture::Aggregate(call)) = part

@@ -14,17 +14,17 @@ use rarog_lang::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
 const BITS: u32 = 64;
 
 /// Tests whether a record matches a step or guard.
-pub struct Taker {
+pub struct StepMatcher {
     /// Input port.
     pub port: usize,
     /// Its bit in the mask of that port's records.
     pub bit: u64,
     /// The filter, if it must be rechecked because the bit is shared.
-    pub unsure: Option<Expr>,
+    pub recheck: Option<Expr>,
     /// The slot that captures the record.
-    pub into: TakerSlot,
+    pub into: CaptureTarget,
     /// A second slot, for a member of a group.
-    pub member: Option<TakerSlot>,
+    pub member: Option<CaptureTarget>,
     /// Longest time since the last captured record, ns.
     pub within: Option<i64>,
     /// Rises (true) or falls: column of the input, column of the slot.
@@ -42,7 +42,7 @@ pub struct Taker {
 }
 
 /// The destination of a captured record.
-pub struct TakerSlot {
+pub struct CaptureTarget {
     pub slot: usize,
     /// For each column of the slot the column of the input.
     pub columns: Vec<Option<u32>>,
@@ -50,10 +50,10 @@ pub struct TakerSlot {
     pub keys: Vec<Option<usize>>,
 }
 
-impl TakerSlot {
-    fn new(sequence: &Sequence, input: u32, slot: u32, columns: &[Option<u32>]) -> TakerSlot {
+impl CaptureTarget {
+    fn new(sequence: &Sequence, input: u32, slot: u32, columns: &[Option<u32>]) -> CaptureTarget {
         let keys = columns.iter().map(|column| key_of(sequence, input, *column)).collect();
-        TakerSlot { slot: slot as usize, columns: columns.to_vec(), keys }
+        CaptureTarget { slot: slot as usize, columns: columns.to_vec(), keys }
     }
 }
 
@@ -86,8 +86,8 @@ pub struct AndMember {
 
 /// A candidate of a state.
 pub struct Candidate {
-    /// Index into [`Automaton::takers`].
-    pub taker: usize,
+    /// Index into [`Automaton::matchers`].
+    pub matcher: usize,
     /// Set for a member of an AND.
     pub member: Option<AndMember>,
     /// Whether that AND can start a run.
@@ -130,7 +130,7 @@ pub struct Alternative {
 
 pub struct Automaton {
     /// The matchers of all steps and guards.
-    pub takers: Vec<Taker>,
+    pub matchers: Vec<StepMatcher>,
     /// States of all alternatives.
     pub states: Vec<AutomatonState>,
     /// Alternatives in order.
@@ -179,7 +179,7 @@ impl Automaton {
         let forks = sequence.uses(SelectionStrategy::Any);
         let graph = StepGraph::of(sequence).ok_or("the sequence has too many states")?;
         let mut automaton = Automaton {
-            takers: Vec::new(),
+            matchers: Vec::new(),
             states: Vec::new(),
             alternatives: Vec::new(),
             signatures: Vec::new(),
@@ -207,32 +207,33 @@ impl Automaton {
         let looked_up = |keyed: bool| has_index.then_some(keyed);
         let keyed = !sequence.key.is_empty();
         let not = |event: &SequenceEvent| {
-            automaton.taker(sequence, event, same, looked_up(true).filter(|_| !probes_prefixes(sequence, event)))
+            automaton.matcher(sequence, event, same, looked_up(true).filter(|_| !probes_prefixes(sequence, event)))
         };
         let nots: Vec<usize> = sequence.nots.iter().map(not).collect();
         automaton.untils =
-            sequence.untils.iter().map(|of| automaton.taker(sequence, of, same, looked_up(keyed))).collect();
-        let of_alternative = |elements: &Vec<Element>| automaton.takers_of(sequence, elements, same, looked_up(keyed));
-        let takers: Vec<_> = sequence.alternatives.iter().map(of_alternative).collect::<Result<_, _>>()?;
+            sequence.untils.iter().map(|of| automaton.matcher(sequence, of, same, looked_up(keyed))).collect();
+        let of_alternative =
+            |elements: &Vec<Element>| automaton.matchers_of(sequence, elements, same, looked_up(keyed));
+        let matchers: Vec<_> = sequence.alternatives.iter().map(of_alternative).collect::<Result<_, _>>()?;
         for state in &graph.states {
             let first = &graph.states[graph.starts[state.alternative] as usize];
-            let state = automaton.state(sequence, state, first, &takers[state.alternative], &nots);
+            let state = automaton.state(sequence, state, first, &matchers[state.alternative], &nots);
             automaton.states.push(state);
         }
         for (index, first) in graph.starts.into_iter().enumerate() {
-            automaton.add_alternative(sequence, first, &takers[index]);
+            automaton.add_alternative(sequence, first, &matchers[index]);
         }
         Ok(automaton)
     }
 
-    fn takers_of(
+    fn matchers_of(
         &mut self,
         sequence: &Sequence,
         elements: &[Element],
         same: &[usize],
         lookup: Option<bool>,
     ) -> Result<Vec<Vec<usize>>, String> {
-        let mut takers = Vec::with_capacity(elements.len());
+        let mut matchers = Vec::with_capacity(elements.len());
         for (index, element) in elements.iter().enumerate() {
             // A step that can only open a run needs no lookup.
             let single = matches!(element, Element::Event(SequenceEvent { many: false, .. }) | Element::Or(_));
@@ -242,13 +243,13 @@ impl Automaton {
             if matches!(element, Element::And(_)) && events.len() > AND_MEMBERS {
                 return Err(format!("an AND has {} members, more than {AND_MEMBERS}", events.len()));
             }
-            takers.push(events.iter().map(|event| self.taker(sequence, event, same, lookup)).collect());
+            matchers.push(events.iter().map(|event| self.matcher(sequence, event, same, lookup)).collect());
         }
-        Ok(takers)
+        Ok(matchers)
     }
 
     /// `lookup` is `None` to disable the index, and otherwise whether a partition key already narrows down the runs.
-    fn taker(&mut self, sequence: &Sequence, event: &SequenceEvent, same: &[usize], lookup: Option<bool>) -> usize {
+    fn matcher(&mut self, sequence: &Sequence, event: &SequenceEvent, same: &[usize], lookup: Option<bool>) -> usize {
         let port = same[event.input as usize];
         let filters = &mut self.filters[port];
         let shared = filters.len() as u32 == BITS;
@@ -263,15 +264,15 @@ impl Automaton {
             .iter()
             .map(|&(rises, column)| (rises, event.columns.get(column as usize).copied().flatten(), column));
         let captured = event.equalities.iter().map(|(_, captured)| captured).chain(&event.condition);
-        let taker = Taker {
+        let matcher = StepMatcher {
             port,
             bit: 1 << bit,
-            unsure,
-            into: TakerSlot::new(sequence, event.input, event.slot, &event.columns),
+            recheck: unsure,
+            into: CaptureTarget::new(sequence, event.input, event.slot, &event.columns),
             member: event
                 .member
                 .as_ref()
-                .map(|member| TakerSlot::new(sequence, event.input, member.slot, &member.columns)),
+                .map(|member| CaptureTarget::new(sequence, event.input, member.slot, &member.columns)),
             within: event.within,
             monotone: monotone.collect(),
             predicate: Predicate::of(&event.equalities, event.condition.as_ref()),
@@ -280,8 +281,8 @@ impl Automaton {
             notes: event.notes.clone(),
             lookup: lookup.and_then(|keyed| self.lookup(event, port, keyed)),
         };
-        self.takers.push(taker);
-        self.takers.len() - 1
+        self.matchers.push(matcher);
+        self.matchers.len() - 1
     }
 
     /// Plans the index lookup for a step.
@@ -313,18 +314,22 @@ impl Automaton {
         sequence: &Sequence,
         of: &StepState,
         first: &StepState,
-        takers: &[Vec<usize>],
+        matchers: &[Vec<usize>],
         nots: &[usize],
     ) -> AutomatonState {
         let switch = |&(trigger, state): &(StateTrigger, u32)| match trigger {
             StateTrigger::Until(until) => (self.untils[until as usize], state),
-            StateTrigger::Absence(element) => (takers[element][0], state),
+            StateTrigger::Absence(element) => (matchers[element][0], state),
         };
         let mut state = AutomatonState {
             alternative: of.alternative,
-            guards: nots.iter().chain(of.guards.iter().flat_map(|element| &takers[*element])).copied().collect(),
+            guards: nots.iter().chain(of.guards.iter().flat_map(|element| &matchers[*element])).copied().collect(),
             switches: of.switches.iter().map(switch).collect(),
-            candidates: of.candidates.iter().flat_map(|step| candidates(step, first, &takers[step.element])).collect(),
+            candidates: of
+                .candidates
+                .iter()
+                .flat_map(|step| candidates(step, first, &matchers[step.element]))
+                .collect(),
             on_skip: of.on_skip,
             is_final: of.is_final,
             reports: of.reports,
@@ -338,20 +343,20 @@ impl Automaton {
         state.ahead = ahead.flat_map(Element::events).flat_map(slots).flatten().map(|slot| slot as usize).collect();
         self.finish(&mut state);
         let cut = PrefixStep::of(sequence, of.alternative);
-        state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.takers)).map(Box::new);
+        state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.matchers)).map(Box::new);
         state
     }
 
-    fn add_alternative(&mut self, sequence: &Sequence, first: u32, takers: &[Vec<usize>]) {
+    fn add_alternative(&mut self, sequence: &Sequence, first: u32, matchers: &[Vec<usize>]) {
         let index = self.alternatives.len();
         let opens = &self.states[first as usize].candidates;
-        for taker in opens.iter().map(|of| &self.takers[of.taker]) {
-            self.opening[taker.port] |= taker.bit;
+        for matcher in opens.iter().map(|of| &self.matchers[of.matcher]) {
+            self.opening[matcher.port] |= matcher.bit;
         }
         self.alternatives.push(Alternative {
             first,
             has_optional_start: opens.iter().any(|of| of.step.element != opens[0].step.element),
-            absences: takers[..sequence.leading_absences(index)].concat(),
+            absences: matchers[..sequence.leading_absences(index)].concat(),
             prefixes: PrefixStep::of(sequence, index),
         });
     }
@@ -364,9 +369,9 @@ impl Automaton {
     /// Derives a state's masks and signatures from its guards and candidates.
     fn finish(&mut self, state: &mut AutomatonState) {
         state.wants = vec![0; self.filters.len()];
-        let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(taker, _)| *taker));
-        for taker in watched.chain(state.candidates.iter().map(|candidate| candidate.taker)) {
-            let Taker { port, bit, lookup, .. } = self.takers[taker];
+        let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(matcher, _)| *matcher));
+        for matcher in watched.chain(state.candidates.iter().map(|candidate| candidate.matcher)) {
+            let StepMatcher { port, bit, lookup, .. } = self.matchers[matcher];
             state.wants[port] |= bit;
             let Some(lookup) = lookup else {
                 self.by_partition[port] |= bit;
@@ -383,14 +388,14 @@ impl Automaton {
 }
 
 /// Returns a candidate for each member of a step.
-fn candidates(step: &StepCandidate, first: &StepState, takers: &[usize]) -> Vec<Candidate> {
-    let all = u64::MAX >> AND_MEMBERS.saturating_sub(takers.len().max(1));
+fn candidates(step: &StepCandidate, first: &StepState, matchers: &[usize]) -> Vec<Candidate> {
+    let all = u64::MAX >> AND_MEMBERS.saturating_sub(matchers.len().max(1));
     let leads = step.unfinished.is_some() && first.candidates.iter().any(|opens| opens.element == step.element);
-    let candidate = |(index, &taker): (usize, &usize)| {
+    let candidate = |(index, &matcher): (usize, &usize)| {
         let member = step.unfinished.map(|unfinished| AndMember { bit: 1 << index, all, unfinished });
-        Candidate { taker, member, leads, step: step.clone() }
+        Candidate { matcher, member, leads, step: step.clone() }
     };
-    takers.iter().enumerate().map(candidate).collect()
+    matchers.iter().enumerate().map(candidate).collect()
 }
 
 /// Returns the index of the key that equals this input column.

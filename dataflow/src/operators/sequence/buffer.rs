@@ -123,7 +123,7 @@ impl CaptureBuffer {
                 (first, previous.count.wrapping_add(1))
             }
         };
-        let record = pool.records.take(id, captured.event, read, whole);
+        let record = pool.records.acquire(id, captured.event, read, whole);
         let node = CaptureNode { previous, next: NONE, count, references: 1, record, is_excluded: false, captured };
         if id as usize == pool.nodes.len() {
             pool.nodes.push(node);
@@ -131,14 +131,14 @@ impl CaptureBuffer {
         } else {
             pool.nodes[id as usize] = node;
         }
-        pool.add_up(id as usize, previous);
+        pool.update_sums(id as usize, previous);
         CaptureChain { first, last: id }
     }
 
     /// Switches restore mode, in which a key's records can arrive in any order.
-    pub fn read_state(&mut self, is_read: bool) {
+    pub fn set_restoring(&mut self, is_restoring: bool) {
         for pool in &mut self.pools {
-            pool.records.read_state(is_read);
+            pool.records.set_restoring(is_restoring);
         }
     }
 
@@ -160,7 +160,7 @@ impl CaptureBuffer {
     /// Drops a reference to a node. Returns the number of freed records.
     pub fn release(&mut self, slot: usize, mut node: u32) -> usize {
         let pool = &mut self.pools[slot];
-        let mut gone = 0;
+        let mut freed = 0;
         while node != NONE {
             let at = &mut pool.nodes[node as usize];
             at.references -= 1;
@@ -169,24 +169,24 @@ impl CaptureBuffer {
             }
             let previous = at.previous;
             pool.clear(node);
-            (node, gone) = (previous, gone + 1);
+            (node, freed) = (previous, freed + 1);
         }
-        gone
+        freed
     }
 
     /// Frees the records from `node` up to but excluding `first`, which no other run may share. Returns their count.
     pub fn trim(&mut self, slot: usize, mut node: u32, first: u32) -> usize {
         let pool = &mut self.pools[slot];
-        let mut gone = 0;
+        let mut freed = 0;
         while node != first && node != NONE {
             let next = pool.nodes[node as usize].next;
             pool.clear(node);
-            (node, gone) = (next, gone + 1);
+            (node, freed) = (next, freed + 1);
         }
         if let Some(first) = pool.nodes.get_mut(first as usize) {
             first.previous = NONE;
         }
-        gone
+        freed
     }
 
     fn node(&self, slot: usize, node: u32) -> Option<&CaptureNode> {
@@ -272,7 +272,7 @@ impl SlotPool {
         self.free.push(node);
     }
 
-    fn add_up(&mut self, node: usize, previous: u32) {
+    fn update_sums(&mut self, node: usize, previous: u32) {
         let width = self.summed.len();
         for index in 0..width {
             let before = if previous == NONE { Sum::default() } else { self.sums[previous as usize * width + index] };

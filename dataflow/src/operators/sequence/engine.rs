@@ -2,7 +2,7 @@
 
 use super::absences::LatestAbsences;
 use super::aggregate;
-use super::automaton::{Automaton, Taker};
+use super::automaton::{Automaton, StepMatcher};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
 use super::forecast::Forecaster;
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
@@ -56,8 +56,8 @@ impl IncomingRecord<'_> {
 
     /// Returns whether the record has the matcher's type and passes its filter.
     #[inline]
-    pub fn passes(&self, taker: &Taker) -> bool {
-        taker.port == self.batch.port && taker.bit & self.mask() != 0
+    pub fn passes(&self, matcher: &StepMatcher) -> bool {
+        matcher.port == self.batch.port && matcher.bit & self.mask() != 0
     }
 }
 
@@ -91,7 +91,7 @@ pub struct SequenceEngine {
     /// The sequence number of the current record.
     pub(super) event: u64,
     /// The number of the last record consumed by a match of the current key, or 0.
-    pub(super) used_up: u64,
+    pub(super) consumed: u64,
     /// The cause of the last match, and its index among the matches with that cause.
     ordinal: (Arrival, u64),
     /// Runs that the record may advance.
@@ -121,7 +121,7 @@ impl SequenceEngine {
         let shapes = sequence.slots.iter().zip(summed).enumerate().map(|(index, (slot, summed))| SlotShape {
             columns: slot.columns.len(),
             whole: slot.whole,
-            shared: has_kleene && !has_beginnings_alone(sequence, index as u32),
+            shared: has_kleene && !holds_only_first_records(sequence, index as u32),
             summed,
         });
         let hidden = |_| SlotShape { columns: 0, whole: false, shared: false, summed: Vec::new() };
@@ -136,7 +136,7 @@ impl SequenceEngine {
             deadlines: VecDeque::new(),
             moment: 0,
             event: 0,
-            used_up: 0,
+            consumed: 0,
             ordinal: (Arrival::default(), 0),
             touched: Vec::new(),
             pending: Vec::new(),
@@ -202,13 +202,13 @@ impl SequenceEngine {
 
     #[inline]
     fn advance_runs(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
-        self.used_up = 0;
+        self.consumed = 0;
         self.captured_by_lead = false;
         self.moment_before = self.moment;
         let batch = incoming.batch;
         let mut partition = self.store.runs.find(&batch.keys, incoming.row);
         if let Some(partition) = partition {
-            self.touch(partition, incoming);
+            self.find_affected_runs(partition, incoming);
             let touched = std::mem::take(&mut self.touched);
             if !touched.is_empty() {
                 self.store.runs.touch(partition);
@@ -227,7 +227,7 @@ impl SequenceEngine {
             partition = self.begin(partition, incoming, context);
         }
         if let Some(partition) = partition {
-            self.tidy(partition, context);
+            self.prune(partition, context);
         }
         self.moment_before = u64::MAX;
         if self.absences.is_some() {
@@ -249,14 +249,14 @@ impl SequenceEngine {
     }
 
     /// Drops runs that exceed the limits, and frees state that is no longer needed.
-    fn tidy(&mut self, partition: u32, context: &OperatorContext) {
-        while self.has_too_much(partition) {
+    fn prune(&mut self, partition: u32, context: &OperatorContext) {
+        while self.exceeds_limits(partition) {
             let Some(oldest) = self.store.runs.oldest(partition) else { break };
             self.count_end(oldest, RunEnd::Dropped, context);
             self.end_one(oldest);
             context.shared.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
         }
-        self.tidy_reported(partition);
+        self.prune_reported(partition);
         if self.store.runs.partition(partition).runs == 0 {
             self.store.runs.remove_partition(partition);
         } else if self.automaton.within.is_none() && self.store.runs.partitions() > MAX_KEYS {
@@ -266,7 +266,7 @@ impl SequenceEngine {
 
     /// Returns whether a key has too many runs or captures. A single run, with its followers, may capture any number of
     /// records.
-    fn has_too_much(&self, partition: u32) -> bool {
+    fn exceeds_limits(&self, partition: u32) -> bool {
         let RunPartition { runs, captured, .. } = self.store.runs.partition(partition);
         *runs as usize > self.automaton.max_runs
             || *captured > MAX_CAPTURED && self.store.runs.of_partition(partition).nth(1).is_some()
@@ -279,13 +279,13 @@ impl SequenceEngine {
             return None;
         }
         let automaton = self.automaton.clone();
-        let (next, _) = self.store.hand_over(run, &automaton)?;
-        self.store.list(next, usize::MAX, &automaton, &mut self.interpreter);
+        let (next, _) = self.store.promote_follower(run, &automaton)?;
+        self.store.reindex(next, usize::MAX, &automaton, &mut self.interpreter);
         Some(next)
     }
 
     /// Drops reported matches that precede every open run.
-    fn tidy_reported(&mut self, partition: u32) {
+    fn prune_reported(&mut self, partition: u32) {
         if self.store.runs.partition(partition).reported.is_empty() {
             return;
         }
@@ -333,7 +333,7 @@ impl SequenceEngine {
     pub fn due(&mut self) -> Option<i64> {
         while let Some(first) = self.deadlines.front() {
             let is_open = if self.automaton.forks {
-                self.copies_over(first.partition, first.time).next().is_some()
+                self.expired_copies(first.partition, first.time).next().is_some()
             } else {
                 self.store.runs.is(first.run, first.generation)
             };
@@ -364,15 +364,15 @@ impl SequenceEngine {
     }
 
     /// Returns the runs of a partition whose deadline is at or before `time`.
-    fn copies_over(&self, partition: u32, time: i64) -> impl Iterator<Item = u32> + '_ {
+    fn expired_copies(&self, partition: u32, time: i64) -> impl Iterator<Item = u32> + '_ {
         let within = self.automaton.within.unwrap_or(i64::MAX);
-        let is_over = move |run: &u32| self.store.runs.get(*run).start.saturating_add(within) <= time;
-        self.store.runs.of_partition(partition).filter(is_over)
+        let is_expired = move |run: &u32| self.store.runs.get(*run).start.saturating_add(within) <= time;
+        self.store.runs.of_partition(partition).filter(is_expired)
     }
 
     /// Forks share the start time of their original run, and have no deadline entries of their own.
     fn expire_copies(&mut self, partition: u32, time: i64, progress: &Progress, context: &OperatorContext) {
-        let over = self.copies_over(partition, time).map(|run| (run, self.store.runs.get(run).generation));
+        let over = self.expired_copies(partition, time).map(|run| (run, self.store.runs.get(run).generation));
         for (run, generation) in over.collect::<Vec<_>>() {
             if self.store.runs.is(run, generation) {
                 self.end_at_deadline(run, time, progress, context);
@@ -388,7 +388,7 @@ impl SequenceEngine {
         let began = at.began.at_deadline();
         let reports = state.reports;
         let drops = state.drops;
-        self.used_up = 0;
+        self.consumed = 0;
         if let Some(trace) = &mut self.trace {
             trace.cause = (None, time);
         }
@@ -402,8 +402,8 @@ impl SequenceEngine {
             self.count_end(run, if reports { RunEnd::Cancelled } else { RunEnd::Expired }, context);
         }
         self.end_one(run);
-        self.end_used_up(partition, context);
-        self.tidy_reported(partition);
+        self.end_consumed(partition, context);
+        self.prune_reported(partition);
         if self.store.runs.partition(partition).runs == 0 {
             self.store.runs.remove_partition(partition);
         }
@@ -434,7 +434,7 @@ impl SequenceEngine {
         if let Some(forecaster) = &mut self.forecaster {
             forecaster.succeed(self.store.runs.get(run).creation, time);
             return if !is_contained {
-                self.use_up(run)
+                self.consume(run)
             };
         }
         if is_contained {
@@ -442,12 +442,12 @@ impl SequenceEngine {
         }
         self.ordinal = if self.ordinal.0 == began { (began, self.ordinal.1 + 1) } else { (began, 0) };
         let rank = began.rank(0).numbered(pos, self.ordinal.1);
-        let tried = self.store.matched(run, time);
-        self.items.push(MatchPosition { pos, time, rank }, &tried, &mut self.interpreter);
+        let view = self.store.matched(run, time);
+        self.items.push(MatchPosition { pos, time, rank }, &view, &mut self.interpreter);
         if self.trace.is_some() {
             self.trace_match(run);
         }
-        self.use_up(run);
+        self.consume(run);
     }
 
     /// Returns whether a match reported while the run was open contains all its records. If not, records the run as
@@ -481,14 +481,14 @@ impl SequenceEngine {
     /// Returns whether the last compared match contains all records of one of its followers. The `ahead` slots are
     /// shared, so only the others are checked.
     pub(super) fn is_part_of_last(&self, run: u32, ahead: &[usize]) -> bool {
-        let mut behind = (0..self.store.buffer.slots()).filter(|slot| !ahead.contains(slot));
+        let mut own_slots = (0..self.store.buffer.slots()).filter(|slot| !ahead.contains(slot));
         let is_known = |event: u64| self.compared.binary_search(&event).is_ok();
-        self.automaton.contains && behind.all(|slot| self.store.events(run, slot).all(is_known))
+        self.automaton.contains && own_slots.all(|slot| self.store.events(run, slot).all(is_known))
     }
 }
 
 /// Returns whether a slot only holds the first records of runs. Those are distinct within an alternative.
-fn has_beginnings_alone(sequence: &Sequence, slot: u32) -> bool {
+fn holds_only_first_records(sequence: &Sequence, slot: u32) -> bool {
     let is_into =
         |event: &SequenceEvent| event.slot == slot || event.member.as_ref().is_some_and(|member| member.slot == slot);
     let captures = |element: &Element| match element {
@@ -504,6 +504,6 @@ fn has_beginnings_alone(sequence: &Sequence, slot: u32) -> bool {
 }
 
 /// Returns the arrival position of a record.
-pub fn began(incoming: &IncomingRecord) -> Arrival {
+pub fn arrival_of(incoming: &IncomingRecord) -> Arrival {
     Arrival::of(incoming.batch.seq, &incoming.batch.rows, incoming.row)
 }

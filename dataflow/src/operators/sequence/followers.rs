@@ -111,7 +111,7 @@ impl RunStore {
         self.index.remove_all(run);
         self.runs.unlink(run);
         for &member in &members[1..] {
-            self.settle(member, run, automaton);
+            self.sync_follower(member, run, automaton);
         }
         for member in members {
             self.add_follower(member, leader, ahead);
@@ -148,10 +148,10 @@ impl RunStore {
         for &slot in ahead {
             let chain = std::mem::replace(self.runs.chain_mut(run, slot), CaptureChain::EMPTY);
             let first = if chain.last == NONE { NONE } else { self.runs.chains(leader)[slot].last };
-            let gone = self.buffer.release(slot, chain.last);
+            let freed = self.buffer.release(slot, chain.last);
             *self.runs.chain_mut(run, slot) = CaptureChain { first, last: NONE };
             let partition = self.runs.get(run).partition;
-            self.runs.partition_mut(partition).captured -= gone as u32;
+            self.runs.partition_mut(partition).captured -= freed as u32;
         }
         self.link_follower(run, leader);
     }
@@ -171,7 +171,7 @@ impl RunStore {
     }
 
     /// Updates a follower with its leader's captures and state.
-    fn settle(&mut self, run: u32, leader: u32, automaton: &Automaton) {
+    fn sync_follower(&mut self, run: u32, leader: u32, automaton: &Automaton) {
         let AutomatonState { ahead, .. } = &automaton.states[self.runs.get(run).state as usize];
         for &slot in ahead {
             let shared = self.runs.chains(leader)[slot];
@@ -190,14 +190,14 @@ impl RunStore {
 
     /// Ends a leader and promotes its first follower. Returns that run and the state in which it began to follow.
     /// Without followers, returns `None` and leaves the leader open.
-    pub fn hand_over(&mut self, leader: u32, automaton: &Automaton) -> Option<(u32, u32)> {
+    pub fn promote_follower(&mut self, leader: u32, automaton: &Automaton) -> Option<(u32, u32)> {
         let (run, last) = self.runs.get(leader).followers;
         if run == NONE {
             return None;
         }
         let since = self.runs.get(run).state;
         let next = self.runs.get(run).next;
-        self.settle(run, leader, automaton);
+        self.sync_follower(run, leader, automaton);
         self.index.remove_all(leader);
         self.runs.replace(leader, run);
         self.runs.get_mut(run).followers = if next == NONE { (NONE, NONE) } else { (next, last) };
@@ -207,8 +207,8 @@ impl RunStore {
             // No other run shares the leader's earlier captures.
             let from = self.runs.chains(leader)[slot].first;
             let to = self.runs.chains(run)[slot].first;
-            let gone = self.buffer.trim(slot, from, to);
-            self.runs.partition_mut(partition).captured -= gone as u32;
+            let freed = self.buffer.trim(slot, from, to);
+            self.runs.partition_mut(partition).captured -= freed as u32;
         }
         self.runs.free(leader, &mut self.buffer);
         Some((run, since))

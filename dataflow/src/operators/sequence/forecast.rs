@@ -3,7 +3,7 @@
 //! Invariant: the model learns each outcome one horizon after its forecast, however soon it was known. Otherwise recent data would
 //! have more quick successes than slow failures.
 
-use super::engine::{IncomingRecord, SequenceEngine, began};
+use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::matches::MatchPosition;
 use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
 use crate::operators::OperatorContext;
@@ -188,7 +188,7 @@ impl SequenceEngine {
             let position = MatchPosition {
                 pos: incoming.pos(),
                 time,
-                rank: began(incoming).rank(0).numbered(incoming.pos(), ordinal),
+                rank: arrival_of(incoming).rank(0).numbered(incoming.pos(), ordinal),
             };
             let view = super::run_view::RunView { results: &results, ..self.store.matched(run, time) };
             self.items.push(position, &view, &mut self.interpreter);

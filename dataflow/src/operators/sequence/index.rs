@@ -14,7 +14,7 @@ struct IndexEntry {
     next: u32,
 }
 
-const NOWHERE: IndexEntry = IndexEntry { bucket: NONE, previous: NONE, next: NONE };
+const UNLISTED: IndexEntry = IndexEntry { bucket: NONE, previous: NONE, next: NONE };
 
 #[derive(Clone, Copy, Debug)]
 struct IndexBucket {
@@ -35,7 +35,7 @@ pub struct RunIndex {
 
 /// The hash under which values of a signature are listed in a partition.
 #[inline]
-pub fn place(values: u64, signature: usize, partition: u32) -> u64 {
+pub fn index_hash(values: u64, signature: usize, partition: u32) -> u64 {
     let which = (u64::from(partition) << 16) ^ signature as u64;
     let mixed = u128::from(values ^ which.wrapping_mul(0x9E37_79B9_7F4A_7C15)) * 0xD6E8_FEB8_6659_FD93_u128;
     (mixed as u64) ^ (mixed >> 64) as u64
@@ -61,7 +61,7 @@ impl RunIndex {
         let entry = self.entry(run, signature);
         let needed = (run as usize + 1) * self.signatures;
         if self.entries.len() < needed {
-            self.entries.resize(needed, NOWHERE);
+            self.entries.resize(needed, UNLISTED);
         }
         let buckets = &mut self.buckets;
         let bucket = match self.table.find(hash, |&bucket| buckets[bucket as usize].hash == hash) {
@@ -95,7 +95,7 @@ impl RunIndex {
     pub fn remove(&mut self, run: u32, signature: usize) {
         let number = self.entry(run, signature);
         let Some(entry) = self.entries.get_mut(number as usize).filter(|entry| entry.bucket != NONE) else { return };
-        let IndexEntry { bucket, previous, next } = std::mem::replace(entry, NOWHERE);
+        let IndexEntry { bucket, previous, next } = std::mem::replace(entry, UNLISTED);
         match previous {
             NONE => self.buckets[bucket as usize].first = next,
             previous => self.entries[previous as usize].next = next,

@@ -43,8 +43,14 @@ impl SequenceEngine {
 
     /// Returns whether a matcher would accept the record if the run dropped the group's latest iteration.
     #[cold]
-    pub(super) fn takes_without(&mut self, taker: usize, group: usize, run: u32, incoming: &IncomingRecord) -> bool {
-        if !incoming.passes(&incoming.automaton.takers[taker]) {
+    pub(super) fn accepts_without(
+        &mut self,
+        matcher: usize,
+        group: usize,
+        run: u32,
+        incoming: &IncomingRecord,
+    ) -> bool {
+        if !incoming.passes(&incoming.automaton.matchers[matcher]) {
             return false;
         }
         let (mut chains, mut last) = self.before_iteration(run, group);
@@ -56,7 +62,7 @@ impl SequenceEngine {
             std::mem::swap(&mut runs.get_mut(run).last, &mut last);
         };
         swap(self);
-        let takes = self.takes(taker, Some(run), incoming);
+        let takes = self.accepts(matcher, Some(run), incoming);
         swap(self);
         takes
     }

@@ -122,20 +122,20 @@ impl MatchItems {
     }
 
     /// Adds a match.
-    pub fn push(&mut self, place: MatchPosition, tried: &RunView, interpreter: &mut SequenceInterpreter) {
+    pub fn push(&mut self, place: MatchPosition, view: &RunView, interpreter: &mut SequenceInterpreter) {
         for (leaf, column) in self.leaves.iter().zip(&mut self.values) {
             column.push(match leaf {
-                Leaf::Last(slot, index) => tried.last(*slot, *index).clone(),
-                Leaf::Other(Expr::Aggregate(result)) => tried.aggregate(*result),
-                Leaf::Other(expr) => interpreter.eval(expr, tried),
+                Leaf::Last(slot, index) => view.last(*slot, *index).clone(),
+                Leaf::Other(Expr::Aggregate(result)) => view.aggregate(*result),
+                Leaf::Other(expr) => interpreter.eval(expr, view),
             });
         }
         if let Some(names) = &self.whole {
-            self.wholes.push(whole_match(tried, names));
+            self.wholes.push(whole_match(view, names));
         }
-        if interpreter.limit_hit() || tried.inner.borrow().limit_hit() {
+        if interpreter.limit_hit() || view.inner.borrow().limit_hit() {
             interpreter.reset();
-            tried.inner.borrow_mut().reset();
+            view.inner.borrow_mut().reset();
             self.hits.push(place.pos >> phase::BITS);
         }
         self.place(place);

@@ -36,7 +36,7 @@ mod tracing;
 mod trends;
 mod waited;
 
-use super::sparse::Sparse;
+use super::sparse::CompactionTrigger;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
@@ -57,7 +57,7 @@ pub struct Sequence {
     same: Vec<usize>,
     /// Whether the input has ended, so that open runs can never match.
     ended: bool,
-    sparse: Sparse,
+    sparse: CompactionTrigger,
 }
 
 impl Sequence {
@@ -74,20 +74,20 @@ impl Sequence {
             watermark: context.watermark(),
             same,
             ended: false,
-            sparse: Sparse::default(),
+            sparse: CompactionTrigger::default(),
         })
     }
 
     /// Reclaims memory after a burst of runs, by saving and restoring the open runs as for a checkpoint. Buffered
     /// records are untouched. `records` is the size of the last chunk.
-    fn give_back(&mut self, records: usize, context: &OperatorContext) -> Result<(), SnapshotError> {
+    fn compact(&mut self, records: usize, context: &OperatorContext) -> Result<(), SnapshotError> {
         let runs = &self.engine.store.runs;
         // A trace refers to runs and records by their numbers.
-        if self.engine.trace.is_some() || !self.sparse.is_due(runs.open(), runs.places(), records) {
+        if self.engine.trace.is_some() || !self.sparse.is_due(runs.open(), runs.allocated(), records) {
             return Ok(());
         }
         let Op::Sequence(plan) = &context.node().op else { return Ok(()) };
-        let mut fresh = Sequence::new(plan, context).map_err(SnapshotError::Misfit)?;
+        let mut fresh = Sequence::new(plan, context).map_err(SnapshotError::Incompatible)?;
         let mut written = SnapshotWriter::new(0);
         saved::write_runs(&mut self.engine, &mut written);
         let state = OperatorState::of(vec![written]);
@@ -95,7 +95,7 @@ impl Sequence {
         let from = SnapshotReader::new(&state, 0, 1);
         saved::read(&mut fresh.engine, &mut fresh.queue, &from, self.watermark.now(), &columns, context)?;
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
-        fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
+        fresh.engine.store.runs.adopt_changes(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
         std::mem::swap(&mut fresh.engine.absences, &mut self.engine.absences);
         fresh.engine.forecaster = self.engine.forecaster.take();
@@ -140,8 +140,8 @@ impl Sequence {
 /// Returns the position of a result that fires once the watermark has reached `time` and record `own` has arrived.
 fn reached(progress: &Progress, time: i64, own: usize) -> u64 {
     // Most records advance the watermark to their own time.
-    let is_behind = progress.before(own + 1) >= time;
-    let index = if is_behind { own } else { progress.reaches(time).max(own) };
+    let is_reached = progress.before(own + 1) >= time;
+    let index = if is_reached { own } else { progress.reaches(time).max(own) };
     (index as u64) << phase::BITS | phase::FIRED
 }
 
@@ -201,7 +201,7 @@ impl Operator for Sequence {
         if let Some((rows, trends)) = matches.as_mut().zip(self.engine.trends.as_ref()) {
             rows.released = Some(Arc::new(rows.time.iter().map(|end| trends.window(*end)).collect()));
         }
-        if let Err(error) = self.give_back(records, context) {
+        if let Err(error) = self.compact(records, context) {
             context.shared.fail(format!("stream {}: open runs cannot be moved: {error}", context.stream()));
         }
         matches

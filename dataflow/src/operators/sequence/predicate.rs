@@ -154,55 +154,55 @@ impl Predicate {
 
     /// Returns whether the condition is true.
     #[inline]
-    pub fn holds(&self, tried: &RunView, interpreter: &mut SequenceInterpreter) -> bool {
+    pub fn holds(&self, view: &RunView, interpreter: &mut SequenceInterpreter) -> bool {
         self.0.iter().all(|conjunct| match conjunct {
-            Conjunct::Compare(op, a, b) => match float(a, tried).zip(float(b, tried)) {
+            Conjunct::Compare(op, a, b) => match float(a, view).zip(float(b, view)) {
                 Some((a, b)) => compare(*op, CellRef::Float(a), CellRef::Float(b)),
-                None => compare(*op, cell(a, tried), cell(b, tried)),
+                None => compare(*op, cell(a, view), cell(b, view)),
             },
-            Conjunct::Other(expr) => interpreter.holds(expr, tried),
+            Conjunct::Other(expr) => interpreter.holds(expr, view),
         })
     }
 }
 
 /// Reads an operand that is a float. Unlike a [`CellRef`], it stays in a register.
 #[inline(always)]
-fn float(operand: &PredicateOperand, tried: &RunView) -> Option<f64> {
+fn float(operand: &PredicateOperand, view: &RunView) -> Option<f64> {
     let of_value = |value: &Value| if let Value::Float(float) = value { Some(*float) } else { None };
     match operand {
         PredicateOperand::Const(value) => of_value(value),
-        PredicateOperand::Last(slot, column) => of_value(tried.last(*slot as usize, *column as usize)),
+        PredicateOperand::Last(slot, column) => of_value(view.last(*slot as usize, *column as usize)),
         PredicateOperand::Column(column) => {
-            let event = tried.event.as_ref()?;
+            let event = view.event.as_ref()?;
             if let Column::Float(floats) = &event.rows.columns[*column as usize] { floats.get(event.row) } else { None }
         }
     }
 }
 
 #[inline(always)]
-fn cell<'t>(operand: &'t PredicateOperand, tried: &'t RunView) -> CellRef<'t> {
+fn cell<'t>(operand: &'t PredicateOperand, view: &'t RunView) -> CellRef<'t> {
     match operand {
         PredicateOperand::Const(value) => CellRef::of(value),
-        PredicateOperand::Column(column) => match tried.event {
+        PredicateOperand::Column(column) => match view.event {
             Some(event) => CellRef::at(&event.rows.columns[*column as usize], event.row),
             None => CellRef::Value(&Value::Null),
         },
-        PredicateOperand::Last(slot, column) => CellRef::of(tried.last(*slot as usize, *column as usize)),
+        PredicateOperand::Last(slot, column) => CellRef::of(view.last(*slot as usize, *column as usize)),
     }
 }
 
 /// Returns whether the record's value is strictly above (`rises`) or below the last captured one.
 #[inline]
-pub fn is_beyond(rises: bool, column: Option<u32>, last: &Value, tried: &RunView) -> bool {
-    let (Some(column), Some(event)) = (column, tried.event) else { return false };
+pub fn is_monotone(rises: bool, column: Option<u32>, last: &Value, view: &RunView) -> bool {
+    let (Some(column), Some(event)) = (column, view.event) else { return false };
     let value = CellRef::at(&event.rows.columns[column as usize], event.row);
     compare(if rises { BinOp::Gt } else { BinOp::Lt }, value, CellRef::of(last))
 }
 
 /// Returns whether the record's column is non-null.
-pub fn has_value(column: Option<u32>, tried: &RunView) -> bool {
+pub fn has_value(column: Option<u32>, view: &RunView) -> bool {
     let cell =
-        column.zip(tried.event).map(|(column, event)| CellRef::at(&event.rows.columns[column as usize], event.row));
+        column.zip(view.event).map(|(column, event)| CellRef::at(&event.rows.columns[column as usize], event.row));
     match cell {
         Some(CellRef::Int(_) | CellRef::Float(_) | CellRef::Str(_)) => true,
         other => other.is_some_and(|cell| cell.value() != Value::Null),

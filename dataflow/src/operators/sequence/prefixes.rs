@@ -8,7 +8,7 @@
 //!
 //! Invariant: a prefix that is not excluded satisfies every step that the run has passed.
 
-use super::automaton::{AutomatonState, Taker};
+use super::automaton::{AutomatonState, StepMatcher};
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine};
 use super::predicate::slots_of;
 use rarog_lang::plan::{Element, Expr, Sequence, SequenceEvent};
@@ -50,14 +50,14 @@ impl PrefixStep {
     }
 
     /// Returns the tests of a state at `position`, if it needs any.
-    pub fn tests(self, state: &AutomatonState, position: usize, takers: &[Taker]) -> Option<PrefixTests> {
+    pub fn tests(self, state: &AutomatonState, position: usize, matchers: &[StepMatcher]) -> Option<PrefixTests> {
         let is_latest = position == self.element || self.is_bounded && position == self.element + 1;
-        let depends = |taker: &usize| {
-            let Taker { reads, within, .. } = &takers[*taker];
+        let depends = |matcher: &usize| {
+            let StepMatcher { reads, within, .. } = &matchers[*matcher];
             reads.contains(&self.slot) || is_latest && within.is_some()
         };
         let later = state.candidates.iter().filter(|candidate| candidate.step.element > self.element);
-        let candidates: Vec<usize> = later.map(|candidate| candidate.taker).filter(depends).collect();
+        let candidates: Vec<usize> = later.map(|candidate| candidate.matcher).filter(depends).collect();
         let guards: Vec<usize> = state.guards.iter().copied().filter(depends).collect();
         let is_needed = position >= self.element && !(guards.is_empty() && candidates.is_empty());
         is_needed.then_some(PrefixTests { slot: self.slot, is_latest, guards, candidates })
@@ -76,16 +76,16 @@ impl SequenceEngine {
     /// Excludes the prefixes for which the record matches a guard.
     #[cold]
     pub(super) fn test_guards(&mut self, run: u32, tests: &PrefixTests, incoming: &IncomingRecord) {
-        for &guard in tests.guards.iter().filter(|&&guard| incoming.passes(&incoming.automaton.takers[guard])) {
-            self.exclude_prefixes(run, tests, |engine| engine.takes(guard, Some(run), incoming));
+        for &guard in tests.guards.iter().filter(|&&guard| incoming.passes(&incoming.automaton.matchers[guard])) {
+            self.exclude_prefixes(run, tests, |engine| engine.accepts(guard, Some(run), incoming));
         }
     }
 
     /// Excludes the prefixes for which the record does not match the step that is about to capture it.
     #[cold]
-    pub(super) fn test_capture(&mut self, run: u32, tests: &PrefixTests, taker: usize, incoming: &IncomingRecord) {
-        if tests.candidates.contains(&taker) {
-            self.exclude_prefixes(run, tests, |engine| !engine.takes(taker, Some(run), incoming));
+    pub(super) fn test_capture(&mut self, run: u32, tests: &PrefixTests, matcher: usize, incoming: &IncomingRecord) {
+        if tests.candidates.contains(&matcher) {
+            self.exclude_prefixes(run, tests, |engine| !engine.accepts(matcher, Some(run), incoming));
         }
     }
 
@@ -123,7 +123,7 @@ impl SequenceEngine {
             }
             self.store.runs.chain_mut(run, slot).last = node;
             self.report(run, end);
-            if self.is_used_up(run) {
+            if self.is_consumed(run) {
                 break;
             }
         }

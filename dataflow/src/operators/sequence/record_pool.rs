@@ -90,7 +90,7 @@ impl RecordPool {
 
     /// Adds a reference from a node to a record, reading the record if it is not stored yet.
     #[inline]
-    pub fn take(
+    pub fn acquire(
         &mut self,
         node: u32,
         event: u64,
@@ -153,9 +153,9 @@ impl RecordPool {
     }
 
     /// Switches restore mode, in which a key's records can arrive in any order.
-    pub fn read_state(&mut self, is_read: bool) {
+    pub fn set_restoring(&mut self, is_restoring: bool) {
         if let Some(sharing) = &mut self.sharing {
-            sharing.by_event = is_read.then(HashMap::default);
+            sharing.by_event = is_restoring.then(HashMap::default);
         }
     }
 }
@@ -167,10 +167,10 @@ mod tests {
     #[test]
     fn shared_record_lives_until_last_release() {
         let mut pool = RecordPool::new(1, false, true);
-        let first = pool.take(0, 7, |_, cell| *cell = Value::Int(5), || Value::Null);
-        let again = pool.take(1, 7, |_, _| panic!("already stored"), || Value::Null);
+        let first = pool.acquire(0, 7, |_, cell| *cell = Value::Int(5), || Value::Null);
+        let again = pool.acquire(1, 7, |_, _| panic!("already stored"), || Value::Null);
         assert_eq!((first, pool.value(first, 0)), (again, &Value::Int(5)));
-        let other = pool.take(2, 8, |_, cell| *cell = Value::Int(6), || Value::Null);
+        let other = pool.acquire(2, 8, |_, cell| *cell = Value::Int(6), || Value::Null);
         assert_ne!(first, other);
         pool.release(first);
         assert_eq!(pool.value(first, 0), &Value::Int(5));

@@ -274,7 +274,7 @@ impl RecordQueue {
                 continue;
             }
             let rows: Vec<u32> = own.iter().map(|entry| entry.row).collect();
-            let kept = self.put_by(KeptBatch { batch: batch.take(&rows), rows: rows.len(), written });
+            let kept = self.insert_batch(KeptBatch { batch: batch.take(&rows), rows: rows.len(), written });
             waiting.extend(own.iter().zip(0..).map(|(entry, row)| DeferredRecord {
                 entry: QueuedRecord { batch: kept, row, ..**entry },
                 seq: batch.seq,
@@ -292,7 +292,7 @@ impl RecordQueue {
         }
     }
 
-    fn put_by(&mut self, kept: KeptBatch) -> u32 {
+    fn insert_batch(&mut self, kept: KeptBatch) -> u32 {
         let free = self.free.pop().unwrap_or(self.kept.len());
         if free == self.kept.len() {
             self.kept.push(None);

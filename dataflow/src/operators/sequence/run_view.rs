@@ -186,29 +186,29 @@ impl RecordAccess for OneOf<'_> {
 }
 
 /// Fields of a match as a whole record: `alias_f`, `_count_alias`, keys, `_partition`.
-pub fn whole_match(tried: &RunView, names: &MatchNames) -> Value {
-    let mut map = match tried.results.last() {
-        Some(Value::Int(slot)) => match tried.buffer.whole(*slot as usize, tried.slots[*slot as usize].last) {
+pub fn whole_match(view: &RunView, names: &MatchNames) -> Value {
+    let mut map = match view.results.last() {
+        Some(Value::Int(slot)) => match view.buffer.whole(*slot as usize, view.slots[*slot as usize].last) {
             Value::Map(event) => Map::clone(&event),
             _ => Map::default(),
         },
         _ => Map::default(),
     };
     let results =
-        rarog_lang::plan::Forecast::FIELDS.into_iter().zip(tried.results).filter(|(_, value)| **value != Value::Null);
+        rarog_lang::plan::Forecast::FIELDS.into_iter().zip(view.results).filter(|(_, value)| **value != Value::Null);
     map.extend(results.map(|((name, _), value)| (name.into(), value.clone())));
     for (slot, (name, many)) in names.slots.iter().enumerate() {
-        let chain = tried.slots[slot];
-        if let Value::Map(fields) = tried.buffer.whole(slot, chain.last) {
+        let chain = view.slots[slot];
+        if let Value::Map(fields) = view.buffer.whole(slot, chain.last) {
             let prefixed = fields.iter().map(|(field, value)| (format!("{name}_{field}").into(), value.clone()));
             map.extend(prefixed);
         }
-        if *many && tried.buffer.keeps_whole(slot) {
-            map.insert(format!("_count_{name}").into(), Value::Int(tried.buffer.count(slot, chain).into()));
+        if *many && view.buffer.keeps_whole(slot) {
+            map.insert(format!("_count_{name}").into(), Value::Int(view.buffer.count(slot, chain).into()));
         }
     }
-    let named = names.keys.iter().cloned().zip(tried.key.iter().cloned());
+    let named = names.keys.iter().cloned().zip(view.key.iter().cloned());
     map.extend(named.filter(|(_, value)| *value != Value::Null));
-    map.insert("_partition".into(), partition_text(tried.key));
+    map.insert("_partition".into(), partition_text(view.key));
     Value::Map(Arc::new(map))
 }

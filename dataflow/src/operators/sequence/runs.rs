@@ -108,7 +108,7 @@ impl Runs {
     }
 
     /// Returns the number of allocated runs, including free ones.
-    pub fn places(&self) -> usize {
+    pub fn allocated(&self) -> usize {
         self.runs.len()
     }
 
@@ -266,11 +266,11 @@ impl Runs {
     }
 
     /// Links a run's predecessor to `after`, and its successor to `before`.
-    fn join_neighbours(&mut self, run: u32, behind: u32, before: u32) {
+    fn join_neighbours(&mut self, run: u32, after: u32, before: u32) {
         let Run { previous, next, partition, .. } = self.runs[run as usize];
         match previous {
-            NONE => self.partitions[partition as usize].oldest = behind,
-            previous => self.runs[previous as usize].next = behind,
+            NONE => self.partitions[partition as usize].oldest = after,
+            previous => self.runs[previous as usize].next = after,
         }
         match next {
             NONE => self.partitions[partition as usize].newest = before,
@@ -281,10 +281,10 @@ impl Runs {
     /// Frees an unlinked run and its captures.
     pub fn free(&mut self, run: u32, buffer: &mut CaptureBuffer) {
         let chains = &self.chains[run as usize * self.slots..][..self.slots];
-        let gone: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, chain.last)).sum();
+        let freed: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, chain.last)).sum();
         let partition = &mut self.partitions[self.runs[run as usize].partition as usize];
         partition.runs -= 1;
-        partition.captured -= gone as u32;
+        partition.captured -= freed as u32;
         self.open -= 1;
         let ended = &mut self.runs[run as usize];
         ended.generation = ended.generation.wrapping_add(1);
@@ -320,7 +320,7 @@ impl Runs {
     }
 
     /// Takes over change tracking from `others`, which holds the same runs at different indices.
-    pub fn replace_all(&mut self, others: &mut Runs) {
+    pub fn adopt_changes(&mut self, others: &mut Runs) {
         let same = |key: &[Value], other: &[Value]| key.iter().zip(other).all(|(a, b)| same_key(a, b));
         let place = |other: usize| {
             let RunPartition { hash, key, .. } = &others.partitions[other];
@@ -333,8 +333,8 @@ impl Runs {
 
     /// Resumes change tracking after restoring state written by `snapshot` or later. With `None`, the next snapshots
     /// rewrite everything.
-    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
-        self.changed.go_on_since(snapshot);
+    pub fn resume_from(&mut self, snapshot: Option<u64>) {
+        self.changed.resume_from(snapshot);
     }
 
     /// The oldest run of a partition.

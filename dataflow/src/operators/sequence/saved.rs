@@ -135,7 +135,7 @@ pub fn columns(context: &OperatorContext) -> SavedColumns {
 }
 
 /// Maps each current column to its index in the snapshot.
-fn places(then: &[ColumnNames], now: &[ColumnNames]) -> Vec<Vec<Option<usize>>> {
+fn column_mapping(then: &[ColumnNames], now: &[ColumnNames]) -> Vec<Vec<Option<usize>>> {
     let place = |then: &ColumnNames, name: &Arc<str>| then.iter().position(|known| known == name);
     let empty = ColumnNames::new();
     let of = |(index, now): (usize, &ColumnNames)| {
@@ -290,8 +290,8 @@ pub fn read(
     context: &OperatorContext,
 ) -> Result<(), SnapshotError> {
     let now = columns(context);
-    let ports = places(&then.0, &now.0);
-    let slots = places(&then.1, &now.1);
+    let ports = column_mapping(&then.0, &now.0);
+    let slots = column_mapping(&then.1, &now.1);
     let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
     let slots: Vec<SavedSlot> =
         slots.into_iter().zip(widths).map(|(places, width)| SavedSlot { places, width }).collect();
@@ -329,7 +329,7 @@ pub fn read(
             SavedEntry::Following { key, runs, reported } => (key, runs, reported),
         };
         // Two keys may come from different peers, which number their records independently.
-        engine.store.buffer.read_state(true);
+        engine.store.buffer.set_restoring(true);
         let partition = engine.store.runs.add_partition(hash_values(&key), key);
         for reported in &reported {
             engine.moment = engine.moment.max(reported.moment);
@@ -347,16 +347,16 @@ pub fn read(
         }
         Ok(())
     })?;
-    engine.store.buffer.read_state(false);
-    engine.store.runs.go_on_since(from.goes_on_since());
+    engine.store.buffer.set_restoring(false);
+    engine.store.runs.resume_from(from.resume_point());
     if let Some(absences) = &mut engine.absences {
-        absences.go_on_since(from.goes_on_since());
+        absences.resume_from(from.resume_point());
     }
     if let Some(trends) = &mut engine.trends {
-        trends.keys.go_on_since(from.goes_on_since());
+        trends.keys.resume_from(from.resume_point());
     }
     if let Some(of) = &mut engine.forecaster {
-        of.contexts.go_on_since(from.goes_on_since());
+        of.contexts.resume_from(from.resume_point());
     }
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
@@ -367,7 +367,7 @@ pub fn read(
         for record in records.iter().filter(|of| of.pos & HAS_WAITED != 0) {
             engine.waited.mark(record.time);
         }
-        queue.restore(port, seq, rows(records, columns), places, from.goes_on_since());
+        queue.restore(port, seq, rows(records, columns), places, from.resume_point());
     }
     for batch in queue.kept_batches() {
         engine.waited.add(batch, &engine.automaton);
@@ -424,7 +424,7 @@ fn add_run(
         add_captures(engine, run, slot, records, columns);
     }
     let automaton = engine.automaton.clone();
-    engine.store.list(run, usize::MAX, &automaton, &mut engine.interpreter);
+    engine.store.reindex(run, usize::MAX, &automaton, &mut engine.interpreter);
     Ok(run)
 }
 

@@ -17,7 +17,7 @@ impl SequenceEngine {
     }
 
     /// Marks the records that a matching run consumes.
-    pub(super) fn use_up(&mut self, run: u32) {
+    pub(super) fn consume(&mut self, run: u32) {
         let Some(skip) = self.automaton.skip else { return };
         let chains = &self.store.runs.chains(run)[..self.automaton.slots];
         let buffer = &self.store.buffer;
@@ -32,24 +32,24 @@ impl SequenceEngine {
             MatchSkip::ToFirst(slot) => before(slot, chains[slot as usize].first),
             MatchSkip::ToLast(slot) => before(slot, chains[slot as usize].last),
         };
-        self.used_up = self.used_up.max(until);
+        self.consumed = self.consumed.max(until);
     }
 
     /// Returns whether a run starts with a consumed record.
-    pub(super) fn is_used_up(&self, run: u32) -> bool {
-        self.used_up > 0 && self.first_event(run) <= self.used_up
+    pub(super) fn is_consumed(&self, run: u32) -> bool {
+        self.consumed > 0 && self.first_event(run) <= self.consumed
     }
 
     /// Ends the runs of a partition that start with a consumed record.
-    pub(super) fn end_used_up(&mut self, partition: u32, context: &OperatorContext) {
-        if self.used_up == 0 {
+    pub(super) fn end_consumed(&mut self, partition: u32, context: &OperatorContext) {
+        if self.consumed == 0 {
             return;
         }
-        let over: Vec<u32> = self.store.runs.of_partition(partition).filter(|run| self.is_used_up(*run)).collect();
+        let over: Vec<u32> = self.store.runs.of_partition(partition).filter(|run| self.is_consumed(*run)).collect();
         for run in over {
             let leader = (run, self.store.runs.get(run).generation);
             let mut next = Some(run);
-            while let Some(run) = next.filter(|run| self.is_used_up(*run)) {
+            while let Some(run) = next.filter(|run| self.is_consumed(*run)) {
                 self.count_end(run, RunEnd::Consumed, context);
                 next = self.end_one(run);
             }

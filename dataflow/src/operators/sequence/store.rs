@@ -1,9 +1,9 @@
 //! Storage for runs and their captures, with the views that expressions and lookups use.
 
-use super::automaton::{Automaton, RunSignature, Taker, TakerSlot};
+use super::automaton::{Automaton, CaptureTarget, RunSignature, StepMatcher};
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::engine::IncomingRecord;
-use super::index::{RunIndex, place};
+use super::index::{RunIndex, index_hash};
 use super::predicate::SequenceInterpreter;
 use super::record_pool::CapturedRecord;
 use super::run_view::{EventRow, RunView};
@@ -49,7 +49,7 @@ impl RunStore {
 
     /// Returns the evaluation context for a candidate record, with or without a run.
     #[inline(always)]
-    pub fn tried<'t>(&'t self, run: Option<u32>, incoming: &IncomingRecord<'t>) -> RunView<'t> {
+    pub fn view<'t>(&'t self, run: Option<u32>, incoming: &IncomingRecord<'t>) -> RunView<'t> {
         let event = Some(self.event_row(incoming));
         let end = incoming.time();
         match run {
@@ -83,16 +83,16 @@ impl RunStore {
     }
 
     /// Appends a record to a run's captures.
-    pub fn capture(&mut self, run: u32, taker: &Taker, incoming: &IncomingRecord, event: u64) {
-        self.capture_into(run, &taker.into, incoming, event);
-        if let Some(member) = &taker.member {
+    pub fn capture(&mut self, run: u32, matcher: &StepMatcher, incoming: &IncomingRecord, event: u64) {
+        self.capture_into(run, &matcher.into, incoming, event);
+        if let Some(member) = &matcher.member {
             self.capture_into(run, member, incoming, event);
         }
         self.runs.get_mut(run).last = incoming.time();
     }
 
     #[inline]
-    fn capture_into(&mut self, run: u32, into: &TakerSlot, incoming: &IncomingRecord, event: u64) {
+    fn capture_into(&mut self, run: u32, into: &CaptureTarget, incoming: &IncomingRecord, event: u64) {
         let slot = into.slot;
         let captured = CapturedRecord { event, time: incoming.time() };
         let layout = &self.layouts[incoming.batch.port];
@@ -118,15 +118,15 @@ impl RunStore {
 
     /// Appends a record to a slot that has no columns.
     pub fn mark(&mut self, run: u32, slot: usize, incoming: &IncomingRecord, event: u64) {
-        self.capture_into(run, &TakerSlot { slot, columns: Vec::new(), keys: Vec::new() }, incoming, event);
+        self.capture_into(run, &CaptureTarget { slot, columns: Vec::new(), keys: Vec::new() }, incoming, event);
     }
 
     /// Replaces a run's chain with a prefix of it.
     pub fn cut(&mut self, run: u32, slot: usize, prefix: CaptureChain) {
         self.buffer.share(slot, prefix.last);
-        let gone = self.buffer.release(slot, std::mem::replace(self.runs.chain_mut(run, slot), prefix).last);
+        let freed = self.buffer.release(slot, std::mem::replace(self.runs.chain_mut(run, slot), prefix).last);
         let partition = self.runs.get(run).partition;
-        self.runs.partition_mut(partition).captured -= gone as u32;
+        self.runs.partition_mut(partition).captured -= freed as u32;
     }
 
     /// Numbers of the records that a run has captured in a slot, the last first.
@@ -145,7 +145,7 @@ impl RunStore {
     }
 
     /// Updates a run's index entries for its state, after a capture in `slot`.
-    pub fn list(&mut self, run: u32, slot: usize, automaton: &Automaton, interpreter: &mut SequenceInterpreter) {
+    pub fn reindex(&mut self, run: u32, slot: usize, automaton: &Automaton, interpreter: &mut SequenceInterpreter) {
         let state = &automaton.states[self.runs.get(run).state as usize];
         for (number, signature) in automaton.signatures.iter().enumerate() {
             let wanted = state.signatures.contains(&number);
@@ -161,14 +161,14 @@ impl RunStore {
             }
             if let Some(values) = self.values(run, signature, interpreter) {
                 let partition = self.runs.get(run).partition;
-                self.index.insert(run, number, place(values, number, partition));
+                self.index.insert(run, number, index_hash(values, number, partition));
             }
         }
     }
 
     /// The hash of the values of a signature; none if one of them is null, which equals nothing.
     pub fn values(&self, run: u32, signature: &RunSignature, interpreter: &mut SequenceInterpreter) -> Option<u64> {
-        let tried = self.matched(run, 0);
+        let view = self.matched(run, 0);
         let mut values = Vec::new();
         for expr in &signature.captured {
             let value = match expr {
@@ -176,10 +176,10 @@ impl RunStore {
                 Expr::Of(slot, column) | Expr::Captured(slot, Capture::Last(column))
                     if signature.captured.len() == 1 =>
                 {
-                    let value = tried.last(*slot as usize, *column as usize);
+                    let value = view.last(*slot as usize, *column as usize);
                     return (*value != Value::Null).then(|| hash_values(std::slice::from_ref(value)));
                 }
-                expr => interpreter.eval(expr, &tried),
+                expr => interpreter.eval(expr, &view),
             };
             if value == Value::Null {
                 return None;

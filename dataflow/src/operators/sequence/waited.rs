@@ -4,7 +4,7 @@
 //! emits no match if such a record, still queued with a later time, fits one of its guards.
 
 use super::automaton::Automaton;
-use super::engine::{IncomingRecord, SequenceEngine, began};
+use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::record_queue::EventBatch;
 use crate::clock::Progress;
 use crate::key_hash::hash_values;
@@ -40,14 +40,14 @@ impl WaitedRecords {
             return;
         }
         let guards = automaton.states.iter().filter(|state| state.reports).flat_map(|state| &state.guards);
-        let guards: BTreeSet<usize> = guards.copied().filter(|of| automaton.takers[*of].port == batch.port).collect();
+        let guards: BTreeSet<usize> = guards.copied().filter(|of| automaton.matchers[*of].port == batch.port).collect();
         let mut rows = Vec::new();
         for row in (0..batch.rows.len()).filter(|row| self.arrivals.contains(&batch.rows.time[*row])) {
-            let mut passed = guards.iter().filter(|of| automaton.takers[**of].bit & batch.masks[row] != 0).peekable();
+            let mut passed = guards.iter().filter(|of| automaton.matchers[**of].bit & batch.masks[row] != 0).peekable();
             let place = (self.batches.len(), rows.len());
             rows.extend(passed.peek().map(|_| row as u32));
             for &guard in passed {
-                let values = automaton.takers[guard].lookup.map_or(0, |of| batch.probes[of.probe].hashes[row]);
+                let values = automaton.matchers[guard].lookup.map_or(0, |of| batch.probes[of.probe].hashes[row]);
                 self.index.entry((guard, batch.keys.hashes[row], values)).or_default().push(place);
             }
         }
@@ -80,19 +80,19 @@ impl SequenceEngine {
         let SequenceEngine { automaton, store, interpreter, waited, .. } = self;
         let automaton = &**automaton;
         let at = store.runs.get(run);
-        let taker = &automaton.takers[guard];
+        let matcher = &automaton.matchers[guard];
         let values =
-            taker.lookup.map_or(Some(0), |of| store.values(run, &automaton.signatures[of.signature], interpreter));
+            matcher.lookup.map_or(Some(0), |of| store.values(run, &automaton.signatures[of.signature], interpreter));
         let key = hash_values(&store.runs.partition(at.partition).key);
         let Some(places) = values.and_then(|values| waited.index.get(&(guard, key, values))) else { return false };
         places.iter().rev().any(|&(batch, row)| {
             let incoming = IncomingRecord { automaton, batch: &waited.batches[batch], row, progress, own: 0 };
-            let tried = store.tried(Some(run), &incoming);
+            let view = store.view(Some(run), &incoming);
             incoming.time() > deadline
-                && began(&incoming) > at.began
+                && arrival_of(&incoming) > at.began
                 && store.runs.find(&incoming.batch.keys, row) == Some(at.partition)
-                && taker.unsure.as_ref().is_none_or(|filter| interpreter.holds(filter, &tried))
-                && taker.predicate.holds(&tried, interpreter)
+                && matcher.recheck.as_ref().is_none_or(|filter| interpreter.holds(filter, &view))
+                && matcher.predicate.holds(&view, interpreter)
         })
     }
 }

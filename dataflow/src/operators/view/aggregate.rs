@@ -222,12 +222,12 @@ impl ViewAggregate {
         before: Option<&[Value]>,
         results: impl Iterator<Item = (bool, &'r PartialResult)>,
     ) -> Option<Vec<Value>> {
-        let of_nothing = |function: &AggregateFn| aggregate_of(*function, std::iter::empty());
+        let empty_result = |function: &AggregateFn| aggregate_of(*function, std::iter::empty());
         let mut has_rows = before.is_some();
-        let mut calls = before.map_or_else(|| self.functions.iter().map(of_nothing).collect(), <[Value]>::to_vec);
+        let mut calls = before.map_or_else(|| self.functions.iter().map(empty_result).collect(), <[Value]>::to_vec);
         for result in results {
             match result {
-                (false, PartialResult::Call(call, _)) => calls[*call] = of_nothing(&self.functions[*call]),
+                (false, PartialResult::Call(call, _)) => calls[*call] = empty_result(&self.functions[*call]),
                 (true, PartialResult::Call(call, value)) => calls[*call] = unpack(value),
                 (false, PartialResult::Totals(_)) => has_rows = false,
                 (true, PartialResult::Totals(totals)) => {

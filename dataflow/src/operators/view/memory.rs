@@ -127,22 +127,22 @@ impl ViewMemory {
         let all = held.saturating_add(step);
         let gauges = &self.run.counters.gauges;
         let (max_state, max_step) = gauges.view_limits.get();
-        let fail = |why: String, way_out: &str| {
+        let fail = |reason: String, hint: &str| {
             self.run.fail(format!(
-                "it ran out of memory: the view {} needs at least {}{why}; {way_out}, or join and group by keys that \
+                "it ran out of memory: the view {} needs at least {}{reason}; {hint}, or join and group by keys that \
                  fewer rows share",
                 self.stream,
                 mebibytes(all)
             ));
         };
         if all > max_state {
-            let why = format!(", and the pipeline's state is limited to {} (max_state)", mebibytes(max_state));
-            fail(why, "raise that limit");
+            let reason = format!(", and the pipeline's state is limited to {} (max_state)", mebibytes(max_state));
+            fail(reason, "raise that limit");
         } else if step > max_step {
-            let why = ", and its worker has too little left to apply one change of its tables".into();
-            fail(why, "give the worker more memory (--max-memory sets its limit)");
+            let reason = ", and its worker has too little left to apply one change of its tables".into();
+            fail(reason, "give the worker more memory (--max-memory sets its limit)");
         }
-        self.meter.borrow_mut().tell(gauges, self.node, all);
+        self.meter.borrow_mut().report(gauges, self.node, all);
         self.run.abandon_if_failed();
     }
 }

@@ -114,8 +114,8 @@ impl ViewTurn<'_> {
 fn stages(view: &plan::View, context: &OperatorContext, memory: &Rc<ViewMemory>) -> Vec<(ViewStage, Layout)> {
     let mut stages = Vec::new();
     let mut before = view.joined;
-    for (step, behind) in &view.steps {
-        let layout = context.plan().layouts[std::mem::replace(&mut before, *behind) as usize].clone();
+    for (step, after) in &view.steps {
+        let layout = context.plan().layouts[std::mem::replace(&mut before, *after) as usize].clone();
         match step {
             ViewStep::Filter(condition) => {
                 stages.push((ViewStage::Filter(Box::new(context.kernel(condition, &layout))), layout))
@@ -196,15 +196,16 @@ impl View {
         let mut pending = 0;
         let mut consolidated = SLICE_ROWS;
         for mut rest in tuples.chunk_by(|a, b| !is_bulk || a.0 == b.0) {
-            let mut most = if is_bulk { 1 } else { *SLICE_TUPLES.start() };
+            let mut slice_len = if is_bulk { 1 } else { *SLICE_TUPLES.start() };
             while !rest.is_empty() {
                 let slice;
-                (slice, rest) = rest.split_at(most.min(rest.len()));
+                (slice, rest) = rest.split_at(slice_len.min(rest.len()));
                 let joined = match &mut self.join {
                     Some(join) => join.update(slice),
                     None => slice.iter().map(|(_, tuple)| tuple.clone()).collect(),
                 };
-                most = (most * SLICE_ROWS / joined.len().max(1)).clamp(1, (most * 4).min(*SLICE_TUPLES.end()));
+                slice_len =
+                    (slice_len * SLICE_ROWS / joined.len().max(1)).clamp(1, (slice_len * 4).min(*SLICE_TUPLES.end()));
                 let of_slice = self.through_stages(&joined, turn).unwrap_or_default();
                 pending += bytes(&of_slice);
                 updates.extend(of_slice);

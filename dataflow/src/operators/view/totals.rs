@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 const LIMB_BITS: u32 = 32;
 const FRACTION_BITS: u32 = 52;
 /// The exponent of the smallest positive float.
-const LEAST_EXPONENT: i32 = -1074;
+const MIN_EXPONENT: i32 = -1074;
 /// A third of a limb's bits, which a float represents exactly.
-const PIECE_BITS: u32 = 43;
+const PART_BITS: u32 = 43;
 
 /// The quantities that are summed for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -110,7 +110,7 @@ impl Totals {
         let mut ints = 0;
         let mut sum = Compensated::default();
         let mut squares = Compensated::default();
-        let exponent = |limb: u8| LEAST_EXPONENT + i32::from(limb) * LIMB_BITS as i32;
+        let exponent = |limb: u8| MIN_EXPONENT + i32::from(limb) * LIMB_BITS as i32;
         for &((_, kind), amount) in self.0.iter().rev().filter(|((of, _), _)| *of == call) {
             match kind {
                 TotalKind::Count => count = amount,
@@ -141,13 +141,13 @@ fn product(a: f64, b: f64) -> [f64; 2] {
 
 /// Adds `amount * 2^exponent`.
 fn add_scaled(sum: &mut Compensated, amount: i128, exponent: i32) {
-    for shift in [2 * PIECE_BITS, PIECE_BITS, 0] {
-        let piece = (amount.unsigned_abs() >> shift) as u64 & ((1 << PIECE_BITS) - 1);
-        if piece != 0 {
+    for shift in [2 * PART_BITS, PART_BITS, 0] {
+        let part = (amount.unsigned_abs() >> shift) as u64 & ((1 << PART_BITS) - 1);
+        if part != 0 {
             // Scale in two steps, because the power itself may be outside the float range.
             let exponent = exponent + shift as i32;
             sum.add(
-                amount.signum() as f64 * piece as f64 * 2f64.powi(exponent / 2) * 2f64.powi(exponent - exponent / 2),
+                amount.signum() as f64 * part as f64 * 2f64.powi(exponent / 2) * 2f64.powi(exponent - exponent / 2),
             );
         }
     }

@@ -63,10 +63,10 @@ fn changes(steps: &[Step], definition: Definition) -> Vec<Change<'_>> {
 }
 
 /// The outputs of [`LOOKUPS`], in the order of their events.
-fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>> {
+fn expected_lookups(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>> {
     let mut outputs = BTreeMap::<String, Vec<Value>>::new();
     let of_view = changes(steps, views::by_group);
-    for (n, event) in scenario.records.iter().enumerate().filter(|(_, record)| record.of == EVENT) {
+    for (n, event) in scenario.records.iter().enumerate().filter(|(_, record)| record.event_type == EVENT) {
         let mut put = |stream: &str, data: Option<Value>| {
             outputs.entry(stream.into()).or_default().extend(data.map(|data| output(event.time, data)))
         };
@@ -79,7 +79,8 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
         let seen = scenario.seen_by(n);
         for change in of_view.iter().filter(|change| change.key == [event.g] && change.step.records <= seen) {
             let (cause, earlier) = scenario.records[..change.step.records].split_last().unwrap();
-            let has_same_key = |record: &Record| !record.clears && (record.of, record.k) == (cause.of, cause.k);
+            let has_same_key =
+                |record: &Record| !record.clears && (record.event_type, record.k) == (cause.event_type, cause.k);
             if versions.is_empty() && earlier.iter().any(has_same_key) {
                 versions.insert(i64::MIN, None);
             }
@@ -97,14 +98,14 @@ fn check(seed: u64) -> Vec<String> {
     let scenario = Scenario::new(&mut below);
     let steps = scenario.steps();
     let mut text = scenario.declarations() + LOOKUPS;
-    let mut wanted = looked_up(&scenario, &steps);
+    let mut expected = expected_lookups(&scenario, &steps);
     for (number, (view, definition)) in VIEWS.iter().enumerate().filter(|(number, _)| *number == 0 || below(4) == 0) {
         text += &format!(
             "view V{number} = {}\nstream S{number} = V{number}.changes() .emit(before, after)\n",
             view.replace("TOTALS", TOTALS)
         );
         let of = |change: Change<'_>| output(change.step.time, json!({"before": change.before, "after": change.after}));
-        wanted.insert(format!("S{number}"), changes(&steps, *definition).into_iter().map(of).collect());
+        expected.insert(format!("S{number}"), changes(&steps, *definition).into_iter().map(of).collect());
     }
     let lines = scenario.lines();
     let rows = [1, 3, 7, 16, 200][below(5) as usize];
@@ -122,14 +123,14 @@ fn check(seed: u64) -> Vec<String> {
         let mut output: Value = serde_json::from_str(line).unwrap();
         got.entry(output["event_type"].take().as_str().unwrap().into()).or_default().push(comparable(output));
     }
-    for (stream, wanted) in &wanted {
+    for (stream, expected) in &expected {
         let mut got = got.get(stream).cloned().unwrap_or_default();
         got.sort_by_key(|output| output["data"]["n"].as_u64());
-        if let Some(place) = (0..got.len().max(wanted.len())).find(|place| got.get(*place) != wanted.get(*place)) {
+        if let Some(place) = (0..got.len().max(expected.len())).find(|place| got.get(*place) != expected.get(*place)) {
             panic!(
                 "RAROG_SEED={seed}: output {place} of {stream} is\n{}, not\n{}\n{text}{}",
                 json!(got.get(place)),
-                json!(wanted.get(place)),
+                json!(expected.get(place)),
                 lines.join("\n")
             );
         }

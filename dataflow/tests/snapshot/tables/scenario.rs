@@ -11,7 +11,7 @@ pub const EVENT: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Record {
-    pub of: usize,
+    pub event_type: usize,
     /// In seconds.
     pub time: i64,
     pub k: i64,
@@ -54,7 +54,7 @@ impl Scenario {
             let [g, v] = [keys.min(4), 9].map(|bound| (below(7) > 0).then(|| below(bound)));
             let of = [0, 0, 1, 1, 2, EVENT, EVENT][below(7) as usize];
             let new = Record {
-                of,
+                event_type: of,
                 time: now - below(disorder),
                 k: below(keys),
                 g,
@@ -95,7 +95,7 @@ impl Scenario {
 
     /// Renders the records as JSON lines. Lookup events carry their index as `n`.
     pub fn lines(&self) -> Vec<String> {
-        let line = |(place, Record { of, time, k, g, v, gone, clears }): (usize, &Record)| {
+        let line = |(place, Record { event_type: of, time, k, g, v, gone, clears }): (usize, &Record)| {
             let k = (!clears).then_some(k);
             json!({"type": TYPES[*of], "ts": time * 1000, "k": k, "g": g, "v": v, "gone": gone, "clears": clears, "n": (*of == EVENT).then_some(place)}).to_string()
         };
@@ -107,7 +107,7 @@ impl Scenario {
     }
 
     fn end(&self, record: &Record) -> Option<i64> {
-        Some(record.time + (*self.ttls.get(record.of)?)?)
+        Some(record.time + (*self.ttls.get(record.event_type)?)?)
     }
 
     fn is_row_at(&self, record: &Record, time: i64) -> bool {
@@ -116,7 +116,7 @@ impl Scenario {
 
     /// Returns a table's row versions by key and time, after the first `records` records.
     fn versions(&self, table: usize, records: usize) -> BTreeMap<(i64, i64), Record> {
-        let own: Vec<&Record> = self.records[..records].iter().filter(|record| record.of == table).collect();
+        let own: Vec<&Record> = self.records[..records].iter().filter(|record| record.event_type == table).collect();
         let mut versions = BTreeMap::new();
         for (place, &record) in own.iter().enumerate() {
             if !record.clears {
@@ -143,13 +143,13 @@ impl Scenario {
         let ends: BTreeSet<i64> = self.records.iter().filter_map(|record| self.end(record)).collect();
         let mut steps = Vec::new();
         for (record, records) in self.records.iter().zip(1..) {
-            let [before, behind] = [records - 1, records].map(|records| self.watermark(records));
-            steps.extend(ends.range(before + 1..behind + 1).map(|&time| Step {
+            let [before, after] = [records - 1, records].map(|records| self.watermark(records));
+            steps.extend(ends.range(before + 1..after + 1).map(|&time| Step {
                 records,
                 time,
                 rows: self.rows(records - 1, time),
             }));
-            steps.push(Step { records, time: record.time, rows: self.rows(records, behind) });
+            steps.push(Step { records, time: record.time, rows: self.rows(records, after) });
         }
         steps
     }

@@ -28,22 +28,22 @@ pub const VIEWS: [(&str, Definition); 14] = [
     }),
     ("TC .select(x: v) TOTALS", |[.., c]| totals(c.iter().map(|c| (None, c.v)))),
     ("join(TA as a, TB as b) .on(a.g == b.g) .select(x: a.v, y: b.v)", |[a, b, _]| {
-        shown(pairs(a, b, same_group, [false; 2]))
+        joined_rows(pairs(a, b, same_group, [false; 2]))
     }),
     ("full_join(TA as a, TB as b) .on(a.g == b.g) .select(x: a.v, y: b.v)", |[a, b, _]| {
-        shown(pairs(a, b, same_group, [true; 2]))
+        joined_rows(pairs(a, b, same_group, [true; 2]))
     }),
     ("right_join(TA as a, TB as b) .on(a.g == b.g and a.v > 2) .select(x: a.v, y: b.v)", |[a, b, _]| {
-        shown(pairs(a, b, |a, b| same_group(a, b) && a.v > Some(2), [false, true]))
+        joined_rows(pairs(a, b, |a, b| same_group(a, b) && a.v > Some(2), [false, true]))
     }),
     ("left_join(TA as a, TC as c) .on(a.g == c.k) .select(x: a.v, y: c.v)", |[a, _, c]| {
-        shown(pairs(a, c, |a, c| a.g == Some(c.k), [true, false]))
+        joined_rows(pairs(a, c, |a, c| a.g == Some(c.k), [true, false]))
             .into_iter()
             .map(|(key, row)| (vec![key[0]], row))
             .collect()
     }),
     ("join(TA as a, TA as b) .on(a.g == b.g and a.k < b.k) .select(x: a.v, y: b.v)", |[a, ..]| {
-        shown(pairs(a, a, |a, b| same_group(a, b) && a.k < b.k, [false; 2]))
+        joined_rows(pairs(a, a, |a, b| same_group(a, b) && a.k < b.k, [false; 2]))
     }),
     ("left_join(TA as a, TB as b) .on(a.g == b.g) .select(g: a.v, x: b.v) .group_by(g) TOTALS", |[a, b, _]| {
         totals(pairs(a, b, same_group, [true, false]).into_iter().map(|pair| pair.map(|side| side?.v).into()))
@@ -112,7 +112,7 @@ fn pairs(
     both.chain(only_left).chain(only_right).collect()
 }
 
-fn shown(pairs: Vec<[Option<Record>; 2]>) -> Contents {
+fn joined_rows(pairs: Vec<[Option<Record>; 2]>) -> Contents {
     let row = |pair: [Option<Record>; 2]| {
         let [x, y] = pair.map(|side| side?.v);
         (pair.map(|side| Some(side?.k)).into(), json!({"x": x, "y": y}))

@@ -58,7 +58,7 @@ pub(super) fn collect<'a>(
     }
     let Collection { mut declared, named, events, type_declarations, unread_types, .. } = collection;
     let nodes = collection.functions.into_iter().chain(collection.lambdas).chain(collection.values).collect();
-    declared.places = named.into_iter().map(|(name, (_, place))| (name, place)).collect();
+    declared.spans = named.into_iter().map(|(name, (_, place))| (name, place)).collect();
     let resolved = inherit::resolve_all(&events, &type_declarations, problems);
     (declared.events, declared.types, declared.items) = (resolved.events, resolved.types, items);
     for ty in unread_types {
@@ -72,20 +72,20 @@ impl<'a> Collection<'a, '_> {
     fn item(&mut self, item: &'a Item) {
         match item {
             Item::Event(event) => {
-                if self.is_named(&event.name, "event", NameKind::Event) {
+                if self.declare_named(&event.name, "event", NameKind::Event) {
                     self.events.push(event);
                 } else {
                     self.unread_types.extend(event.fields.iter().map(|field| &field.ty));
                 }
             }
             Item::Stream(stream) => {
-                self.is_named(&stream.name, stream.kind.word(), NameKind::Stream);
+                self.declare_named(&stream.name, stream.kind.word(), NameKind::Stream);
             }
             Item::Pattern(pattern) => {
-                self.is_named(&pattern.name, "pattern", NameKind::Pattern);
+                self.declare_named(&pattern.name, "pattern", NameKind::Pattern);
             }
             Item::Type(ty) => {
-                if is_new(&mut self.types, &ty.name, "type", self.line, self.problems) {
+                if declare(&mut self.types, &ty.name, "type", self.line, self.problems) {
                     self.type_declarations.push(ty);
                 } else {
                     match &ty.body {
@@ -95,17 +95,17 @@ impl<'a> Collection<'a, '_> {
                 }
             }
             Item::Connector(connector) => {
-                if is_new(&mut self.connectors, &connector.name, "connector", self.line, self.problems) {
+                if declare(&mut self.connectors, &connector.name, "connector", self.line, self.problems) {
                     self.declared.connectors.insert(connector.name.name.clone(), connector);
                 }
             }
             Item::Context(context) => {
-                if is_new(&mut self.contexts, &context.name, "context", self.line, self.problems) {
+                if declare(&mut self.contexts, &context.name, "context", self.line, self.problems) {
                     self.declared.contexts.insert(context.name.name.clone(), context);
                 }
             }
             Item::Fn(function) => {
-                let first = is_new(&mut self.callable, &function.name, "function", self.line, self.problems);
+                let first = declare(&mut self.callable, &function.name, "function", self.line, self.problems);
                 self.functions.push((DependencyNode::Function(function), first));
             }
             Item::Global(global) => self.global(global),
@@ -116,8 +116,8 @@ impl<'a> Collection<'a, '_> {
         }
     }
 
-    fn is_named(&mut self, name: &Ident, what: &'static str, named: NameKind) -> bool {
-        let new = is_new(&mut self.named, name, what, self.line, self.problems);
+    fn declare_named(&mut self, name: &Ident, what: &'static str, named: NameKind) -> bool {
+        let new = declare(&mut self.named, name, what, self.line, self.problems);
         if new {
             self.declared.named.insert(name.name.clone(), named);
         }
@@ -125,18 +125,18 @@ impl<'a> Collection<'a, '_> {
     }
 
     fn global(&mut self, global: &'a ast::Let) {
-        let first = is_new(&mut self.callable, &global.name, word(global.kind), self.line, self.problems);
+        let first = declare(&mut self.callable, &global.name, keyword(global.kind), self.line, self.problems);
         if first {
             self.declared.globals.insert(global.name.name.clone(), global);
         }
-        warn_of_var(global, self.problems);
+        warn_on_var(global, self.problems);
         let lambda = matches!(global.value.kind, ExprKind::Lambda(..));
         if lambda { &mut self.lambdas } else { &mut self.values }.push((DependencyNode::Global(global), first));
     }
 }
 
 /// Records a declaration. Reports an error and returns `false` if the name is taken.
-fn is_new(
+fn declare(
     names: &mut NameSpace,
     name: &Ident,
     what: &'static str,
@@ -156,7 +156,7 @@ fn is_new(
     }
 }
 
-fn word(kind: LetKind) -> &'static str {
+fn keyword(kind: LetKind) -> &'static str {
     match kind {
         LetKind::Let => "let",
         LetKind::Var => "var",
@@ -164,7 +164,7 @@ fn word(kind: LetKind) -> &'static str {
     }
 }
 
-fn warn_of_var(global: &ast::Let, problems: &mut Problems) {
+fn warn_on_var(global: &ast::Let, problems: &mut Problems) {
     if global.kind == LetKind::Var {
         let problem = Diagnostic::new("W0103", global.word, "var is a constant at top level");
         problems.report(problem.help("write `let` or `const`"));
@@ -173,17 +173,17 @@ fn warn_of_var(global: &ast::Let, problems: &mut Problems) {
 
 impl<'a> Declarations<'a> {
     fn add_nodes(&mut self, nodes: Vec<(DependencyNode<'a>, bool)>, problems: &mut Problems) {
-        let mut places: HashMap<Arc<str>, DeclarationId> = HashMap::new();
+        let mut ids: HashMap<Arc<str>, DeclarationId> = HashMap::new();
         for (id, (node, first)) in nodes.iter().enumerate() {
             let signature = self.annotations(*node, problems);
             self.signatures.push(Arc::new(signature));
             if *first {
-                places.insert(node.name().name.clone(), id);
+                ids.insert(node.name().name.clone(), id);
             }
         }
         let (nodes, firsts): (Vec<DependencyNode>, Vec<bool>) = nodes.into_iter().unzip();
-        self.dependencies = Dependencies::of(&nodes, &places, self.processing(&places));
-        self.refuse_circles(&nodes, problems);
+        self.dependencies = Dependencies::of(&nodes, &ids, self.process_functions(&ids));
+        self.report_cycles(&nodes, problems);
         for (id, (node, first)) in nodes.iter().zip(firsts).enumerate() {
             if let DependencyNode::Function(ast) = *node
                 && first
@@ -198,14 +198,14 @@ impl<'a> Declarations<'a> {
     }
 
     /// Returns the functions that `.process` calls.
-    fn processing(&self, places: &HashMap<Arc<str>, DeclarationId>) -> Vec<DeclarationId> {
+    fn process_functions(&self, ids: &HashMap<Arc<str>, DeclarationId>) -> Vec<DeclarationId> {
         let ops = self.items.iter().filter_map(|item| match item {
             Item::Stream(stream) => Some(&stream.ops),
             _ => None,
         });
         let called = ops.flatten().filter_map(|op| match op {
             AstOp::Call(word, args) if &*word.name == "process" => match &args.first()?.value.kind {
-                ExprKind::Call(function, _) => places.get(&function.name).copied(),
+                ExprKind::Call(function, _) => ids.get(&function.name).copied(),
                 _ => None,
             },
             _ => None,
@@ -229,9 +229,9 @@ impl<'a> Declarations<'a> {
     }
 
     /// Reports E0215 once per dependency cycle that contains a global.
-    fn refuse_circles(&mut self, nodes: &[DependencyNode], problems: &mut Problems) {
-        for circle in &self.dependencies.cycles {
-            let globals = || circle.iter().filter(|id| matches!(nodes[**id], DependencyNode::Global(_)));
+    fn report_cycles(&mut self, nodes: &[DependencyNode], problems: &mut Problems) {
+        for cycle in &self.dependencies.cycles {
+            let globals = || cycle.iter().filter(|id| matches!(nodes[**id], DependencyNode::Global(_)));
             self.self_dependent.extend(globals());
             if let Some(name) = globals().map(|id| nodes[*id].name()).min_by_key(|name| name.span) {
                 problems.report(Diagnostic::new("E0215", name.span, format!("{} depends on itself", name.name)));

@@ -16,11 +16,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// The maximum number of nodes in a fully expanded type.
-const TYPE_PARTS: u64 = 1 << 17;
+const MAX_TYPE_NODES: u64 = 1 << 17;
 /// The maximum total number of inherited fields in a program.
-const INHERITED_FIELDS: usize = 1 << 20;
+const MAX_INHERITED_FIELDS: usize = 1 << 20;
 /// The maximum nesting depth of a type.
-const TYPE_DEPTH: u32 = 128;
+const MAX_TYPE_DEPTH: u32 = 128;
 
 /// A declaration that defines a type.
 #[derive(Clone, Copy)]
@@ -89,55 +89,55 @@ pub(super) fn resolve_all<'a>(
         .chain(type_declarations.iter().map(|ty| Declaration::Type(ty)))
         .collect();
     let place = |(index, declaration): (usize, &Declaration<'a>)| (&*declaration.name().name, index);
-    let event_places: HashMap<&str, usize> = declarations[..events.len()].iter().enumerate().map(place).collect();
-    let type_places: HashMap<&str, usize> = declarations.iter().enumerate().skip(events.len()).map(place).collect();
-    let circling = parents_in_circles(&declarations[..events.len()], &event_places, problems);
+    let event_indices: HashMap<&str, usize> = declarations[..events.len()].iter().enumerate().map(place).collect();
+    let type_indices: HashMap<&str, usize> = declarations.iter().enumerate().skip(events.len()).map(place).collect();
+    let cyclic = find_inheritance_cycles(&declarations[..events.len()], &event_indices, problems);
     let uses: Vec<Vec<usize>> = (declarations.iter().enumerate())
         .map(|(index, declaration)| {
             let named = declaration.named_types().into_iter().filter_map(|name| {
                 let builtin = types::builtin(name).is_some();
-                type_places.get(name).or_else(|| event_places.get(name).filter(|_| !builtin)).copied()
+                type_indices.get(name).or_else(|| event_indices.get(name).filter(|_| !builtin)).copied()
             });
-            let parent = declaration.parent().filter(|_| !circling.contains(&index));
-            named.chain(parent.and_then(|parent| event_places.get(&*parent.name).copied())).collect()
+            let parent = declaration.parent().filter(|_| !cyclic.contains(&index));
+            named.chain(parent.and_then(|parent| event_indices.get(&*parent.name).copied())).collect()
         })
         .collect();
     let declared = declarations.iter().map(|declaration| declaration.name().name.clone()).collect();
     let mut resolved = Resolved { declared, ..Resolved::default() };
     for mut component in components(&uses) {
         component.sort_unstable_by_key(|index| declarations[*index].name().span);
-        let whole = component.len() == 1 && !uses[component[0]].contains(&component[0]);
-        if !whole {
+        let is_acyclic = component.len() == 1 && !uses[component[0]].contains(&component[0]);
+        if !is_acyclic {
             let name = declarations[component[0]].name();
             let problem = Diagnostic::new("E0215", name.span, format!("{} depends on itself", name.name));
             problems.report(problem.help("types cannot be recursive: refer to the other record by an id"));
         }
         for index in component {
-            let parent_known = whole && !circling.contains(&index);
-            resolved.add(declarations[index], whole, parent_known, &declarations, problems);
+            let parent_known = is_acyclic && !cyclic.contains(&index);
+            resolved.add(declarations[index], is_acyclic, parent_known, &declarations, problems);
         }
     }
     resolved
 }
 
 /// Reports each inheritance cycle once (E0203) and returns all events that are in a cycle.
-fn parents_in_circles(
+fn find_inheritance_cycles(
     events: &[Declaration],
-    places: &HashMap<&str, usize>,
+    indices: &HashMap<&str, usize>,
     problems: &mut Problems,
 ) -> HashSet<usize> {
-    let parent = |event: &Declaration| event.parent().and_then(|parent| places.get(&*parent.name).copied());
+    let parent = |event: &Declaration| event.parent().and_then(|parent| indices.get(&*parent.name).copied());
     let uses: Vec<Vec<usize>> = events.iter().map(|event| parent(event).into_iter().collect()).collect();
-    let mut circling = HashSet::new();
+    let mut cyclic = HashSet::new();
     for component in components(&uses) {
         if component.len() > 1 || uses[component[0]].contains(&component[0]) {
             let first = component.iter().map(|index| events[*index].name()).min_by_key(|name| name.span);
             let name = first.expect("a component has a member");
             problems.report(Diagnostic::new("E0203", name.span, format!("event {} extends itself", name.name)));
-            circling.extend(component);
+            cyclic.extend(component);
         }
     }
-    circling
+    cyclic
 }
 
 impl Resolved {
@@ -146,26 +146,26 @@ impl Resolved {
     fn add(
         &mut self,
         declaration: Declaration,
-        whole: bool,
+        is_acyclic: bool,
         parent_known: bool,
         all: &[Declaration],
         problems: &mut Problems,
     ) {
         let name = declaration.name();
         if let Declaration::Type(ast::TypeDecl { body: TypeBody::Alias(ty), .. }) = declaration {
-            let resolved = self.resolve(ty, whole, all, problems).0;
-            let resolved = self.limited(name, resolved, problems);
+            let resolved = self.resolve(ty, is_acyclic, all, problems).0;
+            let resolved = self.check_size(name, resolved, problems);
             self.types.insert(name.name.clone(), resolved);
             return;
         }
         let mut fields = Vec::new();
-        let mut complete = whole && parent_known;
+        let mut complete = is_acyclic && parent_known;
         if let Some(parent) = declaration.parent() {
-            complete &= whole && parent_known && self.take_from_parent(name, parent, &mut fields, all, problems);
+            complete &= is_acyclic && parent_known && self.inherit_fields(name, parent, &mut fields, all, problems);
         }
         let mut seen: HashSet<Arc<str>> = fields.iter().map(|(field, _)| field.clone()).collect();
         for field in declaration.fields() {
-            let (ty, ok) = self.resolve(&field.ty, whole, all, problems);
+            let (ty, ok) = self.resolve(&field.ty, is_acyclic, all, problems);
             complete &= ok;
             if seen.insert(field.name.name.clone()) {
                 fields.push((field.name.name.clone(), ty));
@@ -176,7 +176,7 @@ impl Resolved {
         }
         let mut fields: FieldTypes = Arc::new(fields);
         let (parts, depth) = self.size_of(&fields);
-        if parts > TYPE_PARTS || depth > TYPE_DEPTH {
+        if parts > MAX_TYPE_NODES || depth > MAX_TYPE_DEPTH {
             self.too_large(name, problems);
             (fields, complete) = (Arc::default(), false);
         }
@@ -195,7 +195,7 @@ impl Resolved {
     }
 
     /// Appends the parent's fields to `fields`. Returns `false` if they are incomplete.
-    fn take_from_parent(
+    fn inherit_fields(
         &mut self,
         name: &Ident,
         parent: &Ident,
@@ -208,9 +208,9 @@ impl Resolved {
             return false;
         };
         self.inherited += event.fields.len();
-        if self.inherited > INHERITED_FIELDS {
+        if self.inherited > MAX_INHERITED_FIELDS {
             self.inherited -= event.fields.len();
-            let message = format!("the events of a program inherit more than {INHERITED_FIELDS} fields");
+            let message = format!("the events of a program inherit more than {MAX_INHERITED_FIELDS} fields");
             problems.report(
                 Diagnostic::new("E0108", name.span, message)
                     .help("declare fewer fields, or use fewer levels of inheritance"),
@@ -222,7 +222,13 @@ impl Resolved {
     }
 
     /// Resolves a type. In a recursive declaration, returns `Any` but still reports unknown names.
-    fn resolve(&self, ty: &ast::TypeExpr, whole: bool, all: &[Declaration], problems: &mut Problems) -> (Type, bool) {
+    fn resolve(
+        &self,
+        ty: &ast::TypeExpr,
+        is_acyclic: bool,
+        all: &[Declaration],
+        problems: &mut Problems,
+    ) -> (Type, bool) {
         let known = || {
             let builtin = types::BUILTIN.iter().map(|name| Arc::from(*name));
             all.iter().map(|declaration| declaration.name().name.clone()).chain(builtin).collect()
@@ -231,10 +237,10 @@ impl Resolved {
             let event = || self.events.get(name).map(DeclaredEvent::record);
             let found = self.types.get(name).cloned().or_else(|| types::builtin(name)).or_else(event);
             // In a cycle, a name can be declared but not yet resolved.
-            found.or_else(|| (!whole && self.declared.contains(name)).then_some(Type::Any))
+            found.or_else(|| (!is_acyclic && self.declared.contains(name)).then_some(Type::Any))
         };
         let (ty, ok) = resolve(ty, &named, &known, problems);
-        if whole { (ty, ok) } else { (Type::Any, false) }
+        if is_acyclic { (ty, ok) } else { (Type::Any, false) }
     }
 
     fn unknown_parent(&self, parent: &Ident, all: &[Declaration], problems: &mut Problems) {
@@ -252,10 +258,10 @@ impl Resolved {
         })
     }
 
-    fn limited(&self, name: &Ident, ty: Type, problems: &mut Problems) -> Type {
+    fn check_size(&self, name: &Ident, ty: Type, problems: &mut Problems) -> Type {
         let known = |fields: &FieldTypes| self.sizes.get(&Arc::as_ptr(fields).addr()).copied().unwrap_or((1, 1));
         let (parts, depth) = size(&ty, &known);
-        if parts > TYPE_PARTS || depth > TYPE_DEPTH {
+        if parts > MAX_TYPE_NODES || depth > MAX_TYPE_DEPTH {
             self.too_large(name, problems);
             return Type::Any;
         }
@@ -263,8 +269,10 @@ impl Resolved {
     }
 
     fn too_large(&self, name: &Ident, problems: &mut Problems) {
-        let message =
-            format!("type {} is nested deeper than {TYPE_DEPTH} or has more than {TYPE_PARTS} parts", name.name);
+        let message = format!(
+            "type {} is nested deeper than {MAX_TYPE_DEPTH} or has more than {MAX_TYPE_NODES} parts",
+            name.name
+        );
         problems.report(
             Diagnostic::new("E0108", name.span, message).help("use `any` for the parts that need no type checking"),
         );

@@ -71,7 +71,7 @@ pub struct Declarations<'a> {
     items: Vec<&'a Item>,
     named: IndexMap<Arc<str>, NameKind>,
     /// The span of the first declaration of each name in `named`.
-    places: HashMap<Arc<str>, Span>,
+    spans: HashMap<Arc<str>, Span>,
     events: IndexMap<Arc<str>, DeclaredEvent>,
     types: IndexMap<Arc<str>, Type>,
     functions: IndexMap<Arc<str>, DeclaredFunction<'a>>,
@@ -120,7 +120,7 @@ impl<'a> Declarations<'a> {
 
     /// Returns whether `name` is the first declaration of an event, stream or pattern.
     pub fn is_first(&self, name: &Ident) -> bool {
-        self.places.get(&name.name) == Some(&name.span)
+        self.spans.get(&name.name) == Some(&name.span)
     }
 
     pub fn is_stream(&self, name: &str) -> bool {
@@ -158,22 +158,22 @@ impl<'a> Declarations<'a> {
     }
 
     /// Returns the stream names, for suggestions.
-    pub fn names_of_streams(&self) -> Vec<Arc<str>> {
+    pub fn stream_names(&self) -> Vec<Arc<str>> {
         self.named.iter().filter(|(_, named)| **named == NameKind::Stream).map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the context names, for suggestions.
-    pub fn names_of_contexts(&self) -> Vec<Arc<str>> {
+    pub fn context_names(&self) -> Vec<Arc<str>> {
         self.contexts.keys().cloned().collect()
     }
 
     /// Returns the names of functions and global lambdas.
-    pub fn names_of_functions(&self) -> Vec<Arc<str>> {
+    pub fn function_names(&self) -> Vec<Arc<str>> {
         let lambdas = self.globals.iter().filter(|(_, global)| matches!(global.value.kind, ast::ExprKind::Lambda(..)));
         self.functions.keys().chain(lambdas.map(|(name, _)| name)).cloned().collect()
     }
 
-    pub fn names_of_globals(&self) -> Vec<Arc<str>> {
+    pub fn global_names(&self) -> Vec<Arc<str>> {
         self.globals.keys().cloned().collect()
     }
 
@@ -228,7 +228,7 @@ impl<'a> Declarations<'a> {
 
     /// Resolves a type annotation. The flag is false if an error was reported.
     pub(super) fn resolve_type(&self, ty: &ast::TypeExpr, problems: &mut Problems) -> (Type, bool) {
-        resolve::resolve(ty, &|name| self.type_named(name), &|| self.names_of_types(), problems)
+        resolve::resolve(ty, &|name| self.type_named(name), &|| self.type_names(), problems)
     }
 
     fn type_named(&self, name: &str) -> Option<Type> {
@@ -236,7 +236,7 @@ impl<'a> Declarations<'a> {
         self.types.get(name).cloned().or_else(|| super::types::builtin(name)).or_else(event)
     }
 
-    fn names_of_types(&self) -> Vec<Arc<str>> {
+    fn type_names(&self) -> Vec<Arc<str>> {
         let builtin = super::types::BUILTIN.iter().map(|name| Arc::from(*name));
         self.types.keys().chain(self.events.keys()).cloned().chain(builtin).collect()
     }

@@ -57,18 +57,18 @@ pub(super) fn names<'t>(ty: &'t TypeExpr, found: &mut Vec<&'t str>) {
 }
 
 /// Returns the node count and depth of the fully expanded type.
-pub(super) fn size(ty: &Type, of_record: &dyn Fn(&FieldTypes) -> (u64, u32)) -> (u64, u32) {
+pub(super) fn size(ty: &Type, record_size: &dyn Fn(&FieldTypes) -> (u64, u32)) -> (u64, u32) {
     match ty {
         Type::Array(element) => {
-            let (parts, depth) = size(element, of_record);
+            let (parts, depth) = size(element, record_size);
             (parts.saturating_add(1), depth + 1)
         }
         Type::Map(key, value) => {
-            let (kp, kd) = size(key, of_record);
-            let (vp, vd) = size(value, of_record);
+            let (kp, kd) = size(key, record_size);
+            let (vp, vd) = size(value, record_size);
             (kp.saturating_add(vp).saturating_add(1), kd.max(vd) + 1)
         }
-        Type::Record(_, fields) => of_record(fields),
+        Type::Record(_, fields) => record_size(fields),
         _ => (1, 1),
     }
 }

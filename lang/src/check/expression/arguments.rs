@@ -10,7 +10,7 @@ pub struct BoundArgs<'e> {
     /// One per parameter.
     pub args: Vec<Option<&'e Arg>>,
     /// Arguments that match no parameter. They are already reported, but their values must still be checked.
-    pub left_over: Vec<&'e Arg>,
+    pub unbound: Vec<&'e Arg>,
     /// Whether binding succeeded without errors.
     pub ok: bool,
 }
@@ -32,39 +32,39 @@ impl Expressions<'_> {
     /// Binds arguments to parameters. Reports E0303 (wrong arity), E0304 (unknown parameter) and E0217 (duplicate).
     pub fn bind<'e>(&mut self, callee: &Ident, parameters: Parameters, args: &'e [Arg]) -> BoundArgs<'e> {
         let Parameters { names, positional, required, given } = parameters;
-        let mut bound = BoundArgs { args: vec![None; names.len()], left_over: Vec::new(), ok: true };
+        let mut bound = BoundArgs { args: vec![None; names.len()], unbound: Vec::new(), ok: true };
         let mut position = given;
         let by_position = given + args.iter().filter(|arg| arg.name.is_none()).count();
         for arg in args {
-            let place = match &arg.name {
+            let index = match &arg.name {
                 None => {
                     position += 1;
                     (position <= positional).then_some(position - 1)
                 }
                 Some(name) => {
-                    let place = names.iter().position(|known| **known == *name.name);
-                    if place.is_none() {
+                    let index = names.iter().position(|known| **known == *name.name);
+                    if index.is_none() {
                         self.unknown_parameter(callee, name, names);
                         bound.ok = false;
                     }
-                    place
+                    index
                 }
             };
-            match place {
-                Some(place) if place >= given && bound.args[place].is_none() => bound.args[place] = Some(arg),
-                Some(place) => {
+            match index {
+                Some(index) if index >= given && bound.args[index].is_none() => bound.args[index] = Some(arg),
+                Some(index) => {
                     let span = arg.name.as_ref().map_or(arg.value.span, |name| name.span);
-                    let message = format!("parameter {} is given twice", names[place]);
+                    let message = format!("parameter {} is given twice", names[index]);
                     self.report(Diagnostic::new("E0217", span, message));
                     bound.ok = false;
-                    bound.left_over.push(arg);
+                    bound.unbound.push(arg);
                 }
-                None => bound.left_over.push(arg),
+                None => bound.unbound.push(arg),
             }
         }
-        let missing = (given..required).any(|place| bound.args[place].is_none());
+        let missing = (given..required).any(|index| bound.args[index].is_none());
         if by_position > positional || (missing && bound.ok) {
-            self.wrong_number(callee, parameters, given + args.len());
+            self.report_arity(callee, parameters, given + args.len());
             bound.ok = false;
         }
         bound
@@ -77,11 +77,11 @@ impl Expressions<'_> {
             [] => "it takes none".into(),
             names => format!("its parameters are {}", names.join(", ")),
         };
-        let near = self.did_you_mean(&name.name, || names.to_vec());
-        self.report(problem.help(near.unwrap_or(listed)));
+        let suggestion = self.did_you_mean(&name.name, || names.to_vec());
+        self.report(problem.help(suggestion.unwrap_or(listed)));
     }
 
-    fn wrong_number(&mut self, callee: &Ident, parameters: Parameters, found: usize) {
+    fn report_arity(&mut self, callee: &Ident, parameters: Parameters, found: usize) {
         let least = parameters.required;
         let most = parameters.positional.max(parameters.required);
         let number = if least == most { least.to_string() } else { format!("{least} to {most}") };

@@ -7,7 +7,7 @@ use crate::value::Type;
 
 /// The types that a parameter accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum ArgType {
     Any,
     Number,
     NumberOrDuration,
@@ -34,31 +34,31 @@ pub(super) enum Ask {
     Lambda,
 }
 
-impl Ask {
+impl ArgType {
     /// Returns a description for diagnostics.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Ask::Any => "anything",
-            Ask::Number => "a number",
-            Ask::NumberOrDuration => "a number or duration",
-            Ask::Int => "an int",
-            Ask::Str => "a str",
-            Ask::Array => "an array",
-            Ask::ArrayOrStr => "an array or str",
-            Ask::Collection => "an array or map",
-            Ask::Container => "a str, array or map",
-            Ask::Map => "a map",
-            Ask::IntOrStr => "an index or key",
-            Ask::Duration => "a duration",
-            Ask::DurationOrTime => "a duration or timestamp",
-            Ask::Comparable => "a number, str, timestamp or duration",
-            Ask::ToInt => "a number, bool, timestamp or str",
-            Ask::ToFloat => "a number, bool or str",
-            Ask::StrOrInt => "a str or int (milliseconds)",
-            Ask::Time => "a timestamp",
-            Ask::Bytes => "a str or an array of bytes",
-            Ask::Group => "the number or name of a group",
-            Ask::Lambda => "a function x => …",
+            ArgType::Any => "anything",
+            ArgType::Number => "a number",
+            ArgType::NumberOrDuration => "a number or duration",
+            ArgType::Int => "an int",
+            ArgType::Str => "a str",
+            ArgType::Array => "an array",
+            ArgType::ArrayOrStr => "an array or str",
+            ArgType::Collection => "an array or map",
+            ArgType::Container => "a str, array or map",
+            ArgType::Map => "a map",
+            ArgType::IntOrStr => "an index or key",
+            ArgType::Duration => "a duration",
+            ArgType::DurationOrTime => "a duration or timestamp",
+            ArgType::Comparable => "a number, str, timestamp or duration",
+            ArgType::ToInt => "a number, bool, timestamp or str",
+            ArgType::ToFloat => "a number, bool or str",
+            ArgType::StrOrInt => "a str or int (milliseconds)",
+            ArgType::Time => "a timestamp",
+            ArgType::Bytes => "a str or an array of bytes",
+            ArgType::Group => "the number or name of a group",
+            ArgType::Lambda => "a function x => …",
         }
     }
 
@@ -68,32 +68,32 @@ impl Ask {
             return true;
         }
         match self {
-            Ask::Any => true,
-            Ask::Number => matches!(ty, Int | Float),
-            Ask::NumberOrDuration => matches!(ty, Int | Float | Duration),
-            Ask::Int => matches!(ty, Int),
-            Ask::Str => matches!(ty, Str),
-            Ask::Array => matches!(ty, Array(_)),
-            Ask::ArrayOrStr => matches!(ty, Array(_) | Str),
-            Ask::Collection => matches!(ty, Array(_) | Map(..) | Record(..)),
-            Ask::Container => matches!(ty, Str | Array(_) | Map(..) | Record(..)),
-            Ask::Map => matches!(ty, Map(..) | Record(..)),
-            Ask::IntOrStr | Ask::StrOrInt | Ask::Group => matches!(ty, Int | Str),
-            Ask::Time => matches!(ty, Time),
-            Ask::Bytes => matches!(ty, Str) || matches!(ty, Array(element) if Ask::Int.accepts(element)),
-            Ask::Duration => matches!(ty, Duration),
-            Ask::DurationOrTime => matches!(ty, Duration | Time),
-            Ask::Comparable => matches!(ty, Int | Float | Str | Time | Duration),
-            Ask::ToInt => matches!(ty, Int | Float | Bool | Time | Str),
-            Ask::ToFloat => matches!(ty, Int | Float | Bool | Str),
-            Ask::Lambda => false,
+            ArgType::Any => true,
+            ArgType::Number => matches!(ty, Int | Float),
+            ArgType::NumberOrDuration => matches!(ty, Int | Float | Duration),
+            ArgType::Int => matches!(ty, Int),
+            ArgType::Str => matches!(ty, Str),
+            ArgType::Array => matches!(ty, Array(_)),
+            ArgType::ArrayOrStr => matches!(ty, Array(_) | Str),
+            ArgType::Collection => matches!(ty, Array(_) | Map(..) | Record(..)),
+            ArgType::Container => matches!(ty, Str | Array(_) | Map(..) | Record(..)),
+            ArgType::Map => matches!(ty, Map(..) | Record(..)),
+            ArgType::IntOrStr | ArgType::StrOrInt | ArgType::Group => matches!(ty, Int | Str),
+            ArgType::Time => matches!(ty, Time),
+            ArgType::Bytes => matches!(ty, Str) || matches!(ty, Array(element) if ArgType::Int.accepts(element)),
+            ArgType::Duration => matches!(ty, Duration),
+            ArgType::DurationOrTime => matches!(ty, Duration | Time),
+            ArgType::Comparable => matches!(ty, Int | Float | Str | Time | Duration),
+            ArgType::ToInt => matches!(ty, Int | Float | Bool | Time | Str),
+            ArgType::ToFloat => matches!(ty, Int | Float | Bool | Str),
+            ArgType::Lambda => false,
         }
     }
 }
 
 /// The rule that determines a function's return type.
 #[derive(Clone, Copy, Debug)]
-enum Gives {
+enum Returns {
     Bool,
     Int,
     Float,
@@ -131,21 +131,21 @@ enum Gives {
 pub(super) struct Signature {
     names: &'static [&'static str],
     pub(super) builtin: Builtin,
-    params: &'static [(&'static str, Ask)],
+    params: &'static [(&'static str, ArgType)],
     required: usize,
-    more: bool,
+    variadic: bool,
     /// Whether the last parameter is optional, and may be given by name.
     has_option: bool,
-    gives: Gives,
+    returns: Returns,
 }
 
 const fn of(
     names: &'static [&'static str],
     builtin: Builtin,
-    params: &'static [(&'static str, Ask)],
-    gives: Gives,
+    params: &'static [(&'static str, ArgType)],
+    returns: Returns,
 ) -> Signature {
-    Signature { names, builtin, params, required: params.len(), more: false, has_option: false, gives }
+    Signature { names, builtin, params, required: params.len(), variadic: false, has_option: false, returns }
 }
 
 const fn optional(mut signature: Signature, required: usize) -> Signature {
@@ -159,133 +159,163 @@ const fn with_option(mut signature: Signature) -> Signature {
 }
 
 const fn repeated(mut signature: Signature) -> Signature {
-    signature.more = true;
+    signature.variadic = true;
     signature
 }
 
-const NUMBER: &[(&str, Ask)] = &[("n", Ask::Number)];
-const ANY: &[(&str, Ask)] = &[("x", Ask::Any)];
-const ARRAY: &[(&str, Ask)] = &[("array", Ask::Array)];
-const TEXT: &[(&str, Ask)] = &[("s", Ask::Str)];
-const TWO_TEXTS: &[(&str, Ask)] = &[("s", Ask::Str), ("p", Ask::Str)];
-const COMPARED: &[(&str, Ask)] = &[("a", Ask::Comparable), ("b", Ask::Comparable)];
-const EACH: &[(&str, Ask)] = &[("array", Ask::Array), ("f", Ask::Lambda)];
-const BYTES: &[(&str, Ask)] = &[("bytes", Ask::Bytes)];
-const ZONE: (&str, Ask) = ("time_zone", Ask::Str);
-const IN_ZONE: &[(&str, Ask)] = &[("t", Ask::Time), ZONE];
-const EXTRACTED: &[(&str, Ask)] = &[("s", Ask::Str), ("p", Ask::Str), ("group", Ask::Group)];
-const PADDED: &[(&str, Ask)] = &[("s", Ask::Str), ("width", Ask::Int), ("fill", Ask::Str)];
-const LAT: (&str, Ask) = ("lat", Ask::Number);
-const LON: (&str, Ask) = ("lon", Ask::Number);
+const NUMBER: &[(&str, ArgType)] = &[("n", ArgType::Number)];
+const ANY: &[(&str, ArgType)] = &[("x", ArgType::Any)];
+const ARRAY: &[(&str, ArgType)] = &[("array", ArgType::Array)];
+const TEXT: &[(&str, ArgType)] = &[("s", ArgType::Str)];
+const TWO_TEXTS: &[(&str, ArgType)] = &[("s", ArgType::Str), ("p", ArgType::Str)];
+const COMPARED: &[(&str, ArgType)] = &[("a", ArgType::Comparable), ("b", ArgType::Comparable)];
+const EACH: &[(&str, ArgType)] = &[("array", ArgType::Array), ("f", ArgType::Lambda)];
+const BYTES: &[(&str, ArgType)] = &[("bytes", ArgType::Bytes)];
+const ZONE: (&str, ArgType) = ("time_zone", ArgType::Str);
+const IN_ZONE: &[(&str, ArgType)] = &[("t", ArgType::Time), ZONE];
+const EXTRACTED: &[(&str, ArgType)] = &[("s", ArgType::Str), ("p", ArgType::Str), ("group", ArgType::Group)];
+const PADDED: &[(&str, ArgType)] = &[("s", ArgType::Str), ("width", ArgType::Int), ("fill", ArgType::Str)];
+const LAT: (&str, ArgType) = ("lat", ArgType::Number);
+const LON: (&str, ArgType) = ("lon", ArgType::Number);
 
 const SIGNATURES: &[Signature] = &[
-    of(&["abs"], Builtin::Abs, &[("n", Ask::NumberOrDuration)], Gives::Same),
-    of(&["sqrt"], Builtin::Sqrt, NUMBER, Gives::Float),
-    of(&["ln", "log"], Builtin::Ln, NUMBER, Gives::Float),
-    of(&["log10"], Builtin::Log10, NUMBER, Gives::Float),
-    of(&["exp"], Builtin::Exp, NUMBER, Gives::Float),
-    of(&["sin"], Builtin::Sin, NUMBER, Gives::Float),
-    of(&["cos"], Builtin::Cos, NUMBER, Gives::Float),
-    of(&["tan"], Builtin::Tan, NUMBER, Gives::Float),
-    of(&["floor"], Builtin::Floor, NUMBER, Gives::Int),
-    of(&["ceil"], Builtin::Ceil, NUMBER, Gives::Int),
-    optional(of(&["round"], Builtin::Round, &[("n", Ask::Number), ("digits", Ask::Int)], Gives::Int), 1),
-    of(&["pow"], Builtin::Pow, &[("a", Ask::Number), ("b", Ask::Number)], Gives::Power),
-    repeated(of(&["min"], Builtin::Min, COMPARED, Gives::OneKind)),
-    repeated(of(&["max"], Builtin::Max, COMPARED, Gives::OneKind)),
+    of(&["abs"], Builtin::Abs, &[("n", ArgType::NumberOrDuration)], Returns::Same),
+    of(&["sqrt"], Builtin::Sqrt, NUMBER, Returns::Float),
+    of(&["ln", "log"], Builtin::Ln, NUMBER, Returns::Float),
+    of(&["log10"], Builtin::Log10, NUMBER, Returns::Float),
+    of(&["exp"], Builtin::Exp, NUMBER, Returns::Float),
+    of(&["sin"], Builtin::Sin, NUMBER, Returns::Float),
+    of(&["cos"], Builtin::Cos, NUMBER, Returns::Float),
+    of(&["tan"], Builtin::Tan, NUMBER, Returns::Float),
+    of(&["floor"], Builtin::Floor, NUMBER, Returns::Int),
+    of(&["ceil"], Builtin::Ceil, NUMBER, Returns::Int),
+    optional(of(&["round"], Builtin::Round, &[("n", ArgType::Number), ("digits", ArgType::Int)], Returns::Int), 1),
+    of(&["pow"], Builtin::Pow, &[("a", ArgType::Number), ("b", ArgType::Number)], Returns::Power),
+    repeated(of(&["min"], Builtin::Min, COMPARED, Returns::OneKind)),
+    repeated(of(&["max"], Builtin::Max, COMPARED, Returns::OneKind)),
     of(
         &["clamp"],
         Builtin::Clamp,
-        &[("x", Ask::Comparable), ("lo", Ask::Comparable), ("hi", Ask::Comparable)],
-        Gives::OneKind,
+        &[("x", ArgType::Comparable), ("lo", ArgType::Comparable), ("hi", ArgType::Comparable)],
+        Returns::OneKind,
     ),
-    of(&["len"], Builtin::Len, &[("x", Ask::Container)], Gives::Int),
-    of(&["reverse"], Builtin::Reverse, &[("x", Ask::ArrayOrStr)], Gives::Same),
-    of(&["first"], Builtin::First, ARRAY, Gives::Element),
-    of(&["last"], Builtin::Last, ARRAY, Gives::Element),
-    of(&["push"], Builtin::Push, &[("array", Ask::Array), ("x", Ask::Any)], Gives::With),
-    of(&["pop"], Builtin::Pop, ARRAY, Gives::Same),
-    of(&["sort"], Builtin::Sort, ARRAY, Gives::Same),
-    of(&["unique"], Builtin::Unique, ARRAY, Gives::Same),
-    of(&["sum"], Builtin::Sum, ARRAY, Gives::Sum),
-    of(&["avg"], Builtin::Avg, ARRAY, Gives::Float),
-    of(&["contains"], Builtin::Contains, &[("c", Ask::Container), ("x", Ask::Any)], Gives::Contains),
-    of(&["get"], Builtin::Get, &[("c", Ask::Collection), ("i", Ask::IntOrStr)], Gives::Element),
-    of(&["set"], Builtin::Set, &[("c", Ask::Collection), ("i", Ask::IntOrStr), ("x", Ask::Any)], Gives::With),
-    of(&["keys"], Builtin::Keys, &[("map", Ask::Map)], Gives::Strs),
-    of(&["values"], Builtin::Values, &[("map", Ask::Map)], Gives::Values),
-    optional(of(&["range"], Builtin::RangeFn, &[("a", Ask::Int), ("b", Ask::Int)], Gives::Ints), 1),
-    of(&["map"], Builtin::MapFn, EACH, Gives::Mapped),
-    of(&["filter"], Builtin::FilterFn, EACH, Gives::Same),
-    of(&["any"], Builtin::AnyFn, EACH, Gives::Bool),
-    of(&["all"], Builtin::AllFn, EACH, Gives::Bool),
-    of(&["trim"], Builtin::Trim, TEXT, Gives::Str),
-    of(&["lower", "lowercase", "to_lower"], Builtin::Lower, TEXT, Gives::Str),
-    of(&["upper", "uppercase", "to_upper"], Builtin::Upper, TEXT, Gives::Str),
-    of(&["starts_with"], Builtin::StartsWith, TWO_TEXTS, Gives::Bool),
-    of(&["ends_with"], Builtin::EndsWith, TWO_TEXTS, Gives::Bool),
-    of(&["split"], Builtin::Split, &[("s", Ask::Str), ("sep", Ask::Str)], Gives::Strs),
-    of(&["replace"], Builtin::Replace, &[("s", Ask::Str), ("a", Ask::Str), ("b", Ask::Str)], Gives::Str),
+    of(&["len"], Builtin::Len, &[("x", ArgType::Container)], Returns::Int),
+    of(&["reverse"], Builtin::Reverse, &[("x", ArgType::ArrayOrStr)], Returns::Same),
+    of(&["first"], Builtin::First, ARRAY, Returns::Element),
+    of(&["last"], Builtin::Last, ARRAY, Returns::Element),
+    of(&["push"], Builtin::Push, &[("array", ArgType::Array), ("x", ArgType::Any)], Returns::With),
+    of(&["pop"], Builtin::Pop, ARRAY, Returns::Same),
+    of(&["sort"], Builtin::Sort, ARRAY, Returns::Same),
+    of(&["unique"], Builtin::Unique, ARRAY, Returns::Same),
+    of(&["sum"], Builtin::Sum, ARRAY, Returns::Sum),
+    of(&["avg"], Builtin::Avg, ARRAY, Returns::Float),
+    of(&["contains"], Builtin::Contains, &[("c", ArgType::Container), ("x", ArgType::Any)], Returns::Contains),
+    of(&["get"], Builtin::Get, &[("c", ArgType::Collection), ("i", ArgType::IntOrStr)], Returns::Element),
+    of(
+        &["set"],
+        Builtin::Set,
+        &[("c", ArgType::Collection), ("i", ArgType::IntOrStr), ("x", ArgType::Any)],
+        Returns::With,
+    ),
+    of(&["keys"], Builtin::Keys, &[("map", ArgType::Map)], Returns::Strs),
+    of(&["values"], Builtin::Values, &[("map", ArgType::Map)], Returns::Values),
+    optional(of(&["range"], Builtin::RangeFn, &[("a", ArgType::Int), ("b", ArgType::Int)], Returns::Ints), 1),
+    of(&["map"], Builtin::MapFn, EACH, Returns::Mapped),
+    of(&["filter"], Builtin::FilterFn, EACH, Returns::Same),
+    of(&["any"], Builtin::AnyFn, EACH, Returns::Bool),
+    of(&["all"], Builtin::AllFn, EACH, Returns::Bool),
+    of(&["trim"], Builtin::Trim, TEXT, Returns::Str),
+    of(&["lower", "lowercase", "to_lower"], Builtin::Lower, TEXT, Returns::Str),
+    of(&["upper", "uppercase", "to_upper"], Builtin::Upper, TEXT, Returns::Str),
+    of(&["starts_with"], Builtin::StartsWith, TWO_TEXTS, Returns::Bool),
+    of(&["ends_with"], Builtin::EndsWith, TWO_TEXTS, Returns::Bool),
+    of(&["split"], Builtin::Split, &[("s", ArgType::Str), ("sep", ArgType::Str)], Returns::Strs),
+    of(&["replace"], Builtin::Replace, &[("s", ArgType::Str), ("a", ArgType::Str), ("b", ArgType::Str)], Returns::Str),
     optional(
-        of(&["substring"], Builtin::Substring, &[("s", Ask::Str), ("i", Ask::Int), ("j", Ask::Int)], Gives::Str),
+        of(
+            &["substring"],
+            Builtin::Substring,
+            &[("s", ArgType::Str), ("i", ArgType::Int), ("j", ArgType::Int)],
+            Returns::Str,
+        ),
         2,
     ),
-    of(&["join"], Builtin::Join, &[("array", Ask::Array), ("sep", Ask::Str)], Gives::Str),
-    repeated(of(&["concat"], Builtin::Concat, ANY, Gives::Str)),
-    of(&["to_string", "str", "string"], Builtin::ToString, ANY, Gives::Str),
-    with_option(of(&["to_int", "int"], Builtin::ToInt, &[("x", Ask::ToInt), ("base", Ask::Int)], Gives::Int)),
-    of(&["to_float", "float"], Builtin::ToFloat, &[("x", Ask::ToFloat)], Gives::Float),
-    of(&["to_timestamp"], Builtin::ToTimestamp, &[("x", Ask::StrOrInt)], Gives::Time),
-    of(&["seconds"], Builtin::Seconds, &[("d", Ask::Duration)], Gives::Float),
-    of(&["millis"], Builtin::Millis, &[("d", Ask::DurationOrTime)], Gives::Int),
-    of(&["type_of"], Builtin::TypeOf, ANY, Gives::Str),
-    of(&["is_null"], Builtin::IsNull, ANY, Gives::Bool),
-    of(&["is_int"], Builtin::IsInt, ANY, Gives::Bool),
-    of(&["is_float"], Builtin::IsFloat, ANY, Gives::Bool),
-    of(&["is_string"], Builtin::IsString, ANY, Gives::Bool),
-    of(&["is_bool"], Builtin::IsBool, ANY, Gives::Bool),
-    of(&["is_array"], Builtin::IsArray, ANY, Gives::Bool),
-    of(&["is_map"], Builtin::IsMap, ANY, Gives::Bool),
-    repeated(of(&["coalesce"], Builtin::Coalesce, ANY, Gives::OneOf)),
-    of(&["if_null"], Builtin::IfNull, &[("a", Ask::Any), ("b", Ask::Any)], Gives::OneOf),
-    with_option(of(&["year"], Builtin::Year, IN_ZONE, Gives::Int)),
-    with_option(of(&["month"], Builtin::Month, IN_ZONE, Gives::Int)),
-    with_option(of(&["day"], Builtin::Day, IN_ZONE, Gives::Int)),
-    with_option(of(&["weekday"], Builtin::Weekday, IN_ZONE, Gives::Int)),
-    with_option(of(&["hour"], Builtin::Hour, IN_ZONE, Gives::Int)),
-    with_option(of(&["minute"], Builtin::Minute, IN_ZONE, Gives::Int)),
-    with_option(of(&["second"], Builtin::Second, IN_ZONE, Gives::Int)),
-    with_option(of(&["format_time"], Builtin::FormatTime, &[("t", Ask::Time), ("format", Ask::Str), ZONE], Gives::Str)),
-    with_option(of(&["parse_time"], Builtin::ParseTime, &[("s", Ask::Str), ("format", Ask::Str), ZONE], Gives::Time)),
-    with_option(of(&["start_of"], Builtin::StartOf, &[("t", Ask::Time), ("unit", Ask::Str), ZONE], Gives::Time)),
-    of(&["matches"], Builtin::Matches, TWO_TEXTS, Gives::Bool),
-    with_option(of(&["extract"], Builtin::Extract, EXTRACTED, Gives::Str)),
-    with_option(of(&["extract_all"], Builtin::ExtractAll, EXTRACTED, Gives::Strs)),
+    of(&["join"], Builtin::Join, &[("array", ArgType::Array), ("sep", ArgType::Str)], Returns::Str),
+    repeated(of(&["concat"], Builtin::Concat, ANY, Returns::Str)),
+    of(&["to_string", "str", "string"], Builtin::ToString, ANY, Returns::Str),
+    with_option(of(&["to_int", "int"], Builtin::ToInt, &[("x", ArgType::ToInt), ("base", ArgType::Int)], Returns::Int)),
+    of(&["to_float", "float"], Builtin::ToFloat, &[("x", ArgType::ToFloat)], Returns::Float),
+    of(&["to_timestamp"], Builtin::ToTimestamp, &[("x", ArgType::StrOrInt)], Returns::Time),
+    of(&["seconds"], Builtin::Seconds, &[("d", ArgType::Duration)], Returns::Float),
+    of(&["millis"], Builtin::Millis, &[("d", ArgType::DurationOrTime)], Returns::Int),
+    of(&["type_of"], Builtin::TypeOf, ANY, Returns::Str),
+    of(&["is_null"], Builtin::IsNull, ANY, Returns::Bool),
+    of(&["is_int"], Builtin::IsInt, ANY, Returns::Bool),
+    of(&["is_float"], Builtin::IsFloat, ANY, Returns::Bool),
+    of(&["is_string"], Builtin::IsString, ANY, Returns::Bool),
+    of(&["is_bool"], Builtin::IsBool, ANY, Returns::Bool),
+    of(&["is_array"], Builtin::IsArray, ANY, Returns::Bool),
+    of(&["is_map"], Builtin::IsMap, ANY, Returns::Bool),
+    repeated(of(&["coalesce"], Builtin::Coalesce, ANY, Returns::OneOf)),
+    of(&["if_null"], Builtin::IfNull, &[("a", ArgType::Any), ("b", ArgType::Any)], Returns::OneOf),
+    with_option(of(&["year"], Builtin::Year, IN_ZONE, Returns::Int)),
+    with_option(of(&["month"], Builtin::Month, IN_ZONE, Returns::Int)),
+    with_option(of(&["day"], Builtin::Day, IN_ZONE, Returns::Int)),
+    with_option(of(&["weekday"], Builtin::Weekday, IN_ZONE, Returns::Int)),
+    with_option(of(&["hour"], Builtin::Hour, IN_ZONE, Returns::Int)),
+    with_option(of(&["minute"], Builtin::Minute, IN_ZONE, Returns::Int)),
+    with_option(of(&["second"], Builtin::Second, IN_ZONE, Returns::Int)),
+    with_option(of(
+        &["format_time"],
+        Builtin::FormatTime,
+        &[("t", ArgType::Time), ("format", ArgType::Str), ZONE],
+        Returns::Str,
+    )),
+    with_option(of(
+        &["parse_time"],
+        Builtin::ParseTime,
+        &[("s", ArgType::Str), ("format", ArgType::Str), ZONE],
+        Returns::Time,
+    )),
+    with_option(of(
+        &["start_of"],
+        Builtin::StartOf,
+        &[("t", ArgType::Time), ("unit", ArgType::Str), ZONE],
+        Returns::Time,
+    )),
+    of(&["matches"], Builtin::Matches, TWO_TEXTS, Returns::Bool),
+    with_option(of(&["extract"], Builtin::Extract, EXTRACTED, Returns::Str)),
+    with_option(of(&["extract_all"], Builtin::ExtractAll, EXTRACTED, Returns::Strs)),
     of(
         &["replace_matches"],
         Builtin::ReplaceMatches,
-        &[("s", Ask::Str), ("p", Ask::Str), ("by", Ask::Str)],
-        Gives::Str,
+        &[("s", ArgType::Str), ("p", ArgType::Str), ("by", ArgType::Str)],
+        Returns::Str,
     ),
-    of(&["like"], Builtin::Like, TWO_TEXTS, Gives::Bool),
-    of(&["index_of"], Builtin::IndexOf, TWO_TEXTS, Gives::Int),
-    with_option(of(&["pad_left"], Builtin::PadLeft, PADDED, Gives::Str)),
-    with_option(of(&["pad_right"], Builtin::PadRight, PADDED, Gives::Str)),
-    of(&["sha256"], Builtin::Sha256, BYTES, Gives::Str),
-    of(&["parse_json"], Builtin::ParseJson, TEXT, Gives::Any),
-    of(&["to_json"], Builtin::ToJson, ANY, Gives::Str),
-    of(&["from_base64"], Builtin::FromBase64, TEXT, Gives::Ints),
-    of(&["from_hex"], Builtin::FromHex, TEXT, Gives::Ints),
-    of(&["to_base64"], Builtin::ToBase64, BYTES, Gives::Str),
-    of(&["to_hex"], Builtin::ToHex, BYTES, Gives::Str),
-    of(&["unpack"], Builtin::Unpack, &[("bytes", Ask::Array), ("format", Ask::Str)], Gives::Array),
-    of(&["asin"], Builtin::Asin, NUMBER, Gives::Float),
-    of(&["acos"], Builtin::Acos, NUMBER, Gives::Float),
-    of(&["atan"], Builtin::Atan, NUMBER, Gives::Float),
-    of(&["atan2"], Builtin::Atan2, &[("y", Ask::Number), ("x", Ask::Number)], Gives::Float),
-    of(&["distance"], Builtin::Distance, &[LAT, LON, ("lat2", Ask::Number), ("lon2", Ask::Number)], Gives::Float),
-    of(&["in_polygon"], Builtin::InPolygon, &[LAT, LON, ("corners", Ask::Array)], Gives::Bool),
-    of(&["in_network"], Builtin::InNetwork, &[("ip", Ask::Str), ("network", Ask::Str)], Gives::Bool),
+    of(&["like"], Builtin::Like, TWO_TEXTS, Returns::Bool),
+    of(&["index_of"], Builtin::IndexOf, TWO_TEXTS, Returns::Int),
+    with_option(of(&["pad_left"], Builtin::PadLeft, PADDED, Returns::Str)),
+    with_option(of(&["pad_right"], Builtin::PadRight, PADDED, Returns::Str)),
+    of(&["sha256"], Builtin::Sha256, BYTES, Returns::Str),
+    of(&["parse_json"], Builtin::ParseJson, TEXT, Returns::Any),
+    of(&["to_json"], Builtin::ToJson, ANY, Returns::Str),
+    of(&["from_base64"], Builtin::FromBase64, TEXT, Returns::Ints),
+    of(&["from_hex"], Builtin::FromHex, TEXT, Returns::Ints),
+    of(&["to_base64"], Builtin::ToBase64, BYTES, Returns::Str),
+    of(&["to_hex"], Builtin::ToHex, BYTES, Returns::Str),
+    of(&["unpack"], Builtin::Unpack, &[("bytes", ArgType::Array), ("format", ArgType::Str)], Returns::Array),
+    of(&["asin"], Builtin::Asin, NUMBER, Returns::Float),
+    of(&["acos"], Builtin::Acos, NUMBER, Returns::Float),
+    of(&["atan"], Builtin::Atan, NUMBER, Returns::Float),
+    of(&["atan2"], Builtin::Atan2, &[("y", ArgType::Number), ("x", ArgType::Number)], Returns::Float),
+    of(
+        &["distance"],
+        Builtin::Distance,
+        &[LAT, LON, ("lat2", ArgType::Number), ("lon2", ArgType::Number)],
+        Returns::Float,
+    ),
+    of(&["in_polygon"], Builtin::InPolygon, &[LAT, LON, ("corners", ArgType::Array)], Returns::Bool),
+    of(&["in_network"], Builtin::InNetwork, &[("ip", ArgType::Str), ("network", ArgType::Str)], Returns::Bool),
 ];
 
 /// Looks up a built-in function by name.
@@ -328,7 +358,7 @@ pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std:
     };
     SIGNATURES.iter().filter(move |signature| !signature.takes_lambda() && !is_special(signature.builtin)).map(
         |signature| {
-            let most = if signature.more { 3 } else { signature.params.len() - usize::from(signature.has_option) };
+            let most = if signature.variadic { 3 } else { signature.params.len() - usize::from(signature.has_option) };
             (signature.names[0], signature.required..=most)
         },
     )
@@ -336,12 +366,12 @@ pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std:
 
 impl Signature {
     /// Returns whether no aggregate shares a name with this function.
-    pub(super) fn is_no_aggregate(&self) -> bool {
+    pub(super) fn is_scalar_only(&self) -> bool {
         self.names.iter().all(|name| AggregateFn::named(name).is_none())
     }
 
     /// Returns the array overload of `min` or `max`, if the argument count selects it.
-    pub(super) fn of_array(&self, found: usize) -> Option<Builtin> {
+    pub(super) fn array_overload(&self, found: usize) -> Option<Builtin> {
         match (self.builtin, found) {
             (Builtin::Min, 1) => Some(Builtin::MinOf),
             (Builtin::Max, 1) => Some(Builtin::MaxOf),
@@ -360,8 +390,8 @@ impl Signature {
     }
 
     /// Describes the expected argument count, if `found` does not match it.
-    pub(super) fn wrong_number(&self, found: usize) -> Option<String> {
-        let most = if self.more { usize::MAX } else { self.params.len() };
+    pub(super) fn arity_mismatch(&self, found: usize) -> Option<String> {
+        let most = if self.variadic { usize::MAX } else { self.params.len() };
         if (self.required..=most).contains(&found) {
             return None;
         }
@@ -376,66 +406,71 @@ impl Signature {
     /// `f(a, b)`
     pub(super) fn usage(&self, name: &str) -> String {
         let params: Vec<&str> = self.params.iter().map(|(param, _)| *param).collect();
-        let more = if self.more { ", …" } else { "" };
+        let more = if self.variadic { ", …" } else { "" };
         format!("{name}({}{more})", params.join(", "))
     }
 
     pub(super) fn takes_lambda(&self) -> bool {
-        self.params.iter().any(|(_, ask)| *ask == Ask::Lambda)
+        self.params.iter().any(|(_, arg_type)| *arg_type == ArgType::Lambda)
     }
 
     /// Returns the parameters. A variadic one repeats indefinitely.
-    pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, Ask)> {
-        let last = self.params.last().copied().filter(|_| self.more);
-        self.params.iter().copied().chain(std::iter::repeat_n(last, if self.more { usize::MAX } else { 0 }).flatten())
+    pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, ArgType)> {
+        let last = self.params.last().copied().filter(|_| self.variadic);
+        self.params
+            .iter()
+            .copied()
+            .chain(std::iter::repeat_n(last, if self.variadic { usize::MAX } else { 0 }).flatten())
     }
 
     /// Infers the return type from arguments that each match their parameter. If they conflict with each other, the
     /// error holds the parameter name, the expected type and the actual type.
     pub(super) fn result(&self, args: &[Type]) -> Result<Type, (&'static str, String, Type)> {
         let first = args.first().cloned().unwrap_or_default();
-        Ok(match self.gives {
-            Gives::Bool => Type::Bool,
-            Gives::Int if self.builtin == Builtin::Round && args.len() == 2 => Type::Float,
-            Gives::Int if self.builtin == Builtin::ToInt && args.len() == 2 && !Ask::Str.accepts(&first) => {
+        Ok(match self.returns {
+            Returns::Bool => Type::Bool,
+            Returns::Int if self.builtin == Builtin::Round && args.len() == 2 => Type::Float,
+            Returns::Int if self.builtin == Builtin::ToInt && args.len() == 2 && !ArgType::Str.accepts(&first) => {
                 return Err(("x", "a str".into(), first));
             }
-            Gives::Int => Type::Int,
-            Gives::Any => Type::Any,
-            Gives::Float => Type::Float,
-            Gives::Str => Type::Str,
-            Gives::Time => Type::Time,
-            Gives::Strs => Type::Array(Box::new(Type::Str)),
-            Gives::Ints => Type::Array(Box::new(Type::Int)),
-            Gives::Same => first,
-            Gives::Power => match (&first, &args[1]) {
+            Returns::Int => Type::Int,
+            Returns::Any => Type::Any,
+            Returns::Float => Type::Float,
+            Returns::Str => Type::Str,
+            Returns::Time => Type::Time,
+            Returns::Strs => Type::Array(Box::new(Type::Str)),
+            Returns::Ints => Type::Array(Box::new(Type::Int)),
+            Returns::Same => first,
+            Returns::Power => match (&first, &args[1]) {
                 (Type::Int, Type::Int) => Type::Int,
                 (Type::Float, Type::Int | Type::Float) | (Type::Int, Type::Float) => Type::Float,
                 _ => Type::Any,
             },
-            Gives::OneKind => return self.one_kind(args),
-            Gives::Element | Gives::With if self.builtin != Builtin::Push && !is_place_in(args.get(1), &first) => {
-                let asked = if matches!(first, Type::Array(_)) { "an int" } else { "a str" };
-                return Err(("i", asked.into(), args[1].clone()));
+            Returns::OneKind => return self.one_kind(args),
+            Returns::Element | Returns::With
+                if self.builtin != Builtin::Push && !is_index_type(args.get(1), &first) =>
+            {
+                let expected = if matches!(first, Type::Array(_)) { "an int" } else { "a str" };
+                return Err(("i", expected.into(), args[1].clone()));
             }
-            Gives::Element => element(first),
-            Gives::With => match (first, args.last().cloned().unwrap_or_default()) {
+            Returns::Element => element(first),
+            Returns::With => match (first, args.last().cloned().unwrap_or_default()) {
                 (Type::Array(element), added) => Type::Array(Box::new(types::join(*element, added))),
                 (Type::Map(key, value), added) => Type::Map(key, Box::new(types::join(*value, added))),
                 (Type::Record(..), _) => types::open_map(),
                 _ => Type::Any,
             },
-            Gives::Sum => match first {
+            Returns::Sum => match first {
                 Type::Array(element) if matches!(*element, Type::Int | Type::Float) => *element,
                 _ => Type::Any,
             },
-            Gives::Values => Type::Array(Box::new(element(first))),
-            Gives::OneOf => types::join_all(args.iter().cloned()),
-            Gives::Contains if !may_contain(&first, &args[1]) => {
+            Returns::Values => Type::Array(Box::new(element(first))),
+            Returns::OneOf => types::join_all(args.iter().cloned()),
+            Returns::Contains if !may_contain(&first, &args[1]) => {
                 return Err(("x", format!("a value that a {} can contain", types::name(&first)), args[1].clone()));
             }
-            Gives::Contains => Type::Bool,
-            Gives::Mapped | Gives::Array => types::open_array(),
+            Returns::Contains => Type::Bool,
+            Returns::Mapped | Returns::Array => types::open_array(),
         })
     }
 
@@ -445,8 +480,8 @@ impl Signature {
         let kind = known.and_then(types::kind);
         for (ty, (param, _)) in args.iter().zip(self.parameters()) {
             if types::kind(ty).is_some_and(|other| Some(other) != kind) {
-                let asked = known.map(types::name).unwrap_or_default();
-                return Err((param, asked, ty.clone()));
+                let expected = known.map(types::name).unwrap_or_default();
+                return Err((param, expected, ty.clone()));
             }
         }
         let unknown = args.contains(&Type::Any);
@@ -455,10 +490,10 @@ impl Signature {
 }
 
 /// Returns whether `index`, if present, has the right type to index the array or map.
-fn is_place_in(place: Option<&Type>, collection: &Type) -> bool {
-    match (collection, place) {
-        (Type::Array(_), Some(place)) => Ask::Int.accepts(place),
-        (Type::Map(..) | Type::Record(..), Some(place)) => Ask::Str.accepts(place),
+fn is_index_type(index: Option<&Type>, collection: &Type) -> bool {
+    match (collection, index) {
+        (Type::Array(_), Some(index)) => ArgType::Int.accepts(index),
+        (Type::Map(..) | Type::Record(..), Some(index)) => ArgType::Str.accepts(index),
         _ => true,
     }
 }

@@ -2,7 +2,7 @@
 //! functions, built-ins.
 
 use super::arguments::Parameters;
-use super::builtin::{self, Ask, Signature};
+use super::builtin::{self, ArgType, Signature};
 use super::{Expressions, Global};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::declared::FnType;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 const UNSUPPORTED: [&str; 9] = ["now", "timestamp", "zip", "flatten", "format", "parse", "print", "hash", "random"];
 
 /// Window functions in other systems.
-const WINDOWS_ELSEWHERE: [&str; 6] = ["tumbling", "tumble", "sliding", "hopping", "hop", "session"];
+const FOREIGN_WINDOW_FUNCTIONS: [&str; 6] = ["tumbling", "tumble", "sliding", "hopping", "hop", "session"];
 
 /// Returns help text for other engines' functions that read earlier records, such as `lag`.
 pub fn earlier_value_help(name: &str) -> Option<String> {
@@ -43,7 +43,7 @@ impl Expressions<'_> {
         scope: &mut dyn Scope,
     ) -> Option<Resolution> {
         let with_lambda = args.iter().any(|arg| matches!(arg.value.kind, ExprKind::Lambda(..)));
-        let is_plain = || builtin::find(&name.name).is_some_and(Signature::is_no_aggregate) && !with_lambda;
+        let is_plain = || builtin::find(&name.name).is_some_and(Signature::is_scalar_only) && !with_lambda;
         if self.is_bound_lambda(name) || is_plain() {
             // The scope cannot define this name, and cloning the receivers of a long chain is expensive.
             return None;
@@ -80,19 +80,19 @@ impl Expressions<'_> {
             self.call_bound_lambda(name, receiver, args, scope)
         } else if self.is_user_function(&name.name) {
             self.call_user_function(name, receiver, args, scope)
-        } else if matches!(self.globals.get(&name.name), Some(Global::Refused)) {
+        } else if matches!(self.globals.get(&name.name), Some(Global::Invalid)) {
             for arg in args {
                 self.check_loosely(&arg.value, scope);
             }
-            self.refused()
+            self.error_expr()
         } else if matches!(&*name.name, "event_time" | "event_type") {
             self.call_record_function(name, receiver, args, scope)
         } else if MessageProperty::is_function(&name.name) {
-            self.refuse_call(self.property_outside(name, args), args, scope)
+            self.reject_call(self.misplaced_property(name, args), args, scope)
         } else if let Some(signature) = builtin::find(&name.name) {
             let found = args.len() + usize::from(receiver.is_some());
-            match signature.of_array(found) {
-                Some(function) => self.call_extreme_of_array(function, name, receiver, args, scope),
+            match signature.array_overload(found) {
+                Some(function) => self.call_array_min_max(function, name, receiver, args, scope),
                 None => self.call_builtin(signature, name, receiver, args, scope),
             }
         } else if UNSUPPORTED.contains(&&*name.name) {
@@ -104,16 +104,16 @@ impl Expressions<'_> {
                 "print" => problem.help("use the operator .print(…) of a stream"),
                 _ => problem,
             };
-            self.refuse_call(problem, args, scope)
+            self.reject_call(problem, args, scope)
         } else if &*name.name == "distinct" || AggregateFn::named(&name.name).is_some() {
-            self.refuse_call(self.aggregate_outside(name), args, scope)
+            self.reject_call(self.misplaced_aggregate(name), args, scope)
         } else {
-            self.refuse_call(self.unknown_function(name), args, scope)
+            self.reject_call(self.unknown_function(name), args, scope)
         })
     }
 
     /// Returns whether `name` is callable outside `.aggregate`, or is a recognized but unsupported function.
-    pub fn knows_function(&self, name: &str) -> bool {
+    pub fn is_known_function(&self, name: &str) -> bool {
         self.is_user_function(name)
             || matches!(name, "event_time" | "event_type")
             || MessageProperty::is_function(name)
@@ -122,7 +122,7 @@ impl Expressions<'_> {
     }
 
     /// Builds the diagnostic for `topic()` or a similar call that has no unmodified input record.
-    fn property_outside(&self, name: &Ident, args: &[Arg]) -> Diagnostic {
+    fn misplaced_property(&self, name: &Ident, args: &[Arg]) -> Diagnostic {
         let name = Ident { name: name.name.clone(), span: name.span };
         let is_header = &*name.name == "header";
         if is_header && !matches!(args, [Arg { name: None, value: AstExpr { kind: ExprKind::Str(_), .. } }]) {
@@ -145,14 +145,14 @@ impl Expressions<'_> {
         })
     }
 
-    fn aggregate_outside(&self, name: &Ident) -> Diagnostic {
+    fn misplaced_aggregate(&self, name: &Ident) -> Diagnostic {
         let message = format!("aggregate {} outside of .aggregate", name.name);
         let problem = Diagnostic::new("E0511", name.span, message);
         problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
     }
 
     /// Checks `min(xs)` or `max(xs)`. If the argument is not an array, the call is treated as a misplaced aggregate.
-    fn call_extreme_of_array(
+    fn call_array_min_max(
         &mut self,
         function: Builtin,
         name: &Ident,
@@ -163,27 +163,27 @@ impl Expressions<'_> {
         let array = match (receiver, args) {
             (Some(receiver), _) => receiver,
             (None, [Arg { name: None, value }]) => self.check(value, scope),
-            (None, _) => return self.refuse_call(self.aggregate_outside(name), args, scope),
+            (None, _) => return self.reject_call(self.misplaced_aggregate(name), args, scope),
         };
-        if !Ask::Array.accepts(&array.ty) {
-            return self.refuse_call(self.aggregate_outside(name), &[], scope);
+        if !ArgType::Array.accepts(&array.ty) {
+            return self.reject_call(self.misplaced_aggregate(name), &[], scope);
         }
         let ty = builtin::element(array.ty);
-        if !Ask::Comparable.accepts(&ty) {
-            self.wrong_argument(name, "the elements", Ask::Comparable.name(), &ty);
+        if !ArgType::Comparable.accepts(&ty) {
+            self.wrong_argument(name, "the elements", ArgType::Comparable.name(), &ty);
         }
         self.folded(TypedExpr { expr: Expr::Call(function, vec![array.expr]), ty })
     }
 
     fn unknown_function(&self, name: &Ident) -> Diagnostic {
         let problem = Diagnostic::new("E0205", name.span, format!("unknown function {}", name.name));
-        if WINDOWS_ELSEWHERE.contains(&name.name.to_ascii_lowercase().as_str()) {
+        if FOREIGN_WINDOW_FUNCTIONS.contains(&name.name.to_ascii_lowercase().as_str()) {
             return problem.help("windows are .window(5m), .window(5m, sliding: 1m), .window(session: 30s)");
         }
         if let Some(help) = earlier_value_help(&name.name) {
             return problem.help(help);
         }
-        let known = || builtin::names().map(Arc::from).chain(self.declared.names_of_functions()).collect();
+        let known = || builtin::names().map(Arc::from).chain(self.declared.function_names()).collect();
         match self.did_you_mean::<Arc<str>>(&name.name, known) {
             Some(help) => problem.help(help),
             None => problem.help(format!("declare it with `fn {}(…):`", name.name)),
@@ -191,12 +191,12 @@ impl Expressions<'_> {
     }
 
     /// Reports `problem` and still checks the arguments, whose errors are independent of it.
-    fn refuse_call(&mut self, problem: Diagnostic, args: &[Arg], scope: &mut dyn Scope) -> TypedExpr {
+    fn reject_call(&mut self, problem: Diagnostic, args: &[Arg], scope: &mut dyn Scope) -> TypedExpr {
         self.report(problem);
         for arg in args {
             self.check_loosely(&arg.value, scope);
         }
-        self.refused()
+        self.error_expr()
     }
 
     /// Checks an argument of an invalid call. Lambdas are allowed.
@@ -230,7 +230,7 @@ impl Expressions<'_> {
         }
         match self.user_call(name, receiver, args, scope, false) {
             Some((id, args, ty)) => TypedExpr { expr: Expr::CallFn(id, args), ty },
-            None => self.refused(),
+            None => self.error_expr(),
         }
     }
 
@@ -250,10 +250,15 @@ impl Expressions<'_> {
         let (name, args) = match &expr.kind {
             ExprKind::Call(name, args) if self.is_user_function(&name.name) => (name, args),
             _ => {
-                let refusals = self.refusals();
+                let error_count = self.error_count();
                 self.check(expr, scope);
-                if self.refusals() == refusals {
-                    self.misfit("process", "a call of a function that emits", "declare it with `fn`", expr.span);
+                if self.error_count() == error_count {
+                    self.report_invalid_argument(
+                        "process",
+                        "a call of a function that emits",
+                        "declare it with `fn`",
+                        expr.span,
+                    );
                 }
                 return None;
             }
@@ -278,7 +283,7 @@ impl Expressions<'_> {
         let given = usize::from(receiver.is_some());
         let parameters = Parameters { names: &names, positional: all, required: all, given: given.min(all) };
         let bound = self.bind(name, parameters, args);
-        for arg in &bound.left_over {
+        for arg in &bound.unbound {
             self.check_loosely(&arg.value, scope);
         }
         let mut values: Vec<Expr> = Vec::new();
@@ -304,7 +309,7 @@ impl Expressions<'_> {
     /// Returns the record fields that the callee reads. Inside a function, they come from the caller's record.
     fn record_fields(&mut self, callee: &Ident, id: u32, scope: &mut dyn Scope, in_process: bool) -> Option<Vec<Expr>> {
         let fields = self.declared.record_fields(id as usize);
-        self.multiply(callee, fields.iter().map(|field| field.name.len() as u64 + 1).sum())?;
+        self.charge_inlining(callee, fields.iter().map(|field| field.name.len() as u64 + 1).sum())?;
         let mut values = Vec::with_capacity(fields.len());
         for Ident { name, span } in fields {
             values.push(match self.frame.record_fields.get(name) {
@@ -327,8 +332,8 @@ impl Expressions<'_> {
     }
 
     /// Reports an argument type mismatch (E0301).
-    fn wrong_argument(&mut self, callee: &Ident, param: &str, asked: &str, found: &Type) {
-        let message = format!("{} takes {asked} for {param}, found {}", callee.name, types::name(found));
+    fn wrong_argument(&mut self, callee: &Ident, param: &str, expected: &str, found: &Type) {
+        let message = format!("{} takes {expected} for {param}, found {}", callee.name, types::name(found));
         self.report(Diagnostic::new("E0301", callee.span, message));
     }
 
@@ -344,12 +349,12 @@ impl Expressions<'_> {
         if found > 0 {
             let message = format!("{} takes 0 arguments, found {found}", name.name);
             let problem = Diagnostic::new("E0303", name.span, message);
-            return self.refuse_call(problem.help("it takes an argument (an alias) only in a sequence"), args, scope);
+            return self.reject_call(problem.help("it takes an argument (an alias) only in a sequence"), args, scope);
         }
         if !scope.has_record() {
             let problem = Diagnostic::new("E0207", name.span, format!("unknown name {} (no record here)", name.name));
             self.report(problem.help(format!("pass it as an argument: `f({}())`", name.name)));
-            return self.refused();
+            return self.error_expr();
         }
         match &*name.name {
             "event_time" => TypedExpr { expr: Expr::EventTime, ty: Type::Time },
@@ -378,17 +383,17 @@ impl Expressions<'_> {
                 }
                 None => format!("leave out `{named}:`"),
             };
-            return self.refuse_call(problem.help(help), args, scope);
+            return self.reject_call(problem.help(help), args, scope);
         }
-        if let Some(number) = signature.wrong_number(found) {
+        if let Some(number) = signature.arity_mismatch(found) {
             let message = format!("{} takes {number}, found {found}", name.name);
             let problem = Diagnostic::new("E0303", name.span, message).help(signature.usage(&name.name));
-            return self.refuse_call(problem, args, scope);
+            return self.reject_call(problem, args, scope);
         }
         if signature.takes_lambda() {
             return self.call_with_lambda(signature, name, receiver, args, scope);
         }
-        let refusals = self.refusals();
+        let error_count = self.error_count();
         let mut values: Vec<TypedExpr> = receiver.into_iter().collect();
         for arg in args {
             values.push(self.check(&arg.value, scope));
@@ -398,7 +403,7 @@ impl Expressions<'_> {
                 self.wrong_argument(name, param, ask.name(), &value.ty);
             }
         }
-        if self.refusals() == refusals {
+        if self.error_count() == error_count {
             let spans = std::iter::repeat_n(name.span, found - args.len()).chain(args.iter().map(|arg| arg.value.span));
             self.check_constant_arguments(signature.builtin, &values, &spans.collect::<Vec<_>>());
         }
@@ -408,11 +413,11 @@ impl Expressions<'_> {
                 let expr = Expr::Call(signature.builtin, values.into_iter().map(|value| value.expr).collect());
                 self.folded(TypedExpr { expr, ty })
             }
-            Err((param, asked, found)) => {
-                if self.refusals() == refusals {
-                    self.wrong_argument(name, param, &asked, &found);
+            Err((param, expected, found)) => {
+                if self.error_count() == error_count {
+                    self.wrong_argument(name, param, &expected, &found);
                 }
-                self.refused()
+                self.error_expr()
             }
         }
     }

@@ -18,16 +18,16 @@ pub enum Constant {
     /// Valid, but only known at run time.
     Other,
     /// An error was reported.
-    Refused,
+    Invalid,
 }
 
 impl Expressions<'_> {
     /// Evaluates a constant expression.
     pub fn constant(&mut self, expr: &AstExpr) -> Constant {
-        let refusals = self.refusals();
+        let error_count = self.error_count();
         let typed = self.check(expr, &mut EmptyScope);
-        if self.refusals() != refusals {
-            return Constant::Refused;
+        if self.error_count() != error_count {
+            return Constant::Invalid;
         }
         match typed.expr {
             Expr::Const(value) => Constant::Value(value, typed.ty),
@@ -37,7 +37,7 @@ impl Expressions<'_> {
 
     /// Evaluates a positive duration, in ns. `name` is the operator or parameter.
     pub fn positive_duration(&mut self, name: &str, expr: &AstExpr) -> Option<i64> {
-        self.asked(name, expr, "a positive duration", "for example `10s` or `5m`", |value| match value {
+        self.expect_constant(name, expr, "a positive duration", "for example `10s` or `5m`", |value| match value {
             Value::Duration(ns) if *ns > 0 => Some(*ns),
             _ => None,
         })
@@ -45,7 +45,7 @@ impl Expressions<'_> {
 
     /// Evaluates a non-negative duration, in ns (`out_of_order`, `idle`, `allowed_lateness`).
     pub fn duration_or_zero(&mut self, name: &str, expr: &AstExpr) -> Option<i64> {
-        self.asked(name, expr, "a positive duration or 0", "for example `10s` or `0s`", |value| match value {
+        self.expect_constant(name, expr, "a positive duration or 0", "for example `10s` or `0s`", |value| match value {
             Value::Duration(ns) if *ns >= 0 => Some(*ns),
             Value::Int(0) => Some(0),
             _ => None,
@@ -53,7 +53,7 @@ impl Expressions<'_> {
     }
 
     pub fn positive_integer(&mut self, name: &str, expr: &AstExpr) -> Option<u64> {
-        self.asked(name, expr, "a positive integer", "for example `10`", |value| match value {
+        self.expect_constant(name, expr, "a positive integer", "for example `10`", |value| match value {
             Value::Int(int) if *int > 0 => u64::try_from(*int).ok(),
             _ => None,
         })
@@ -61,7 +61,7 @@ impl Expressions<'_> {
 
     /// Evaluates a constant string.
     pub fn text(&mut self, name: &str, expr: &AstExpr) -> Option<Arc<str>> {
-        self.asked(name, expr, "a string", "write it in quotes", |value| match value {
+        self.expect_constant(name, expr, "a string", "write it in quotes", |value| match value {
             Value::Str(text) => Some(text.clone()),
             _ => None,
         })
@@ -72,10 +72,10 @@ impl Expressions<'_> {
         if let Some(zone) = time_zone::find(&name) {
             return Some(zone.iana_name().map_or(name, Arc::from));
         }
-        let is_offset = name.contains(['+', '-']) && name.contains(|letter: char| letter.is_ascii_digit());
+        let is_offset = name.contains(['+', '-']) && name.contains(|ch: char| ch.is_ascii_digit());
         let help = if is_offset {
             Some("an offset from UTC is written \"+02:00\"".into())
-        } else if let Some(named) = time_zone::of_city(&name) {
+        } else if let Some(named) = time_zone::for_city(&name) {
             Some(format!("did you mean `{named}`?"))
         } else {
             self.did_you_mean(&name, time_zone::names)
@@ -88,13 +88,13 @@ impl Expressions<'_> {
 
     /// Reports E0305 for a missing or invalid value. `span` is that of the value, or of the operator name if the value
     /// is missing.
-    pub fn misfit(&mut self, name: &str, what: &str, help: &str, span: Span) {
+    pub fn report_invalid_argument(&mut self, name: &str, what: &str, help: &str, span: Span) {
         self.report(Diagnostic::new("E0305", span, format!("{name} takes {what}")).help(help));
     }
 
     /// Evaluates a constant and converts it with `accept`. Reports E0305 on failure, unless another error was already
     /// reported.
-    pub fn asked<T>(
+    pub fn expect_constant<T>(
         &mut self,
         name: &str,
         expr: &AstExpr,
@@ -103,12 +103,12 @@ impl Expressions<'_> {
         accept: impl FnOnce(&Value) -> Option<T>,
     ) -> Option<T> {
         let accepted = match self.constant(expr) {
-            Constant::Refused => return None,
+            Constant::Invalid => return None,
             Constant::Value(value, _) => accept(&value),
             Constant::Other => None,
         };
         if accepted.is_none() {
-            self.misfit(name, what, help, expr.span);
+            self.report_invalid_argument(name, what, help, expr.span);
         }
         accepted
     }

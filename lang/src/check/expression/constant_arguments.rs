@@ -47,9 +47,9 @@ impl Expressions<'_> {
             )),
             (Matches | Extract | ExtractAll | ReplaceMatches, Some(pattern)) => {
                 match (self.regex(pattern), constant(2)) {
-                    (Err(why), _) => Some(invalid(
+                    (Err(reason), _) => Some(invalid(
                         1,
-                        format!("invalid regular expression: {why}"),
+                        format!("invalid regular expression: {reason}"),
                         "write it as r\"…\"; there are no backreferences or look-around",
                     )),
                     (Ok(regex), Some(group))
@@ -69,18 +69,18 @@ impl Expressions<'_> {
             }
             (FormatTime, Some(format)) => times::format_time(0, format, TimeZone::UTC)
                 .err()
-                .map(|why| invalid(1, format!("invalid time format: {why}"), STRFTIME)),
-            (ParseTime, Some(format)) => {
-                times::reader(format, None).err().map(|why| invalid(1, format!("invalid time format: {why}"), STRFTIME))
-            }
+                .map(|reason| invalid(1, format!("invalid time format: {reason}"), STRFTIME)),
+            (ParseTime, Some(format)) => times::reader(format, None)
+                .err()
+                .map(|reason| invalid(1, format!("invalid time format: {reason}"), STRFTIME)),
             (StartOf, Some(unit)) if !CALENDAR_UNITS.contains(&&**unit) => {
                 let problem = Diagnostic::new("E0502", spans[1], format!("unknown calendar unit {unit:?}"));
                 Some(problem.help(format!("the units are {}", CALENDAR_UNITS.join(", "))))
             }
-            (Unpack, Some(format)) => BinaryLayout::parse(format).err().map(|why| {
+            (Unpack, Some(format)) => BinaryLayout::parse(format).err().map(|reason| {
                 invalid(
                     1,
-                    format!("invalid format: {why}"),
+                    format!("invalid format: {reason}"),
                     "write the byte order, < or >, and codes from x c b B ? h H i I l L q Q e f d s",
                 )
             }),

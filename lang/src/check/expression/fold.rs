@@ -9,12 +9,12 @@ use crate::plan::Expr;
 use crate::value::Value;
 
 /// The maximum size of a folded constant, counting elements and string bytes.
-const FOLDED_SIZE: usize = 16 << 10;
+const MAX_FOLDED_SIZE: usize = 16 << 10;
 
 impl Expressions<'_> {
     /// Folds `typed` to a constant if all its operands are constants.
     pub(super) fn folded(&mut self, typed: TypedExpr) -> TypedExpr {
-        if !has_constant_parts(&typed.expr) {
+        if !is_foldable(&typed.expr) {
             return typed;
         }
         let mut evaluator = Evaluator::new([]).with_steps(self.folding_steps);
@@ -22,7 +22,7 @@ impl Expressions<'_> {
         self.folding_steps = steps;
         // A range that is too long to materialize is still valid after `in`.
         let is_long_range = matches!(typed.expr, Expr::Range(..)) && value == Value::Null;
-        let is_constant = !evaluator.limit_hit() && !is_long_range && is_within(&value, FOLDED_SIZE);
+        let is_constant = !evaluator.limit_hit() && !is_long_range && is_within(&value, MAX_FOLDED_SIZE);
         if is_constant { TypedExpr { expr: Expr::Const(value), ty: typed.ty } } else { typed }
     }
 
@@ -38,7 +38,7 @@ impl Expressions<'_> {
 
 /// Returns whether `expr` can be folded. User function calls cannot, because exceeded limits must be reported at run
 /// time.
-fn has_constant_parts(expr: &Expr) -> bool {
+fn is_foldable(expr: &Expr) -> bool {
     let constant = |part: &Expr| matches!(part, Expr::Const(_));
     match expr {
         Expr::Unary(_, a) | Expr::IsNull(a) | Expr::Member(a, _) | Expr::Convert(_, a) => constant(a),

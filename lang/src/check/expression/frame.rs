@@ -50,7 +50,7 @@ pub enum Reassignment {
     Allowed,
     /// Allowed, with a warning that the `let` at this span should be a `var`.
     Warned(Span),
-    Refused,
+    Forbidden,
 }
 
 /// A lambda bound by `let`.
@@ -68,7 +68,7 @@ pub struct BoundLambda {
 
 impl Frame {
     /// The frame of a function with this name and result type.
-    pub fn of_function(result: (Ident, Type)) -> Frame {
+    pub fn for_function(result: (Ident, Type)) -> Frame {
         Frame { emits: true, result: Some(result), ..Frame::default() }
     }
 
@@ -92,8 +92,8 @@ impl Frame {
     /// Ends a block.
     pub fn leave(&mut self, block: usize) {
         for local in self.locals.drain(block..).rev() {
-            if let Some(places) = self.by_name.get_mut(&local.name) {
-                places.pop();
+            if let Some(indices) = self.by_name.get_mut(&local.name) {
+                indices.pop();
             }
         }
     }
@@ -111,7 +111,7 @@ impl Frame {
 
     /// The innermost local of this name.
     pub fn find(&self, name: &str) -> Option<&Local> {
-        self.by_name.get(name)?.last().map(|place| &self.locals[*place])
+        self.by_name.get(name)?.last().map(|index| &self.locals[*index])
     }
 
     /// Returns the names of all locals, for suggestions.

@@ -1,6 +1,6 @@
 //! Lambdas: the last argument of `map filter any all`, or bound by `let` and called.
 
-use super::builtin::{Ask, Signature};
+use super::builtin::{ArgType, Signature};
 use super::frame::{BoundLambda, Local, Reassignment};
 use super::{Expressions, Global};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident, LambdaBody};
@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 /// The maximum source size that inlining may add to a program. A `let`-bound lambda is inlined at every call.
-const MULTIPLIED_BYTES: u64 = 8 << 20;
+const MAX_INLINED_BYTES: u64 = 8 << 20;
 
 /// A lowered lambda.
 pub(in crate::check) struct Lambda {
@@ -38,9 +38,9 @@ impl Expressions<'_> {
         let (array, function) = match (receiver, args) {
             (Some(array), [function]) => (array, function),
             (None, [array, function]) => (self.check(&array.value, scope), function),
-            _ => return self.refused(),
+            _ => return self.error_expr(),
         };
-        if !Ask::Array.accepts(&array.ty) {
+        if !ArgType::Array.accepts(&array.ty) {
             let message = format!("{} takes an array for array, found {}", name.name, types::name(&array.ty));
             self.report(Diagnostic::new("E0301", name.span, message));
         }
@@ -50,7 +50,7 @@ impl Expressions<'_> {
         };
         let ExprKind::Lambda(params, body) = &function.value.kind else {
             self.not_a_lambda(name, &function.value, scope);
-            return self.refused();
+            return self.error_expr();
         };
         if params.len() != 1 {
             let message = format!("the function of {} takes 1 argument, found {}", name.name, params.len());
@@ -58,7 +58,7 @@ impl Expressions<'_> {
         }
         let lambda = self.lambda(params, body, &element, scope);
         if matches!(signature.builtin, Builtin::FilterFn | Builtin::AnyFn | Builtin::AllFn) {
-            self.check_test(&lambda, body, function.value.span);
+            self.check_predicate(&lambda, body, function.value.span);
         }
         let ty = match signature.builtin {
             Builtin::MapFn => Type::Array(Box::new(lambda.ty)),
@@ -80,9 +80,9 @@ impl Expressions<'_> {
                 return;
             }
         }
-        let refusals = self.refusals();
+        let error_count = self.error_count();
         let found = self.check(value, scope);
-        if self.refusals() == refusals {
+        if self.error_count() == error_count {
             let message = format!("{} takes a function x => … for f, found {}", callee.name, types::name(&found.ty));
             self.report(Diagnostic::new("E0301", callee.span, message));
         }
@@ -96,7 +96,7 @@ impl Expressions<'_> {
         element: &Type,
         scope: &mut dyn Scope,
     ) -> Lambda {
-        self.report_twice(params.iter());
+        self.report_duplicate_params(params.iter());
         let block = self.frame.enter();
         let mut slots = Vec::new();
         let mut seen = HashSet::new();
@@ -113,7 +113,7 @@ impl Expressions<'_> {
                     slot,
                     ty,
                     declared,
-                    reassignment: Reassignment::Refused,
+                    reassignment: Reassignment::Forbidden,
                     lambda: None,
                 });
             }
@@ -136,7 +136,7 @@ impl Expressions<'_> {
     }
 
     /// Reports duplicate parameter names (E0217).
-    pub(in crate::check) fn report_twice<'n>(&mut self, names: impl Iterator<Item = &'n Ident>) {
+    pub(in crate::check) fn report_duplicate_params<'n>(&mut self, names: impl Iterator<Item = &'n Ident>) {
         let mut seen = HashSet::new();
         for name in names {
             if !seen.insert(&name.name) {
@@ -155,9 +155,9 @@ impl Expressions<'_> {
         body: &LambdaBody,
         scope: &mut dyn Scope,
     ) {
-        let before = self.multiplied_bytes;
+        let before = self.inlined_bytes;
         let lambda = self.lambda(params, body, &Type::Any, scope);
-        let inner = self.multiplied_bytes - before;
+        let inner = self.inlined_bytes - before;
         let bytes = inner + u64::from(value.span.end.saturating_sub(value.span.start));
         let bound = BoundLambda { params: lambda.params, body: lambda.body, ty: lambda.ty, bytes };
         let slot = self.frame.slot();
@@ -167,7 +167,7 @@ impl Expressions<'_> {
             slot,
             ty: Type::Any,
             declared: Type::Any,
-            reassignment: Reassignment::Refused,
+            reassignment: Reassignment::Forbidden,
             lambda: Some(Rc::new(bound)),
         });
     }
@@ -181,7 +181,7 @@ impl Expressions<'_> {
         scope: &mut dyn Scope,
     ) -> TypedExpr {
         let Some(lambda) = self.frame.find(&name.name).and_then(|local| local.lambda.clone()) else {
-            return self.refused();
+            return self.error_expr();
         };
         let mut values: Vec<Expr> = receiver.into_iter().map(|receiver| receiver.expr).collect();
         for arg in args {
@@ -190,27 +190,27 @@ impl Expressions<'_> {
         if let Some(named) = args.iter().find_map(|arg| arg.name.as_ref()) {
             let message = format!("{} takes positional arguments", name.name);
             self.report(Diagnostic::new("E0304", name.span, message).help(format!("leave out `{}:`", named.name)));
-            return self.refused();
+            return self.error_expr();
         }
         if values.len() != lambda.params.len() {
-            let asked = lambda.params.len();
+            let expected = lambda.params.len();
             let found = values.len();
-            let noun = if asked == 1 { "argument" } else { "arguments" };
-            let message = format!("{} takes {asked} {noun}, found {found}", name.name);
+            let noun = if expected == 1 { "argument" } else { "arguments" };
+            let message = format!("{} takes {expected} {noun}, found {found}", name.name);
             self.report(Diagnostic::new("E0303", name.span, message));
-            return self.refused();
+            return self.error_expr();
         }
-        if self.multiply(name, lambda.bytes).is_none() {
-            return self.refused();
+        if self.charge_inlining(name, lambda.bytes).is_none() {
+            return self.error_expr();
         }
         let expr = Expr::Apply(lambda.params.clone(), Box::new(lambda.body.clone()), values);
         TypedExpr { expr, ty: lambda.ty.clone() }
     }
 
     /// Charges `bytes` to the inlining budget. Reports an error and returns `None` if the budget is exceeded.
-    pub(super) fn multiply(&mut self, callee: &Ident, bytes: u64) -> Option<()> {
-        self.multiplied_bytes = self.multiplied_bytes.saturating_add(bytes);
-        if self.multiplied_bytes <= MULTIPLIED_BYTES {
+    pub(super) fn charge_inlining(&mut self, callee: &Ident, bytes: u64) -> Option<()> {
+        self.inlined_bytes = self.inlined_bytes.saturating_add(bytes);
+        if self.inlined_bytes <= MAX_INLINED_BYTES {
             return Some(());
         }
         let message = format!("lambda calls are nested too deeply: {} is too large when inlined", callee.name);
@@ -224,12 +224,12 @@ impl Expressions<'_> {
         let records = Type::Array(Box::new(types::open_map()));
         let lambda = self.lambda(params, body, &records, &mut EmptyScope);
         self.frame = outer;
-        self.check_test(&lambda, body, span);
+        self.check_predicate(&lambda, body, span);
         Expr::Lambda(lambda.params, Box::new(lambda.body))
     }
 
     /// Reports E0302 if a predicate does not return a bool.
-    fn check_test(&mut self, lambda: &Lambda, body: &LambdaBody, span: Span) {
+    fn check_predicate(&mut self, lambda: &Lambda, body: &LambdaBody, span: Span) {
         if lambda.ty == Type::Bool || types::is_unknown(&lambda.ty) {
             return;
         }
@@ -252,6 +252,6 @@ impl Expressions<'_> {
         let problem = Diagnostic::new("E0306", span, "a function is not a value here");
         self.report(problem.help("a lambda is the last argument of map, filter, any, all, or is bound by `let`"));
         self.lambda(params, body, &Type::Any, scope);
-        self.refused()
+        self.error_expr()
     }
 }

@@ -38,7 +38,7 @@ impl Expressions<'_> {
                         None => problem,
                     };
                     self.report(problem);
-                    return Resolution::Value(self.refused());
+                    return Resolution::Value(self.error_expr());
                 }
             },
             other => {
@@ -48,7 +48,7 @@ impl Expressions<'_> {
                     "only maps, structs and events have fields; for a function write `{}(…)`",
                     name.name
                 )));
-                return Resolution::Value(self.refused());
+                return Resolution::Value(self.error_expr());
             }
         };
         if let (Type::Any, Expr::Column(column)) = (&left.ty, &left.expr) {
@@ -77,7 +77,7 @@ impl Expressions<'_> {
         let index = self.check(index, scope);
         let Some(ty) = element(&left.ty, &index) else {
             self.not_applicable(bracket, "[…]", &left.ty, &index.ty);
-            return Resolution::Value(self.refused());
+            return Resolution::Value(self.error_expr());
         };
         let expr = Expr::Index(Box::new(left.expr), Box::new(index.expr));
         Resolution::Value(self.folded(TypedExpr { expr, ty }))
@@ -98,12 +98,12 @@ impl Expressions<'_> {
         if !types::is_unknown(&left.ty) && !matches!(left.ty, Type::Array(_) | Type::Str) {
             let message = format!("`[:]` cannot be applied to {}", types::name(&left.ty));
             self.report(Diagnostic::new("E0301", bracket, message).help("only arrays and strings have slices"));
-            return self.refused();
+            return self.error_expr();
         }
         for bound in [&from, &to].into_iter().flatten() {
             if !types::is_unknown(&bound.ty) && bound.ty != Type::Int {
                 self.not_applicable(bracket, "[:]", &left.ty, &bound.ty);
-                return self.refused();
+                return self.error_expr();
             }
         }
         let boxed = |bound: Option<TypedExpr>| bound.map(|bound| Box::new(bound.expr));

@@ -49,7 +49,7 @@ pub(super) enum Global {
     /// A lambda, lowered to the plan function with this index.
     Lambda(u32, Arc<FnType>),
     /// The definition has an error. Its uses cause no further errors.
-    Refused,
+    Invalid,
 }
 
 /// The expression checker, with the state that all expressions of a program share.
@@ -58,17 +58,17 @@ pub struct Expressions<'a> {
     pub(super) declared: &'a Declarations<'a>,
     pub(super) problems: Problems,
     /// Counts errors and uses of invalid items. Callers compare it before and after a check to detect failure.
-    refusals: u64,
+    error_count: u64,
     pub(super) frame: Frame,
     depth: u32,
     /// Whether the current expression is only used for display.
-    is_shown: bool,
+    is_display_only: bool,
     pub(super) functions: Vec<plan::Function>,
     pub(super) globals: HashMap<Arc<str>, Global>,
     pub(super) connectors: Vec<plan::Connector>,
     pub(super) known: KnownConnectors<'a>,
     /// The source size of the lambdas inlined so far.
-    multiplied_bytes: u64,
+    inlined_bytes: u64,
     /// The remaining step budget for constant evaluation.
     constant_steps: u32,
     /// The remaining step budget for folding. Once it is exhausted, expressions are evaluated at run time.
@@ -93,15 +93,15 @@ impl<'a> Expressions<'a> {
         let mut expressions = Expressions {
             declared,
             problems,
-            refusals: 0,
+            error_count: 0,
             frame: Frame::default(),
             depth: 0,
-            is_shown: false,
+            is_display_only: false,
             functions: Vec::new(),
             globals: HashMap::new(),
             connectors: Vec::new(),
             known,
-            multiplied_bytes: 0,
+            inlined_bytes: 0,
             constant_steps: CONSTANT_STEPS,
             regexes: HashMap::new(),
             folding_steps: CONSTANT_STEPS,
@@ -124,14 +124,14 @@ impl<'a> Expressions<'a> {
     /// Records a diagnostic.
     pub fn report(&mut self, problem: Diagnostic) {
         let problem = match problem.code {
-            "E0206" | "E0214" if self.is_shown => {
+            "E0206" | "E0214" if self.is_display_only => {
                 let message = format!("{}; it is shown as null", problem.message);
                 Diagnostic { help: problem.help, ..Diagnostic::new("W0206", problem.span, message) }
             }
             _ => problem,
         };
         if problem.severity == Severity::Error {
-            self.refusals += 1;
+            self.error_count += 1;
         }
         self.problems.report(problem);
     }
@@ -142,13 +142,13 @@ impl<'a> Expressions<'a> {
     }
 
     /// Returns the error count. Callers compare it before and after a check to avoid follow-on errors.
-    pub fn refusals(&self) -> u64 {
-        self.refusals
+    pub fn error_count(&self) -> u64 {
+        self.error_count
     }
 
     /// Returns the placeholder for an invalid expression: a null of type `Any`, which causes no follow-on errors.
-    pub fn refused(&mut self) -> TypedExpr {
-        self.refusals += 1;
+    pub fn error_expr(&mut self) -> TypedExpr {
+        self.error_count += 1;
         TypedExpr { expr: Expr::Const(Value::Null), ty: Type::Any }
     }
 
@@ -156,7 +156,7 @@ impl<'a> Expressions<'a> {
     pub fn resolve_type(&mut self, ty: &TypeExpr) -> Type {
         let (resolved, ok) = self.declared.resolve_type(ty, &mut self.problems);
         if !ok {
-            self.refusals += 1;
+            self.error_count += 1;
         }
         resolved
     }
@@ -169,10 +169,10 @@ impl<'a> Expressions<'a> {
 
     /// Checks an expression that is only displayed. It cannot affect results, so unknown fields are null and only cause
     /// a warning.
-    pub fn check_shown(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
-        let around = std::mem::replace(&mut self.is_shown, true);
+    pub fn check_for_display(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
+        let outer = std::mem::replace(&mut self.is_display_only, true);
         let shown = self.check(expr, scope);
-        self.is_shown = around;
+        self.is_display_only = outer;
         shown
     }
 
@@ -185,7 +185,7 @@ impl<'a> Expressions<'a> {
         let message = format!("the condition is {}, not bool", types::name(&condition.ty));
         let problem = Diagnostic::new("E0302", expr.span, message);
         self.report(problem.help("compare it with something, for example `… > 0` or `… is not null`"));
-        self.refused()
+        self.error_expr()
     }
 
     /// Resolves an expression to a value or a scope object.
@@ -204,7 +204,7 @@ impl<'a> Expressions<'a> {
         match found {
             Resolution::Value(typed) => typed,
             Resolution::Object(object) => scope.object(object, called, self),
-            Resolution::Refused | Resolution::Unknown => self.refused(),
+            Resolution::Invalid | Resolution::Unknown => self.error_expr(),
         }
     }
 
@@ -293,7 +293,7 @@ impl<'a> Expressions<'a> {
                 let range = self.range(*inclusive, *symbol, from, to, scope);
                 self.folded(range)
             }
-            ExprKind::If(condition, then, otherwise) => self.choice(condition, then, otherwise, scope),
+            ExprKind::If(condition, then, otherwise) => self.conditional(condition, then, otherwise, scope),
             ExprKind::Template(parts) => self.template(parts, scope),
             ExprKind::Array(items) => self.array(items, scope),
             ExprKind::Map(entries) => self.map(entries, scope),
@@ -302,7 +302,7 @@ impl<'a> Expressions<'a> {
                 self.check(operand, scope);
                 let problem = Diagnostic::new("E0902", *what, "`is` other than `is null` is not supported yet");
                 self.report(problem.help("compare `type_of(…)` with the name of a type"));
-                self.refused()
+                self.error_expr()
             }
             other => unreachable!("{other:?} has a left side"),
         })

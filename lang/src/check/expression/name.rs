@@ -12,7 +12,7 @@ use crate::value::Type;
 use std::sync::Arc;
 
 /// The maximum number of names listed when none is similar to the unknown name.
-const LISTED_NAMES: usize = 8;
+const MAX_LISTED_NAMES: usize = 8;
 
 impl Expressions<'_> {
     /// Resolves a bare name.
@@ -46,7 +46,7 @@ impl Expressions<'_> {
         let global = match self.globals.get(&name.name) {
             Some(Global::Value(value, ty)) => Some(TypedExpr { expr: Expr::Const(value.clone()), ty: ty.clone() }),
             Some(Global::Lambda(..)) => Some(self.function_as_value(name)),
-            Some(Global::Refused) => Some(self.refused()),
+            Some(Global::Invalid) => Some(self.error_expr()),
             None => None,
         };
         if let Some(global) = global {
@@ -59,8 +59,9 @@ impl Expressions<'_> {
         if self.declared.function(&name.name).is_some() {
             return (NameMeaning::Global, Resolution::Value(self.function_as_value(name)));
         }
-        let of_record = self.frame.record_fields.get(&name.name).map(|slot| Expr::Local(*slot));
-        let value = of_record.map_or_else(|| self.unknown_name(name, scope), |expr| TypedExpr { expr, ty: Type::Any });
+        let record_field = self.frame.record_fields.get(&name.name).map(|slot| Expr::Local(*slot));
+        let value =
+            record_field.map_or_else(|| self.unknown_name(name, scope), |expr| TypedExpr { expr, ty: Type::Any });
         (NameMeaning::Field, Resolution::Value(value))
     }
 
@@ -68,37 +69,37 @@ impl Expressions<'_> {
     pub(super) fn function_as_value(&mut self, name: &Ident) -> TypedExpr {
         let problem = Diagnostic::new("E0306", name.span, format!("`{}` is a function, not a value", name.name));
         self.report(problem.help(format!("call it: `{}(…)`", name.name)));
-        self.refused()
+        self.error_expr()
     }
 
     /// Reports E0206 if a record is in scope, and E0207 otherwise.
     fn unknown_name(&mut self, name: &Ident, scope: &mut dyn Scope) -> TypedExpr {
-        let near = self.did_you_mean(&name.name, || {
+        let suggestion = self.did_you_mean(&name.name, || {
             let mut known: Vec<Arc<str>> = self.frame.names().collect();
             known.extend(scope.names());
-            known.extend(self.declared.names_of_globals());
+            known.extend(self.declared.global_names());
             known
         });
         let problem = if scope.has_record() {
             let problem = Diagnostic::new("E0206", name.span, format!("unknown field {}", name.name));
-            match near.or_else(|| listed(&scope.names())) {
+            match suggestion.or_else(|| listed(&scope.names())) {
                 Some(help) => problem.help(help),
                 None => problem,
             }
         } else {
             let problem = Diagnostic::new("E0207", name.span, format!("unknown name {} (no record here)", name.name));
             let no_record = "only parameters, locals and globals are in scope here, and fields if .process calls the function; pass other values as arguments";
-            problem.help(near.unwrap_or_else(|| no_record.into()))
+            problem.help(suggestion.unwrap_or_else(|| no_record.into()))
         };
         self.report(problem);
-        self.refused()
+        self.error_expr()
     }
 }
 
 /// `known here: a, b, c`
 fn listed(names: &[Arc<str>]) -> Option<String> {
     let names: Vec<&str> = names.iter().map(|name| &**name).filter(|name| !name.is_empty()).collect();
-    let shown = &names[..names.len().min(LISTED_NAMES)];
-    let more = if names.len() > LISTED_NAMES { ", …" } else { "" };
+    let shown = &names[..names.len().min(MAX_LISTED_NAMES)];
+    let more = if names.len() > MAX_LISTED_NAMES { ", …" } else { "" };
     (!shown.is_empty()).then(|| format!("known here: {}{more}", shown.join(", ")))
 }

@@ -24,7 +24,7 @@ impl Expressions<'_> {
             };
             let message = format!("`{name}` cannot be applied to {}", types::name(&operand.ty));
             self.report(Diagnostic::new("E0301", symbol, message));
-            return self.refused();
+            return self.error_expr();
         };
         self.folded(TypedExpr { expr: Expr::Unary(op, Box::new(operand.expr)), ty })
     }
@@ -52,7 +52,7 @@ impl Expressions<'_> {
         let right = self.check(right, scope);
         let Some(ty) = binary_type(op, &left.ty, &right.ty) else {
             self.not_applicable(symbol, op.symbol(), &left.ty, &right.ty);
-            return self.refused();
+            return self.error_expr();
         };
         self.folded(TypedExpr { expr: Expr::Binary(op, Box::new(left.expr), Box::new(right.expr)), ty })
     }
@@ -77,7 +77,7 @@ impl Expressions<'_> {
         let fits = |typed: &TypedExpr| types::is_unknown(&typed.ty) || typed.ty == Type::Bool;
         if !fits(&left) || !fits(&right) {
             self.not_applicable(symbol, if and { "and" } else { "or" }, &left.ty, &right.ty);
-            return self.refused();
+            return self.error_expr();
         }
         let left = Box::new(left.expr);
         let right = Box::new(right.expr);
@@ -97,7 +97,7 @@ impl Expressions<'_> {
         let right = self.check(right, scope);
         if !may_contain(&right.ty, &left.ty) {
             self.not_applicable(symbol, if negated { "not in" } else { "in" }, &left.ty, &right.ty);
-            return self.refused();
+            return self.error_expr();
         }
         let expr = Expr::In(Box::new(left.expr), Box::new(right.expr));
         let test = self.folded(TypedExpr { expr, ty: Type::Bool });
@@ -126,14 +126,14 @@ impl Expressions<'_> {
         let fits = |typed: &TypedExpr| types::is_unknown(&typed.ty) || typed.ty == Type::Int;
         if !fits(&from) || !fits(&to) {
             self.not_applicable(symbol, if inclusive { "..=" } else { ".." }, &from.ty, &to.ty);
-            return self.refused();
+            return self.error_expr();
         }
         let expr = Expr::Range(inclusive, Box::new(from.expr), Box::new(to.expr));
         TypedExpr { expr, ty: Type::Array(Box::new(Type::Int)) }
     }
 
     /// `if condition then a else b`
-    pub(super) fn choice(
+    pub(super) fn conditional(
         &mut self,
         condition: &AstExpr,
         then: &AstExpr,

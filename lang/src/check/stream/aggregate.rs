@@ -23,7 +23,7 @@ pub(super) struct AggregateScope<'s> {
     /// Whether the input is the rows of a view.
     pub is_view: bool,
     /// Whether the argument of an aggregate function is being checked.
-    inside: bool,
+    in_argument: bool,
 }
 
 impl<'s> AggregateScope<'s> {
@@ -39,18 +39,18 @@ impl<'s> AggregateScope<'s> {
             calls: Vec::new(),
             windowed,
             is_view: false,
-            inside: false,
+            in_argument: false,
         }
     }
 
     fn key(&self, matches: impl Fn(&Key) -> bool) -> Option<TypedExpr> {
-        let place = self.keys.iter().position(|(key, _)| matches(key))?;
-        let expr = Expr::Key(u32::try_from(place).unwrap_or(u32::MAX));
-        Some(TypedExpr { expr, ty: self.keys[place].1.clone() })
+        let position = self.keys.iter().position(|(key, _)| matches(key))?;
+        let expr = Expr::Key(u32::try_from(position).unwrap_or(u32::MAX));
+        Some(TypedExpr { expr, ty: self.keys[position].1.clone() })
     }
 
     /// Resolves a field outside an aggregate function, where it must be a key.
-    fn outside(&mut self, found: Resolution, name: &Ident, expressions: &mut Expressions) -> Resolution {
+    fn require_key(&mut self, found: Resolution, name: &Ident, expressions: &mut Expressions) -> Resolution {
         let Resolution::Value(field) = found else { return found };
         if let Some(key) = self.key(|key| key.value == field.expr) {
             return Resolution::Value(key);
@@ -59,7 +59,7 @@ impl<'s> AggregateScope<'s> {
         let (function, operator) = if self.is_view { ("min", "group_by") } else { ("last", "partition_by") };
         let help = format!("aggregate it: {function}({0}), max({0}), …; or make it a key: .{operator}({0})", name.name);
         expressions.report(Diagnostic::new("E0504", name.span, message).help(help));
-        Resolution::Refused
+        Resolution::Invalid
     }
 
     fn aggregate(
@@ -73,42 +73,42 @@ impl<'s> AggregateScope<'s> {
         if let Some(named) = named.filter(|_| !called.function.ranks()) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));
             expressions.report(problem.help(format!("leave out `{}:`", named.name)));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
-        let Some(call) = BoundCall::new(called, name, args, expressions) else { return Resolution::Refused };
+        let Some(call) = BoundCall::new(called, name, args, expressions) else { return Resolution::Invalid };
         use AggregateFn::{Ema, First, Last, TimeAvg};
         if self.is_view && matches!(called.function, First | Last | Ema(_) | TimeAvg) {
             let problem =
                 Diagnostic::new("E0704", name.span, format!("{} needs an order, and rows have none", name.name));
             expressions.report(problem.help("use min, max or avg"));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
         if called.function.properties().needs_window && !self.windowed && !self.is_view {
             let problem = Diagnostic::new("E0505", name.span, format!("{} needs a window", name.name));
             expressions.report(problem.help("it keeps every value; put .window(…) before .aggregate"));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
-        self.inside = true;
+        self.in_argument = true;
         let checked = call.check(name, self, expressions);
-        self.inside = false;
-        let Some((mut call, ty)) = checked else { return Resolution::Refused };
+        self.in_argument = false;
+        let Some((mut call, ty)) = checked else { return Resolution::Invalid };
         // Records are aggregated on arrival, before the lambda is called.
         if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
             let message =
                 "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
             let problem = Diagnostic::new("E0207", args[0].value.span, message);
             expressions.report(problem.help("aggregate first: sum(v) * k"));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
         // A sketch does not support retractions, and the view stores all rows anyway.
         if self.is_view && call.function == AggregateFn::ApproxCountDistinct {
             call.function = AggregateFn::CountDistinct;
         }
-        let place = self.calls.iter().position(|known| *known == call).unwrap_or_else(|| {
+        let position = self.calls.iter().position(|known| *known == call).unwrap_or_else(|| {
             self.calls.push(call);
             self.calls.len() - 1
         });
-        Resolution::Value(TypedExpr { expr: Expr::Aggregate(u32::try_from(place).unwrap_or(u32::MAX)), ty })
+        Resolution::Value(TypedExpr { expr: Expr::Aggregate(u32::try_from(position).unwrap_or(u32::MAX)), ty })
     }
 
     /// Reports a nested aggregate (E0509), unless the call is to the array function of the same name.
@@ -116,10 +116,10 @@ impl<'s> AggregateScope<'s> {
         if matches!(&*name.name, "sum" | "avg" | "first" | "last")
             && let [arg] = args
         {
-            let refusals = expressions.refusals();
+            let error_count = expressions.error_count();
             let argument = expressions.check(&arg.value, self);
-            if expressions.refusals() != refusals {
-                return Some(Resolution::Refused);
+            if expressions.error_count() != error_count {
+                return Some(Resolution::Invalid);
             }
             if matches!(argument.ty, Type::Array(_)) {
                 return None;
@@ -127,13 +127,13 @@ impl<'s> AggregateScope<'s> {
         }
         let problem = Diagnostic::new("E0509", name.span, format!("aggregate {} inside an aggregate", name.name));
         expressions.report(problem.help("aggregate in one stream, and aggregate its results in a second one"));
-        Some(Resolution::Refused)
+        Some(Resolution::Invalid)
     }
 }
 
 impl Scope for AggregateScope<'_> {
     fn name(&mut self, name: &Ident, expressions: &mut Expressions) -> Resolution {
-        if self.inside {
+        if self.in_argument {
             return self.records.name(name, expressions);
         }
         if let Some(key) = self.key(|key| key.name == name.name) {
@@ -146,32 +146,32 @@ impl Scope for AggregateScope<'_> {
             return Resolution::Value(TypedExpr { expr: Expr::Partition, ty: Type::Str });
         }
         let found = self.records.name(name, expressions);
-        self.outside(found, name, expressions)
+        self.require_key(found, name, expressions)
     }
 
     fn open_field(&mut self, name: &Ident, expressions: &mut Expressions) -> Resolution {
         let found = self.records.open_field(name, expressions);
-        if self.inside { found } else { self.outside(found, name, expressions) }
+        if self.in_argument { found } else { self.require_key(found, name, expressions) }
     }
 
     fn object(&mut self, object: Object, called: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
-        if self.inside {
+        if self.in_argument {
             return self.records.object(object, called, expressions);
         }
         let name = self.records.name_of(object);
         let message = format!("{name} is used outside an aggregate function");
         expressions
             .report(Diagnostic::new("E0504", called.span, message).help(format!("select a record: last({name})")));
-        expressions.refused()
+        expressions.error_expr()
     }
 
     fn member(&mut self, object: Object, name: &Ident, expressions: &mut Expressions) -> Resolution {
         let found = self.records.member(object, name, expressions);
-        if self.inside { found } else { self.outside(found, name, expressions) }
+        if self.in_argument { found } else { self.require_key(found, name, expressions) }
     }
 
     fn index(&mut self, object: Object, index: &AstExpr, expressions: &mut Expressions) -> Resolution {
-        if self.inside { self.records.index(object, index, expressions) } else { Resolution::Unknown }
+        if self.in_argument { self.records.index(object, index, expressions) } else { Resolution::Unknown }
     }
 
     fn call(&mut self, name: &Ident, args: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution> {
@@ -179,23 +179,23 @@ impl Scope for AggregateScope<'_> {
             return None;
         }
         if let Some(called) = find(&name.name, arity(args)) {
-            return if self.inside {
+            return if self.in_argument {
                 self.nested(name, args, expressions)
             } else {
                 Some(self.aggregate(called, name, args, expressions))
             };
         }
-        if self.inside {
+        if self.in_argument {
             return self.records.call(name, args, span, expressions);
         }
-        if expressions.knows_function(&name.name) || earlier_value_help(&name.name).is_some() {
+        if expressions.is_known_function(&name.name) || earlier_value_help(&name.name).is_some() {
             return None;
         }
         let problem = Diagnostic::new("E0503", name.span, format!("unknown aggregate function {}", name.name));
         let names: Vec<&str> = AggregateFn::names().map(|known| known.name).collect();
         let all = || format!("there are {}", names.join(", "));
         expressions.report(problem.help(did_you_mean(&name.name, names.iter().copied()).unwrap_or_else(all)));
-        Some(Resolution::Refused)
+        Some(Resolution::Invalid)
     }
 
     fn has_record(&self) -> bool {
@@ -204,7 +204,7 @@ impl Scope for AggregateScope<'_> {
 
     fn names(&self) -> Vec<Arc<str>> {
         let keys = self.keys.iter().map(|(key, _)| key.name.clone());
-        if self.inside { self.records.names() } else { keys.collect() }
+        if self.in_argument { self.records.names() } else { keys.collect() }
     }
 }
 

@@ -68,22 +68,22 @@ impl<'e> BoundCall<'e> {
         scope: &mut dyn Scope,
         expressions: &mut Expressions,
     ) -> Option<(AggregateCall, Type)> {
-        let refusals = expressions.refusals();
+        let error_count = expressions.error_count();
         let (value, ty) = self.value.map(|value| expressions.check(value, scope)).map(|of| (of.expr, of.ty)).unzip();
         let by = self.by.map(|by| expressions.check(by, scope).expr);
         let filter = self.filter.map(|filter| expressions.condition(filter, scope).expr);
         let function = match self.function.properties().parameter.zip(self.constant) {
             Some((parameter, constant)) => match parameter.kind {
                 ParameterKind::Count(of) => of(expressions.positive_integer(parameter.name, constant)?),
-                ParameterKind::Share(of) => of(share(parameter.name, constant, expressions)?),
+                ParameterKind::Fraction(of) => of(fraction(parameter.name, constant, expressions)?),
             },
             None => self.function,
         };
-        if expressions.refusals() != refusals {
+        if expressions.error_count() != error_count {
             return None;
         }
         if let Some(ty) = &ty {
-            super::in_vain::warn_of_argument_type(function, name, ty, expressions);
+            super::lints::warn_on_argument_type(function, name, ty, expressions);
         }
         let mut argument = match function {
             AggregateFn::TimeAvg => Some(Expr::Array([Expr::EventTime].into_iter().chain(value).collect())),
@@ -110,8 +110,8 @@ fn distinct_argument<'e>(name: &Ident, value: &'e AstExpr) -> Option<&'e AstExpr
 }
 
 /// Evaluates a fraction from 0 to 1. Larger values are percentages.
-fn share(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Option<f64> {
-    expressions.asked(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
+fn fraction(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Option<f64> {
+    expressions.expect_constant(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
         let q = match value {
             Value::Int(int) => *int as f64,
             Value::Float(float) => *float,

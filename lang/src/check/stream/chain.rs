@@ -49,7 +49,7 @@ pub(super) struct PartitionClause {
     pub keys: Vec<(Key, Type)>,
     pub word: Span,
     pub used: bool,
-    pub behind_window: bool,
+    pub after_window: bool,
     /// The original arguments, used to combine a sequence's keys with later ones.
     pub args: Vec<Arg>,
 }
@@ -86,11 +86,11 @@ pub(super) struct Chain<'c, 'a> {
     /// Whether the join's `.window` has been checked.
     pub joined: bool,
     /// Set if an operator is unknown, which suppresses diagnostics about missing operators.
-    pub vague: bool,
+    pub has_unknown_ops: bool,
     /// The event-time operator, which detects late records.
     pub late: Option<Lateness>,
     /// The span of the `late(…)` source, if any.
-    pub of_late: Option<Span>,
+    pub late_source: Option<Span>,
     /// Whether the stream corrects its results (`.allowed_lateness`).
     pub corrects: bool,
     /// The [`MATCH_BOUNDS`] that the chain reads, each with the index of the last operator that reads it.
@@ -140,7 +140,7 @@ const OPERATORS: [&str; 28] = [
 ];
 
 /// Table and view operators, each with a usage example.
-const OF_TABLES: [(&str, &str); 8] = [
+const TABLE_OPERATORS: [(&str, &str); 8] = [
     ("key", "table T = MyEvent .key(id)"),
     ("delete_when", "table T = MyEvent .key(id) .delete_when(gone)"),
     ("clear_when", "table T = MyEvent .key(id) .clear_when(op == \"t\")"),
@@ -152,7 +152,7 @@ const OF_TABLES: [(&str, &str); 8] = [
 ];
 
 /// Operators that act on sequences only.
-pub(super) const OF_SEQUENCES: [&str; 13] = [
+pub(super) const SEQUENCE_OPERATORS: [&str; 13] = [
     "forecast",
     "trend_aggregate",
     "within",
@@ -211,9 +211,9 @@ impl<'c, 'a> Chain<'c, 'a> {
             remembers: Vec::new(),
             clock,
             joined: false,
-            vague: is_vague(&ast.ops[super::changes::head(ast, tables).len()..]),
+            has_unknown_ops: has_unknown_operator(&ast.ops[super::changes::head(ast, tables).len()..]),
             late: None,
-            of_late: None,
+            late_source: None,
             corrects: ast.ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == "allowed_lateness")),
             bounds: super::mentions::last_mentions(&ast.ops, &MATCH_BOUNDS),
             given: HashSet::new(),
@@ -223,7 +223,7 @@ impl<'c, 'a> Chain<'c, 'a> {
 
     /// Lowers all operators, except those that the sequence has already consumed.
     pub fn walk(&mut self) {
-        let sequence = self.record.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Sequence);
+        let sequence = self.record.matched.as_ref().is_some_and(|matched| matched.kind == MatchKind::Sequence);
         self.has_emit = self.ast.ops.iter().any(|op| match op {
             AstOp::EmitAs { .. } => true,
             AstOp::Call(name, _) => &*name.name == "emit",
@@ -240,7 +240,7 @@ impl<'c, 'a> Chain<'c, 'a> {
                 let limits_step = matches!(op, AstOp::Call(name, _) if &*name.name == "within")
                     && last_arrow.is_some_and(|last| index < last);
                 if !limits_step {
-                    self.once(op);
+                    self.check_once(op);
                 }
                 self.between_arrows(op);
                 self.keep_sequence_keys(op);
@@ -249,11 +249,11 @@ impl<'c, 'a> Chain<'c, 'a> {
             match op {
                 AstOp::EmitAs { word, ty, args } => {
                     let word = Ident { name: "emit".into(), span: *word };
-                    self.place(&word, index);
+                    self.check_position(&word, index);
                     self.emit(&word, Some(ty), args);
                 }
                 AstOp::Call(name, args) => {
-                    self.place(name, index);
+                    self.check_position(name, index);
                     self.operator(name, args);
                 }
                 AstOp::Not(word, _) => {
@@ -296,7 +296,7 @@ impl<'c, 'a> Chain<'c, 'a> {
                 let message = "allowed_lateness on sessions is not supported yet";
                 self.expressions.report(Diagnostic::new("E0906", word, message).help("raise out_of_order instead"));
             }
-            None if self.vague => {}
+            None if self.has_unknown_ops => {}
             _ => {
                 let message = ".allowed_lateness needs a tumbling or sliding time window";
                 self.expressions.report(Diagnostic::new("E0508", word, message).help("add .window(10s)"));
@@ -307,11 +307,11 @@ impl<'c, 'a> Chain<'c, 'a> {
     /// Returns hidden columns that carry match bounds through a projection with `columns`, for later operators.
     pub(super) fn carried_bounds(&mut self, columns: &[ColumnDef]) -> Vec<(ColumnDef, Expr)> {
         let mut carried = Vec::new();
-        if !self.record.is_of_match() {
+        if !self.record.derives_from_match() {
             return carried;
         }
-        let behind = self.bounds.iter().filter(|(_, last)| *last > self.at).map(|(name, _)| *name);
-        for name in behind.collect::<Vec<_>>() {
+        let read_later = self.bounds.iter().filter(|(_, last)| *last > self.at).map(|(name, _)| *name);
+        for name in read_later.collect::<Vec<_>>() {
             if columns.iter().any(|column| *column.name == *name) {
                 continue;
             }
@@ -337,7 +337,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     /// Clears the partition keys, and reports W0503 if they were unused.
     pub(super) fn drop_partition(&mut self) {
         let Some(partition) = self.partition.take() else { return };
-        if !partition.used && !self.vague {
+        if !partition.used && !self.has_unknown_ops {
             let problem = Diagnostic::new("W0503", partition.word, "partition_by has no effect");
             self.expressions
                 .report(problem.help("it applies to a window, an aggregate, a sequence or .remember after it"));
@@ -356,7 +356,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     /// Reports E0404 if a single-use operator is repeated.
-    pub(super) fn once(&mut self, op: &AstOp) {
+    pub(super) fn check_once(&mut self, op: &AstOp) {
         if let AstOp::Call(word, _) = op
             && ONCE.contains(&&*word.name)
             && !self.given.insert(word.name.clone())
@@ -367,14 +367,14 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     /// Reports E0404 if the operator is not allowed between a window and its aggregate.
-    fn place(&mut self, word: &Ident, index: usize) {
-        self.once(&self.ast.ops[index]);
+    fn check_position(&mut self, word: &Ident, index: usize) {
+        self.check_once(&self.ast.ops[index]);
         let between = ["where", "filter", "select", "distinct", "partition_by", "pattern", "print", "log"];
         let anywhere = ["from", "context", "watermark", "allowed_lateness", "aggregate", "window", "having"];
         if self.stage != ChainStage::Windowed || between.contains(&&*word.name) || anywhere.contains(&&*word.name) {
             return;
         }
-        let elsewhere = OF_SEQUENCES.contains(&&*word.name) || &*word.name == "on";
+        let elsewhere = SEQUENCE_OPERATORS.contains(&&*word.name) || &*word.name == "on";
         if self.follows("aggregate") && OPERATORS.contains(&&*word.name) && !elsewhere {
             let message = format!(".{} is not allowed here", word.name);
             let help = "the operators allowed between .window and .aggregate are where, select, distinct, partition_by, pattern, print and log";
@@ -386,10 +386,10 @@ impl<'c, 'a> Chain<'c, 'a> {
         if &*word.name == "ttl" && self.given.contains("remember") {
             return self.ttl(word, args);
         }
-        if let Some((name, example)) = OF_TABLES.iter().find(|(name, _)| **name == *word.name) {
+        if let Some((name, example)) = TABLE_OPERATORS.iter().find(|(name, _)| **name == *word.name) {
             let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
             self.expressions.report(problem.help(format!("use it like this: {example}")));
-            return self.forget();
+            return self.invalidate_shape();
         }
         match &*word.name {
             "where" | "filter" => self.filter(word, args),
@@ -418,22 +418,22 @@ impl<'c, 'a> Chain<'c, 'a> {
             "enrich" => self.enrich(word, args),
             "remember" => self.remember(word, args),
             "pattern" => self.condition_on_window(word, args),
-            name if OF_SEQUENCES.contains(&name) => self.sequence_only(word),
+            name if SEQUENCE_OPERATORS.contains(&name) => self.sequence_only(word),
             name if StepClause::WORDS.contains(&name) => {
                 let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
                 self.expressions.report(problem.help("it directly follows a step of a sequence: A.times(3) -> B"));
-                self.forget();
+                self.invalidate_shape();
             }
             name if UNSUPPORTED.contains(&name) => {
                 let message = format!("operator .{name} is not supported yet");
                 self.expressions.report(Diagnostic::new("E0901", word.span, message));
-                self.forget();
+                self.invalidate_shape();
             }
             name => {
                 let problem = Diagnostic::new("E0208", word.span, format!("unknown operator .{name}"));
                 let all = || format!("the operators are {}", OPERATORS.join(", "));
                 self.expressions.report(problem.help(did_you_mean(name, OPERATORS).unwrap_or_else(all)));
-                self.forget();
+                self.invalidate_shape();
             }
         }
     }
@@ -443,12 +443,12 @@ impl<'c, 'a> Chain<'c, 'a> {
         let message = format!(".{} needs a sequence (->)", word.name);
         self.expressions.report(Diagnostic::new("E0401", word.span, message).help("write A -> B before it"));
         if super::summary::SUMMARIES.contains(&&*word.name) {
-            self.forget();
+            self.invalidate_shape();
         }
     }
 
     /// Makes the record shape unknown after an invalid operator, to avoid follow-on errors.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn invalidate_shape(&mut self) {
         let layout = self.graph.open();
         let node = self.graph.add(Op::Emit, vec![self.record.node], layout, self.stream, self.ast.name.span);
         let replaced = Vec::new();
@@ -465,7 +465,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     /// Appends a node that keeps the input layout.
-    pub(super) fn pass(&mut self, op: Op, span: Span) {
+    pub(super) fn push_passthrough(&mut self, op: Op, span: Span) {
         let layout = self.graph.layout_of(self.record.node);
         self.record.node = self.graph.add(op, vec![self.record.node], layout, self.stream, span);
     }
@@ -474,13 +474,13 @@ impl<'c, 'a> Chain<'c, 'a> {
     pub(super) fn output(&mut self, op: Op, span: Span) {
         self.has_output = true;
         self.graph.need_whole(self.record.node);
-        self.pass(op, span);
+        self.push_passthrough(op, span);
     }
 
     /// Returns the `_revision` column to append to records derived from correctable window results, unless the program
     /// defines that field itself.
-    pub(super) fn revision(&self, made: &RecordShape) -> Option<(ColumnDef, Expr)> {
-        let appended = self.window.is_some() && self.corrects && !made.fields.contains_key(REVISION);
+    pub(super) fn revision(&self, shape: &RecordShape) -> Option<(ColumnDef, Expr)> {
+        let appended = self.window.is_some() && self.corrects && !shape.fields.contains_key(REVISION);
         appended.then(|| (column(REVISION.into(), Type::Int), Expr::Revision))
     }
 
@@ -494,7 +494,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         replaced.extend(self.record.matched.iter().flat_map(|matched| matched.names()));
         let windowed = self.record.windowed;
         let revised = self.corrects && self.record.revised;
-        let matches = self.record.is_of_match();
+        let matches = self.record.derives_from_match();
         self.record = StreamRecord { replaced, windowed, event, matches, revised, ..StreamRecord::new(node, shape) };
     }
 
@@ -521,26 +521,26 @@ impl<'c, 'a> Chain<'c, 'a> {
 }
 
 /// Returns whether any operator is unknown, in which case missing operators must not be reported.
-pub(super) fn is_vague(ops: &[AstOp]) -> bool {
+pub(super) fn has_unknown_operator(ops: &[AstOp]) -> bool {
     ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if !is_known(&name.name)))
 }
 
 pub fn is_sequence_operator(name: &str) -> bool {
-    OF_SEQUENCES.contains(&name)
+    SEQUENCE_OPERATORS.contains(&name)
 }
 
 /// Returns the names that can follow a dot in a stream, table or view.
 pub fn operator_names() -> impl Iterator<Item = &'static str> {
-    let of_tables = OF_TABLES.iter().map(|(name, _)| *name);
-    OPERATORS.into_iter().chain(OF_SEQUENCES).chain(StepClause::WORDS).chain(of_tables)
+    let table_operators = TABLE_OPERATORS.iter().map(|(name, _)| *name);
+    OPERATORS.into_iter().chain(SEQUENCE_OPERATORS).chain(StepClause::WORDS).chain(table_operators)
 }
 
 fn is_known(name: &str) -> bool {
-    OPERATORS.contains(&name) || OF_SEQUENCES.contains(&name)
+    OPERATORS.contains(&name) || SEQUENCE_OPERATORS.contains(&name)
 }
 
 /// Returns the implicit name of an item, which is its field name.
-pub(super) fn own_name(value: &AstExpr) -> Option<Ident> {
+pub(super) fn implicit_name(value: &AstExpr) -> Option<Ident> {
     match &value.kind {
         ExprKind::Name(name) => Some(Ident { name: name.clone(), span: value.span }),
         ExprKind::Member(_, field) => Some(field.clone()),
@@ -550,5 +550,5 @@ pub(super) fn own_name(value: &AstExpr) -> Option<Ident> {
 
 /// Returns whether `name` is a stream or sequence operator.
 pub(super) fn is_operator(name: &str) -> bool {
-    OPERATORS.contains(&name) || OF_SEQUENCES.contains(&name)
+    OPERATORS.contains(&name) || SEQUENCE_OPERATORS.contains(&name)
 }

@@ -16,7 +16,7 @@ pub(super) fn head<'a>(ast: &'a StreamDecl, tables: &KnownTables) -> &'a [AstOp]
     if !matches!(&step.target, StepTarget::Name(name) if tables.contains_key(&name.name)) {
         return &[];
     }
-    let is = |place: usize, name: &str| matches!(ast.ops.get(place), Some(AstOp::Call(word, _)) if *word.name == *name);
+    let is = |index: usize, name: &str| matches!(ast.ops.get(index), Some(AstOp::Call(word, _)) if *word.name == *name);
     let changes = usize::from(is(0, "changes"));
     &ast.ops[..changes + usize::from(is(changes, "every"))]
 }
@@ -31,7 +31,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     ) -> Option<(StreamRecord, Vec<ClockTerm>)> {
         let StepTarget::Name(name) = &step.target else { return None };
         let Some(table) = self.tables.get(&name.name)?.clone() else {
-            let (record, clock, _) = self.nothing(stream, name.span);
+            let (record, clock, _) = self.error_source(stream, name.span);
             return Some((record, clock));
         };
         let head = head(ast, &self.tables);
@@ -54,7 +54,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let (shape, (fields, others)) = if changes.snapshots {
             (table.shape.clone(), (vec![AddedField::row(&name.name, 0, &name.name, &table.shape)], OtherFields::OfRows))
         } else {
-            let fields = fields_of_change(&name.name, &table);
+            let fields = change_fields(&name.name, &table);
             (
                 RecordShape::of(fields.iter().map(|field| (field.name.clone(), field.ty.clone()))),
                 (fields, OtherFields::None),
@@ -71,7 +71,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 /// Returns the fields of a change record: `key`, `before` and `after`.
-fn fields_of_change(name: &Arc<str>, table: &KnownTable) -> Vec<AddedField> {
+fn change_fields(name: &Arc<str>, table: &KnownTable) -> Vec<AddedField> {
     let parts = RecordShape::of(table.key.clone());
     let mut key = AddedField { source: ColumnSource::Key, ..AddedField::row(&"key".into(), 0, &"key".into(), &parts) };
     if let [(_, ty)] = &table.key[..] {

@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 /// The maximum total size of the field names of all flattened composites. Nested matches multiply both the number and
 /// the length of names.
-const NAMED_BYTES: usize = 4 << 20;
+const MAX_FIELD_NAME_BYTES: usize = 4 << 20;
 
 /// The first temporary slot number for group members. They are renumbered to follow the other slots when the sequence
 /// is complete.
-const MEMBERS: u32 = 1 << 30;
+const MEMBER_SLOT_BASE: u32 = 1 << 30;
 
 /// Index into the composites of a [`Graph`].
 pub(super) type CompositeId = u32;
@@ -31,7 +31,7 @@ pub(super) type CompositeId = u32;
 struct DraftSlot {
     name: Arc<str>,
     columns: Vec<ColumnDef>,
-    places: HashMap<Arc<str>, u32>,
+    column_indices: HashMap<Arc<str>, u32>,
     whole: bool,
     many: bool,
     /// The nodes whose records the slot captures.
@@ -75,7 +75,7 @@ impl Graph {
     ) -> NodeId {
         let composite = &mut self.composites[matched.composite as usize];
         let kept = |node: &NodeId| self.layouts[self.nodes[*node as usize].layout as usize].open;
-        composite.closed = !match matched.of {
+        composite.closed = !match matched.kind {
             MatchKind::Join => inputs.iter().any(kept),
             _ if matched.summary == Some(SummaryKind::Trends) => false,
             _ => composite.slots.iter().flat_map(|slot| &slot.nodes).any(kept),
@@ -99,7 +99,7 @@ impl Graph {
     pub fn member_slot(&mut self, id: CompositeId, name: &Arc<str>, node: NodeId) -> u32 {
         let members = &mut self.composites[id as usize].members;
         members.push(DraftSlot::new(name, node, false));
-        MEMBERS + count(members.len() - 1)
+        MEMBER_SLOT_BASE + count(members.len() - 1)
     }
 
     /// Adds another input node to a slot.
@@ -113,21 +113,21 @@ impl Graph {
     /// The column of a field in a slot.
     pub fn slot_column(&mut self, id: CompositeId, slot: u32, name: &Arc<str>, ty: &Type) -> u32 {
         let Some(slot) = self.composites[id as usize].slot_mut(slot) else { return 0 };
-        if let Some(&place) = slot.places.get(name) {
-            let known = &mut slot.columns[place as usize].ty;
+        if let Some(&position) = slot.column_indices.get(name) {
+            let known = &mut slot.columns[position as usize].ty;
             *known = crate::check::types::join(std::mem::take(known), ty.clone());
-            return place;
+            return position;
         }
-        let place = count(slot.columns.len());
+        let position = count(slot.columns.len());
         slot.columns.push(column(name.clone(), ty.clone()));
-        slot.places.insert(name.clone(), place);
-        place
+        slot.column_indices.insert(name.clone(), position);
+        position
     }
 
     /// Marks the records of a slot or join input as needed whole, as maps.
-    pub fn need_part(&mut self, id: CompositeId, place: u32, node: NodeId) {
+    pub fn need_part(&mut self, id: CompositeId, position: u32, node: NodeId) {
         let mut nodes = vec![node];
-        if let Some(slot) = self.composites[id as usize].slot_mut(place) {
+        if let Some(slot) = self.composites[id as usize].slot_mut(position) {
             slot.whole = true;
             nodes.clone_from(&slot.nodes);
         }
@@ -137,22 +137,22 @@ impl Graph {
     }
 
     /// Stores the index expression of `part[i]` and returns its id.
-    pub fn note_index(&mut self, id: CompositeId, part: usize, index: Expr) -> u32 {
+    pub fn store_index(&mut self, id: CompositeId, part: usize, index: Expr) -> u32 {
         let indices = &mut self.composites[id as usize].indices;
         indices.push((part, index));
         count(indices.len() - 1)
     }
 
     /// Returns the part and index expression with this id.
-    pub fn noted_index(&self, id: CompositeId, number: u32) -> (usize, Expr) {
+    pub fn stored_index(&self, id: CompositeId, number: u32) -> (usize, Expr) {
         self.composites[id as usize].indices[number as usize].clone()
     }
 
     /// Returns the column that computes `expr`, adding a hidden one if needed.
     pub fn item(&mut self, id: CompositeId, expr: Expr, ty: &Type) -> u32 {
         let text = format!("{expr:?}");
-        if let Some(&place) = self.composites[id as usize].known.get(&text) {
-            return place;
+        if let Some(&position) = self.composites[id as usize].known.get(&text) {
+            return position;
         }
         let name = self.label(id, &expr);
         self.push_item(id, ColumnDef { hidden: true, ..column(name, ty.clone()) }, expr)
@@ -161,42 +161,44 @@ impl Graph {
     fn push_item(&mut self, id: CompositeId, def: ColumnDef, expr: Expr) -> u32 {
         let layout = self.layout_of(self.composites[id as usize].node) as usize;
         let composite = &mut self.composites[id as usize];
-        let place = count(composite.items.len());
-        composite.known.entry(format!("{expr:?}")).or_insert(place);
+        let position = count(composite.items.len());
+        composite.known.entry(format!("{expr:?}")).or_insert(position);
         composite.items.push(expr);
         if !def.hidden {
-            self.places[layout].insert(def.name.clone(), place);
+            self.column_indices[layout].insert(def.name.clone(), position);
         }
         self.layouts[layout].columns.push(def);
-        place
+        position
     }
 
     /// Returns a hidden column's name for `explain`. It is never a valid identifier.
     fn label(&self, id: CompositeId, expr: &Expr) -> Arc<str> {
         let composite = &self.composites[id as usize];
         let inputs = &self.nodes[composite.node as usize].inputs;
-        let part = |place: u32| match composite.find_slot(place) {
+        let part = |position: u32| match composite.find_slot(position) {
             Some(slot) => slot.name.to_string(),
             None => {
                 let parts = composite.matched.iter().flat_map(|matched| &matched.parts);
-                parts.into_iter().nth(place as usize).map_or_else(String::new, |part| part.prefix.to_string())
+                parts.into_iter().nth(position as usize).map_or_else(String::new, |part| part.prefix.to_string())
             }
         };
-        let field = |place: u32, at: u32| match composite.find_slot(place) {
+        let field = |position: u32, at: u32| match composite.find_slot(position) {
             Some(slot) => slot.columns[at as usize].name.to_string(),
             None => {
-                let layout = inputs.get(place as usize).map(|input| &self.layouts[self.layout_of(*input) as usize]);
+                let layout = inputs.get(position as usize).map(|input| &self.layouts[self.layout_of(*input) as usize]);
                 layout.map_or_else(String::new, |layout| layout.columns[at as usize].name.to_string())
             }
         };
         match expr {
-            Expr::Of(place, at) => format!("{}.{}", part(*place), field(*place, *at)),
-            Expr::Captured(place, Capture::First(at)) => format!("{}.first.{}", part(*place), field(*place, *at)),
-            Expr::Captured(place, Capture::At(at, _)) => format!("{}[…].{}", part(*place), field(*place, *at)),
-            Expr::Captured(place, Capture::Count) => format!("{}.len", part(*place)),
-            Expr::Captured(place, Capture::Time) => format!("event_time({})", part(*place)),
-            Expr::Captured(place, Capture::Aggregate(_)) => format!("aggregate over {}", part(*place)),
-            Expr::Captured(place, _) => format!("{} as a value", part(*place)),
+            Expr::Of(position, at) => format!("{}.{}", part(*position), field(*position, *at)),
+            Expr::Captured(position, Capture::First(at)) => {
+                format!("{}.first.{}", part(*position), field(*position, *at))
+            }
+            Expr::Captured(position, Capture::At(at, _)) => format!("{}[…].{}", part(*position), field(*position, *at)),
+            Expr::Captured(position, Capture::Count) => format!("{}.len", part(*position)),
+            Expr::Captured(position, Capture::Time) => format!("event_time({})", part(*position)),
+            Expr::Captured(position, Capture::Aggregate(_)) => format!("aggregate over {}", part(*position)),
+            Expr::Captured(position, _) => format!("{} as a value", part(*position)),
             Expr::Key(key) => {
                 let keys = composite.matched.iter().flat_map(|matched| &matched.keys);
                 keys.into_iter().nth(*key as usize).map_or_else(String::new, |(name, _)| name.to_string())
@@ -231,29 +233,29 @@ impl Graph {
                 return Some(self.item(id, typed.expr, &typed.ty));
             }
         }
-        if let Some(&place) = self.places[layout].get(name) {
-            return Some(place);
+        if let Some(&position) = self.column_indices[layout].get(name) {
+            return Some(position);
         }
         let matched = self.composites[id as usize].matched.clone()?;
         let typed = matched.record_field(self, name)?;
         let def = column(name.clone(), typed.ty);
-        if let Some(&place) = self.composites[id as usize].known.get(&format!("{:?}", typed.expr)) {
-            let hidden = &mut self.layouts[layout].columns[place as usize];
+        if let Some(&position) = self.composites[id as usize].known.get(&format!("{:?}", typed.expr)) {
+            let hidden = &mut self.layouts[layout].columns[position as usize];
             if hidden.hidden {
                 *hidden = def;
-                self.places[layout].insert(name.clone(), place);
-                return Some(place);
+                self.column_indices[layout].insert(name.clone(), position);
+                return Some(position);
             }
         }
         Some(self.push_item(id, def, typed.expr))
     }
 
     /// Charges the record's field names to the program's budget. Returns `false` if the budget is exceeded.
-    pub fn afford(&mut self, matched: &MatchShape) -> bool {
-        for part in matched.parts.iter().filter(|part| part.shown) {
+    pub fn charge_field_names(&mut self, matched: &MatchShape) -> bool {
+        for part in matched.parts.iter().filter(|part| part.visible) {
             for name in part.shape.fields.keys() {
-                self.named_bytes += name.len() + part.prefix.len();
-                if self.named_bytes > NAMED_BYTES {
+                self.field_name_bytes += name.len() + part.prefix.len();
+                if self.field_name_bytes > MAX_FIELD_NAME_BYTES {
                     return false;
                 }
             }
@@ -269,20 +271,20 @@ impl Graph {
         }
         let Some(matched) = composite.matched.clone() else { return Vec::new() };
         if !composite.closed {
-            let shown = matched.parts.iter().filter(|part| part.shown).map(|part| part.place);
-            let slots: Vec<u32> = if matched.of == MatchKind::Join { Vec::new() } else { shown.collect() };
+            let shown = matched.parts.iter().filter(|part| part.visible).map(|part| part.slot);
+            let slots: Vec<u32> = if matched.kind == MatchKind::Join { Vec::new() } else { shown.collect() };
             let mut nodes = Vec::new();
             for slot in slots {
                 composite.slots[slot as usize].whole = true;
                 nodes.extend(&composite.slots[slot as usize].nodes);
             }
-            if matched.of == MatchKind::Join {
+            if matched.kind == MatchKind::Join {
                 nodes.clone_from(&self.nodes[composite.node as usize].inputs);
             }
             return nodes;
         }
-        if !self.afford(&matched) {
-            self.overfull = true;
+        if !self.charge_field_names(&matched) {
+            self.too_many_fields = true;
             return Vec::new();
         }
         // Existing columns are in order of first use. Keep them for their readers, but hide them.
@@ -290,7 +292,7 @@ impl Graph {
         for def in &mut self.layouts[layout].columns {
             def.hidden = true;
         }
-        self.places[layout].clear();
+        self.column_indices[layout].clear();
         for name in matched.shape().fields.keys() {
             if let Some(typed) = matched.record_field(self, name) {
                 let expr = match typed.expr {
@@ -329,7 +331,7 @@ impl Graph {
             Op::Sequence(mut sequence) => {
                 (sequence.items, sequence.whole) = (items, whole && !closed);
                 if !members.is_empty() {
-                    member_slots::place(&mut sequence, MEMBERS, count(slots.len()));
+                    member_slots::assign(&mut sequence, MEMBER_SLOT_BASE, count(slots.len()));
                     slots.extend(members);
                 }
                 for event in events(&mut sequence) {
@@ -367,14 +369,14 @@ pub(super) fn events_of(element: &mut Element) -> &mut [SequenceEvent] {
 
 impl Composite {
     fn find_slot(&self, slot: u32) -> Option<&DraftSlot> {
-        match slot.checked_sub(MEMBERS) {
+        match slot.checked_sub(MEMBER_SLOT_BASE) {
             Some(member) => self.members.get(member as usize),
             None => self.slots.get(slot as usize),
         }
     }
 
     fn slot_mut(&mut self, slot: u32) -> Option<&mut DraftSlot> {
-        match slot.checked_sub(MEMBERS) {
+        match slot.checked_sub(MEMBER_SLOT_BASE) {
             Some(member) => self.members.get_mut(member as usize),
             None => self.slots.get_mut(slot as usize),
         }
@@ -384,9 +386,9 @@ impl Composite {
 impl DraftSlot {
     fn new(name: &Arc<str>, node: NodeId, many: bool) -> DraftSlot {
         let columns = Vec::new();
-        let places = HashMap::new();
+        let column_indices = HashMap::new();
         let whole = false;
-        DraftSlot { name: name.clone(), columns, places, whole, many, nodes: vec![node] }
+        DraftSlot { name: name.clone(), columns, column_indices, whole, many, nodes: vec![node] }
     }
 
     fn into_slot(self) -> Slot {

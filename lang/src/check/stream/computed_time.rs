@@ -55,7 +55,7 @@ impl Chain<'_, '_> {
 
 impl Streams<'_, '_> {
     /// E0217: an event type has one event time, so no other `.from` may contradict a computed one.
-    pub(super) fn agree_on_computed_time(&mut self, ast: &StreamDecl, new: &Subscription) {
+    pub(super) fn check_computed_time_conflict(&mut self, ast: &StreamDecl, new: &Subscription) {
         let has_time = |of: &Subscription| of.computed_time.is_some() || of.time_field.is_some() || of.by_arrival;
         let differs =
             |of: &Subscription| of.event == new.event && has_time(of) && of.computed_time != new.computed_time;
@@ -103,7 +103,7 @@ impl Scope for FieldScope<'_> {
     fn object(&mut self, _: Object, called: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
         let problem = Diagnostic::new("E0301", called.span, "timestamp: cannot read the whole record");
         expressions.report(problem.help(format!("read one of its fields: {}[\"name\"]", self.event)));
-        expressions.refused()
+        expressions.error_expr()
     }
 
     fn member(&mut self, _: Object, name: &Ident, _: &mut Expressions) -> Resolution {
@@ -119,7 +119,7 @@ impl Scope for FieldScope<'_> {
         (is_property || matches!(&*name.name, "event_time" | "event_type")).then(|| {
             let problem = Diagnostic::new("E0404", span, format!("{}() is not allowed in timestamp:", name.name));
             expressions.report(problem.help("use the fields of the event"));
-            Resolution::Refused
+            Resolution::Invalid
         })
     }
 

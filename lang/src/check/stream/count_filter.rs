@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Warns about filters on the size of such a match, also after projections and in downstream streams.
-pub(super) fn warn_of_count_filters(nodes: &[Node], expressions: &mut Expressions) {
+pub(super) fn warn_on_count_filters(nodes: &[Node], expressions: &mut Expressions) {
     // The columns that derive from all elements of a Kleene step, with that step's name.
     let mut counts: HashMap<(LayoutId, u32), Arc<str>> = HashMap::new();
     for node in nodes {

@@ -28,7 +28,7 @@ pub(super) struct DraftMember<'e> {
     pub name: &'e Ident,
     pub alias: Option<&'e Ident>,
     /// `.where` between two arrows, and conditions around `not (X)`.
-    pub more: Vec<&'e AstExpr>,
+    pub extra_conditions: Vec<&'e AstExpr>,
     /// The maximum time since the previous event.
     pub within: Option<&'e AstExpr>,
     /// `.print` and `.log` between two arrows.
@@ -38,7 +38,7 @@ pub(super) struct DraftMember<'e> {
 impl<'e> DraftMember<'e> {
     fn new(step: &'e SequenceStep, name: &'e Ident, alias: Option<&'e Ident>) -> DraftMember<'e> {
         let within = step.within.as_ref().map(|(_, within)| within);
-        DraftMember { step, name, alias, more: Vec::new(), within, notes: Vec::new() }
+        DraftMember { step, name, alias, extra_conditions: Vec::new(), within, notes: Vec::new() }
     }
 }
 
@@ -83,13 +83,13 @@ pub(super) struct DraftElements<'e> {
     pub problems: Vec<Diagnostic>,
 }
 
-fn not_yet(what: &str, span: Span) -> Diagnostic {
+fn unsupported(what: &str, span: Span) -> Diagnostic {
     Diagnostic::new("E0905", span, format!("{what} is not supported yet"))
 }
 
 impl<'e> DraftElements<'e> {
     /// Builds the elements of a stream that has arrows, or whose source is `sequence(…)` or a pattern.
-    pub fn of_stream(stream: &'e StreamDecl, pattern: Option<&'e PatternExpr>) -> DraftElements<'e> {
+    pub fn from_stream(stream: &'e StreamDecl, pattern: Option<&'e PatternExpr>) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         match &stream.source {
             StreamSource::Sequence(_, steps) => {
@@ -114,7 +114,7 @@ impl<'e> DraftElements<'e> {
     fn add_arrows(&mut self, stream: &'e StreamDecl) {
         let last_arrow = stream.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
         let Some(last_arrow) = last_arrow else { return };
-        let of_whole = super::sequence::within_of_whole(stream);
+        let overall_within = super::sequence::overall_within_index(stream);
         for (index, op) in stream.ops[..=last_arrow].iter().enumerate() {
             match op {
                 AstOp::Then(_, step) => {
@@ -126,11 +126,13 @@ impl<'e> DraftElements<'e> {
                 AstOp::Call(name, args) if matches!(&*name.name, "where" | "filter") && args.len() == 1 => {
                     for element in self.alternatives.iter_mut().filter_map(|list| list.last_mut()) {
                         for member in &mut element.members {
-                            member.more.push(&args[0].value);
+                            member.extra_conditions.push(&args[0].value);
                         }
                     }
                 }
-                AstOp::Call(name, args) if &*name.name == "within" && args.len() == 1 && Some(index) != of_whole => {
+                AstOp::Call(name, args)
+                    if &*name.name == "within" && args.len() == 1 && Some(index) != overall_within =>
+                {
                     for element in self.alternatives.iter_mut().filter_map(|list| list.last_mut()) {
                         for member in &mut element.members {
                             member.within = Some(&args[0].value);
@@ -149,7 +151,7 @@ impl<'e> DraftElements<'e> {
         }
     }
 
-    pub fn of_pattern(pattern: &'e PatternExpr) -> DraftElements<'e> {
+    pub fn from_pattern(pattern: &'e PatternExpr) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         elements.pattern(pattern);
         elements
@@ -159,7 +161,7 @@ impl<'e> DraftElements<'e> {
         match &pattern.kind {
             PatternExprKind::Or(members, alias) if members.iter().any(|member| !is_event(member)) => {
                 if let Some(alias) = alias {
-                    self.problems.push(not_yet("an alias for several sequences", alias.span));
+                    self.problems.push(unsupported("an alias for several sequences", alias.span));
                 }
                 for member in members {
                     let list = self.list(member);
@@ -195,14 +197,14 @@ impl<'e> DraftElements<'e> {
                 PatternExprKind::Step(step) if matches!(step.target, StepTarget::Name(_)) => {
                     // Keep the name of an invalid member, to avoid follow-on errors.
                     if !is_event(member) {
-                        self.problems.push(not_yet("a group member other than a plain event", member.span));
+                        self.problems.push(unsupported("a group member other than a plain event", member.span));
                     }
                     if let StepTarget::Name(name) = &step.target {
                         steps.push(DraftMember::new(step, name, step.alias.as_ref()));
                     }
                 }
-                PatternExprKind::Seq(_) => self.problems.push(not_yet("a sequence inside AND or OR", member.span)),
-                _ => self.problems.push(not_yet("a group member other than a plain event", member.span)),
+                PatternExprKind::Seq(_) => self.problems.push(unsupported("a sequence inside AND or OR", member.span)),
+                _ => self.problems.push(unsupported("a group member other than a plain event", member.span)),
             }
         }
         vec![DraftElement::new(kind, steps, alias, span)]
@@ -229,7 +231,8 @@ impl<'e> DraftElements<'e> {
                 }
             }
             (_, Some(alias)) => {
-                self.problems.push(not_yet("an alias for several steps", alias.span).help("give each step an alias"));
+                self.problems
+                    .push(unsupported("an alias for several steps", alias.span).help("give each step an alias"));
             }
             (_, None) => {}
         }
@@ -258,21 +261,21 @@ impl<'e> DraftElements<'e> {
         match (inner.pop(), inner.is_empty() && is_bare) {
             (Some(mut only), true) if only.kind == ElementKind::Event && only.opens.is_empty() => {
                 for member in &mut only.members {
-                    member.more.extend(&step.conditions);
+                    member.extra_conditions.extend(&step.conditions);
                     member.alias = member.alias.or(alias);
                     member.within = member.within.or(step.within.as_ref().map(|(_, within)| within));
                 }
                 Some(DraftElement { kind: ElementKind::Absence, span: step.span, ..only })
             }
             _ => {
-                self.problems.push(not_yet("the absence of a group", step.span));
+                self.problems.push(unsupported("the absence of a group", step.span));
                 None
             }
         }
     }
 
     /// The events that `.not(step)` or `.until(step)` waits for.
-    pub fn of_condition(word: &str, step: &'e SequenceStep) -> DraftElements<'e> {
+    pub fn from_condition(word: &str, step: &'e SequenceStep) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         let list = elements.step(step, None);
         let plain = |element: &DraftElement| {
@@ -284,7 +287,7 @@ impl<'e> DraftElements<'e> {
         match &list[..] {
             [element] if plain(element) => elements.alternatives.push(list),
             [] => {}
-            _ => elements.problems.push(not_yet(&format!("anything other than events in .{word}"), step.span)),
+            _ => elements.problems.push(unsupported(&format!("anything other than events in .{word}"), step.span)),
         }
         elements
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const PARAMETERS: [&str; 6] = ["connector", "key", "fields", "cache_ttl", "timeout", "fallback"];
 
 /// The default response timeout.
-const TIMEOUT_NS: i64 = 5_000_000_000;
+const DEFAULT_TIMEOUT_NS: i64 = 5_000_000_000;
 
 impl Chain<'_, '_> {
     pub(super) fn enrich(&mut self, word: &Ident, args: &[Arg]) {
@@ -25,17 +25,19 @@ impl Chain<'_, '_> {
         let cache_ttl = bound.args[3].and_then(|arg| self.expressions.duration_or_zero("cache_ttl", &arg.value));
         let timeout = bound.args[4].and_then(|arg| self.expressions.positive_duration("timeout", &arg.value));
         let fallback = bound.args[5].map(|arg| self.check(&arg.value).expr);
-        let (Some(connector), Some(key), Some(fields)) = (connector, key, fields) else { return self.forget() };
+        let (Some(connector), Some(key), Some(fields)) = (connector, key, fields) else {
+            return self.invalidate_shape();
+        };
         if fallback.is_none() {
             // A failed record is dead-lettered whole.
             self.graph.need_whole(self.record.node);
         }
         let own = ENRICH_FIELDS.into_iter().map(Arc::from).zip([Type::Str, Type::Int]);
         let all = fields.iter().map(|name| (name.clone(), Type::Any)).chain(own);
-        let added = all.zip(0..).map(|((name, ty), place)| AddedField {
+        let added = all.zip(0..).map(|((name, ty), index)| AddedField {
             name,
             ty,
-            source: ColumnSource::Answer(place),
+            source: ColumnSource::Answer(index),
             members: None,
         });
         self.extend(added.collect(), None, word.span);
@@ -44,7 +46,7 @@ impl Chain<'_, '_> {
             key,
             fields,
             cache_ttl: cache_ttl.unwrap_or_default(),
-            timeout: timeout.unwrap_or(TIMEOUT_NS),
+            timeout: timeout.unwrap_or(DEFAULT_TIMEOUT_NS),
             fallback,
             columns: ColumnSources::default(),
         });
@@ -55,13 +57,13 @@ impl Chain<'_, '_> {
         let what = "an array of names";
         let help = "for example `[name, tier]`";
         let ExprKind::Array(items) = &list.kind else {
-            self.expressions.misfit(parameter, what, help, list.span);
+            self.expressions.report_invalid_argument(parameter, what, help, list.span);
             return None;
         };
         let mut names = IndexSet::new();
         for item in items {
             let (ExprKind::Name(name) | ExprKind::Str(name)) = &item.kind else {
-                self.expressions.misfit(parameter, what, help, item.span);
+                self.expressions.report_invalid_argument(parameter, what, help, item.span);
                 return None;
             };
             if !names.insert(name.clone()) || taken.contains(&&**name) {

@@ -56,7 +56,7 @@ pub(super) struct Extension {
     /// Indices into the graph's added fields.
     added: Vec<u32>,
     columns: ColumnSources,
-    places: HashMap<ColumnSource, u32>,
+    column_indices: HashMap<ColumnSource, u32>,
 }
 
 impl Graph {
@@ -81,7 +81,7 @@ impl Graph {
             others,
             added,
             columns: ColumnSources::default(),
-            places: HashMap::new(),
+            column_indices: HashMap::new(),
         });
         (node, id)
     }
@@ -113,18 +113,18 @@ impl Graph {
     pub fn rows_with(&self, node: NodeId, name: &str) -> Vec<u32> {
         let first = self.extensions_of(node).0.pop().map(|id| &self.extensions[id as usize]);
         let Some(of) = first.filter(|of| of.others == OtherFields::OfRows) else { return Vec::new() };
-        let those = |has: &dyn Fn(&RecordShape) -> bool| -> Vec<u32> {
+        let matching = |has: &dyn Fn(&RecordShape) -> bool| -> Vec<u32> {
             let has = |number: &u32| self.added_field(*number).members.as_ref().is_some_and(has);
             of.added.iter().copied().filter(has).collect()
         };
-        let declared = those(&|shape| shape.fields.contains_key(name));
-        if declared.is_empty() { those(&|shape| shape.open) } else { declared }
+        let declared = matching(&|shape| shape.fields.contains_key(name));
+        if declared.is_empty() { matching(&|shape| shape.open) } else { declared }
     }
 
     /// Returns an expression that reads an added field at `node`.
     pub fn added_value(&mut self, node: NodeId, number: u32) -> TypedExpr {
         let (id, AddedField { name, ty, source, .. }) = self.added[number as usize].clone();
-        let own = self.sourced(id, source, column(name, ty.clone()));
+        let own = self.column_for_source(id, source, column(name, ty.clone()));
         TypedExpr { expr: Expr::Column(self.lift(node, Some(id), own)), ty }
     }
 
@@ -140,7 +140,7 @@ impl Graph {
             _ => ColumnSource::KeyPart(0, count(shape.fields.get_index_of(member)?)),
         };
         let def = ColumnDef { hidden: true, ..column(format!("{}.{member}", field.name).into(), ty.clone()) };
-        let own = self.sourced(id, source, def);
+        let own = self.column_for_source(id, source, def);
         Some(TypedExpr { expr: Expr::Column(self.lift(node, Some(id), own)), ty })
     }
 
@@ -157,9 +157,9 @@ impl Graph {
     /// Maps a column of the upstream extension `from` to a column of `node`. With `None`, the column belongs to the
     /// unextended record.
     pub fn lift(&mut self, node: NodeId, from: Option<ExtensionId>, column: u32) -> u32 {
-        let behind: Vec<ExtensionId> =
+        let downstream: Vec<ExtensionId> =
             self.extensions_of(node).0.into_iter().take_while(|id| Some(*id) != from).collect();
-        behind.into_iter().rev().fold(column, |column, id| self.carry(id, column))
+        downstream.into_iter().rev().fold(column, |column, id| self.carry(id, column))
     }
 
     /// Passes an input column through an extension, and returns its new index.
@@ -167,13 +167,17 @@ impl Graph {
         let before = self.nodes[self.extensions[id as usize].node as usize].inputs[0];
         // The column may be missing if the program has errors.
         let def = self.layouts[self.layout_of(before) as usize].columns.get(column as usize).cloned();
-        self.sourced(id, ColumnSource::Input(column), def.unwrap_or_else(|| self::column("".into(), Type::Any)))
+        self.column_for_source(
+            id,
+            ColumnSource::Input(column),
+            def.unwrap_or_else(|| self::column("".into(), Type::Any)),
+        )
     }
 
     /// Returns the column with this source, creating it if needed.
-    pub fn sourced(&mut self, id: ExtensionId, source: ColumnSource, def: ColumnDef) -> u32 {
+    pub fn column_for_source(&mut self, id: ExtensionId, source: ColumnSource, def: ColumnDef) -> u32 {
         let of = &mut self.extensions[id as usize];
-        *of.places.entry(source.clone()).or_insert_with(|| {
+        *of.column_indices.entry(source.clone()).or_insert_with(|| {
             of.columns.sources.push(source);
             self.layouts[of.layout as usize].columns.push(def);
             count(of.columns.sources.len() - 1)
@@ -189,7 +193,7 @@ impl Graph {
         let Extension { added, others, .. } = self.extensions[id as usize].clone();
         let whole = added.into_iter().map(|number| {
             let AddedField { name, ty, source, .. } = self.added_field(number).clone();
-            self.sourced(id, source, column(name, ty))
+            self.column_for_source(id, source, column(name, ty))
         });
         let whole = whole.collect();
         let was_needed = self.extensions[id as usize].columns.whole.replace(whole).is_some();
@@ -200,7 +204,7 @@ impl Graph {
     }
 
     /// Propagates reads of undeclared row fields to the tables' input records.
-    pub(super) fn read_fields_of_rows(&mut self) {
+    pub(super) fn propagate_row_reads(&mut self) {
         let mut read = BTreeSet::new();
         for of in &self.extensions {
             let node = &self.nodes[of.node as usize];

@@ -29,7 +29,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.expressions.bind(word, Parameters { names: &NAMES, positional: 0, required: 0, given: 0 }, args);
         let mut given = |index: usize, what: &str, example: &str, is_valid: fn(&Value) -> bool| {
             let valid = |value: &Value| is_valid(value).then(|| value.clone());
-            self.expressions.asked(
+            self.expressions.expect_constant(
                 NAMES[index],
                 &bound.args[index]?.value,
                 what,

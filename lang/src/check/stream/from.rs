@@ -33,10 +33,10 @@ const FROM: [&str; 17] = [
     "start",
 ];
 /// Additional `.from` parameters for tables.
-const OF_TABLES: [&str; 4] = ["load", "refresh", "query", "table"];
+const TABLE_PARAMS: [&str; 4] = ["load", "refresh", "query", "table"];
 
 /// The default time that lookups wait for a table to load.
-const LOAD_NS: i64 = 10_000_000_000;
+const DEFAULT_LOAD_NS: i64 = 10_000_000_000;
 
 pub(super) type Params = Vec<(Arc<str>, Value)>;
 
@@ -48,22 +48,22 @@ impl Chain<'_, '_> {
             return;
         };
         let is_table = self.ast.kind == ChainKind::Table;
-        let known = [&FROM[..], if is_table { &OF_TABLES } else { &[] }].concat();
-        let Some((connector, mut params)) = self.end_of(word, &known, args) else { return };
+        let known = [&FROM[..], if is_table { &TABLE_PARAMS } else { &[] }].concat();
+        let Some((connector, mut params)) = self.endpoint(word, &known, args) else { return };
         let table = is_table.then(|| TableSubscription {
             table: self.ast.name.name.clone(),
-            load: taken_duration(&mut params, "load").unwrap_or(LOAD_NS),
-            refresh: taken_duration(&mut params, "refresh"),
+            load: take_duration(&mut params, "load").unwrap_or(DEFAULT_LOAD_NS),
+            refresh: take_duration(&mut params, "refresh"),
         });
         let time = argument(args, "timestamp").map(|value| self.time_source(&event, value));
         let TimeSource { field: time_field, computed: computed_time, by_arrival } = time.unwrap_or_default();
         if let Some(field) = &time_field {
-            self.known_time_field(&event, field, args);
+            self.check_time_field(&event, field, args);
         }
-        self.known_to_connector(connector, &["follow", "start"], args);
+        self.check_connector_supports(connector, &["follow", "start"], args);
         let times = self.time_notation(&mut params, args);
         let (form, columns) = self.form(connector, &mut params, word, args);
-        let without_retained = taken(&mut params, "retained") == Some(Value::Bool(false));
+        let without_retained = take_param(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
         let untyped = match &topic {
             _ if !has_wildcards => UntypedMessage::OnlyEvent,
@@ -96,19 +96,19 @@ impl Chain<'_, '_> {
         if !self.is_split || self.subscriptions.len() > 1 {
             return;
         }
-        let any_way = || Box::new(Expr::Const(Value::Bool(true)));
+        let always = || Box::new(Expr::Const(Value::Bool(true)));
         let mut condition: Option<Expr> = None;
         for (number, _) in (self.first_subscription..).zip(all_from(self.ast)) {
             let property = MessageProperty::Subscribed(number);
             let Some(subscribed) = self.graph.property(self.record.node, property) else { return };
-            let subscribed = Expr::Coalesce(Box::new(subscribed.expr), any_way());
+            let subscribed = Expr::Coalesce(Box::new(subscribed.expr), always());
             condition = Some(match condition {
                 Some(others) => Expr::Or(Box::new(others), Box::new(subscribed)),
                 None => subscribed,
             });
         }
         if let Some(condition) = condition {
-            self.pass(Op::Filter(condition), word.span);
+            self.push_passthrough(Op::Filter(condition), word.span);
         }
     }
 
@@ -143,21 +143,21 @@ impl Chain<'_, '_> {
                 (Some(pattern), has_wildcards)
             }
             Ok(pattern) => (Some(pattern), has_wildcards),
-            Err(why) => {
-                let problem = Diagnostic::new("E0305", place(args, parameter).unwrap_or(word.span), why);
+            Err(reason) => {
+                let problem = Diagnostic::new("E0305", argument_span(args, parameter).unwrap_or(word.span), reason);
                 self.expressions.report(problem.help("for example `topic: \"tele/{device}/SENSOR\"`"));
                 (None, has_wildcards)
             }
         }
     }
 
-    fn known_time_field(&mut self, event: &str, field: &Arc<str>, args: &[Arg]) {
+    fn check_time_field(&mut self, event: &str, field: &Arc<str>, args: &[Arg]) {
         let Some(declared) = self.expressions.declared().event(event) else { return };
         if !declared.complete || has_field(self.record.shape.fields.iter(), field) {
             return;
         }
         let known: Vec<&str> = declared.fields.iter().map(|(name, _)| &**name).collect();
-        let Some(place) = place(args, "timestamp") else { return };
+        let Some(place) = argument_span(args, "timestamp") else { return };
         let problem = Diagnostic::new("E0206", place, format!("{event} has no field {field}"));
         let help = did_you_mean(field, known).unwrap_or_else(|| "declare it in the event".into());
         self.expressions.report(problem.help(help));
@@ -166,14 +166,14 @@ impl Chain<'_, '_> {
 
 impl Streams<'_, '_> {
     /// E0217: the streams that read one file share its reader, so they cannot name its columns differently.
-    pub(super) fn agree_on_columns(&mut self, ast: &StreamDecl, new: &Subscription) {
+    pub(super) fn check_column_conflict(&mut self, ast: &StreamDecl, new: &Subscription) {
         if new.columns.is_empty() || new.table.is_some() {
             return;
         }
         let path = |of: &Subscription| text_of("path", &of.params, &self.expressions.connectors[of.connector as usize]);
         let mut others = self.subscriptions.iter().filter(|of| of.table.is_none() && !of.columns.is_empty());
         if others.any(|of| of.connector == new.connector && of.columns != new.columns && path(of) == path(new)) {
-            let span = all_from(ast).filter_map(|args| place(args, "fields")).last().unwrap_or(ast.name.span);
+            let span = all_from(ast).filter_map(|args| argument_span(args, "fields")).last().unwrap_or(ast.name.span);
             let problem = Diagnostic::new("E0217", span, "another .from gives the columns of this file other names");
             self.expressions.report(problem.help("use the same fields: in both, and rename them with .select"));
         }
@@ -186,23 +186,23 @@ pub(super) fn argument<'a>(args: &'a [Arg], name: &str) -> Option<&'a AstExpr> {
 }
 
 /// Returns the span of a named argument's value.
-pub(super) fn place(args: &[Arg], name: &str) -> Option<crate::span::Span> {
+pub(super) fn argument_span(args: &[Arg], name: &str) -> Option<crate::span::Span> {
     argument(args, name).map(|value| value.span)
 }
 
-pub(super) fn taken(params: &mut Params, name: &str) -> Option<Value> {
+pub(super) fn take_param(params: &mut Params, name: &str) -> Option<Value> {
     params.iter().position(|(of, _)| **of == *name).map(|place| params.remove(place).1)
 }
 
-pub(super) fn taken_text(params: &mut Params, name: &str) -> Option<Arc<str>> {
-    match taken(params, name) {
+pub(super) fn take_text(params: &mut Params, name: &str) -> Option<Arc<str>> {
+    match take_param(params, name) {
         Some(Value::Str(text)) => Some(text),
         _ => None,
     }
 }
 
-fn taken_duration(params: &mut Params, name: &str) -> Option<i64> {
-    match taken(params, name) {
+fn take_duration(params: &mut Params, name: &str) -> Option<i64> {
+    match take_param(params, name) {
         Some(Value::Duration(ns)) => Some(ns),
         _ => None,
     }

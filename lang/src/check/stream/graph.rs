@@ -35,15 +35,15 @@ pub(super) struct Graph {
     pub layouts: Vec<Layout>,
     pub(super) kinds: Vec<LayoutKind>,
     /// Maps column names to indices, for each layout.
-    pub(super) places: Vec<HashMap<Arc<str>, u32>>,
+    pub(super) column_indices: Vec<HashMap<Arc<str>, u32>>,
     pub(super) composites: Vec<Composite>,
     pub(super) extensions: Vec<Extension>,
     /// The fields that the extensions add.
     pub(super) added: Vec<(ExtensionId, AddedField)>,
     /// The total size of the field names of flattened composites.
-    pub(super) named_bytes: usize,
+    pub(super) field_name_bytes: usize,
     /// Whether a composite exceeded the field name budget.
-    pub overfull: bool,
+    pub too_many_fields: bool,
     pub inputs: Vec<Input>,
     by_event: HashMap<Arc<str>, NodeId>,
 }
@@ -92,11 +92,11 @@ impl Graph {
     }
 
     pub(super) fn layout(&mut self, layout: Layout, kind: LayoutKind) -> LayoutId {
-        let mut places = HashMap::new();
-        for (place, column) in layout.columns.iter().enumerate() {
-            places.entry(column.name.clone()).or_insert(count(place));
+        let mut column_indices = HashMap::new();
+        for (index, column) in layout.columns.iter().enumerate() {
+            column_indices.entry(column.name.clone()).or_insert(count(index));
         }
-        self.places.push(places);
+        self.column_indices.push(column_indices);
         self.layouts.push(layout);
         self.kinds.push(kind);
         count(self.layouts.len() - 1)
@@ -113,14 +113,14 @@ impl Graph {
     }
 
     /// Adds an open layout that starts with these hidden pass-through columns.
-    pub fn open_behind(&mut self, columns: Vec<ColumnDef>) -> LayoutId {
+    pub fn open_with(&mut self, columns: Vec<ColumnDef>) -> LayoutId {
         self.layout(Layout { columns, open: true }, LayoutKind::Open)
     }
 
     /// Returns the hidden pass-through column for `name`, which is distinct from any field of that name.
     pub fn hidden_column(&mut self, node: NodeId, name: &str) -> Option<u32> {
         let before = self.extensions_of(node).1?;
-        let column = *self.places[self.layout_of(before) as usize].get(hidden(name).as_str())?;
+        let column = *self.column_indices[self.layout_of(before) as usize].get(hidden(name).as_str())?;
         Some(self.lift(node, None, column))
     }
 
@@ -196,8 +196,8 @@ impl Graph {
     /// Returns the column for a field, creating it on first use. Returns `None` if there is no such field.
     pub fn column(&mut self, node: NodeId, name: &Arc<str>, ty: &Type) -> Option<u32> {
         let id = self.layout_of(node) as usize;
-        if let Some(place) = self.places[id].get(name) {
-            return Some(*place);
+        if let Some(index) = self.column_indices[id].get(name) {
+            return Some(*index);
         }
         match self.kinds[id] {
             LayoutKind::Closed => return None,
@@ -207,21 +207,21 @@ impl Graph {
         }
         let property = property_of(name);
         let columns = &mut self.layouts[id].columns;
-        let place = count(columns.len());
+        let index = count(columns.len());
         columns.push(ColumnDef { hidden: property.is_some(), ..column(name.clone(), ty.clone()) });
-        self.places[id].insert(name.clone(), place);
+        self.column_indices[id].insert(name.clone(), index);
         if let Some(property) = property {
-            let of_layout = self.inputs.iter_mut().filter(|input| input.layout as usize == id);
-            for input in of_layout {
-                input.properties.push((place, property.clone()));
+            let matching_inputs = self.inputs.iter_mut().filter(|input| input.layout as usize == id);
+            for input in matching_inputs {
+                input.properties.push((index, property.clone()));
             }
         }
-        Some(place)
+        Some(index)
     }
 
     /// Returns the column for a property of the source message, or `None` for computed records.
     pub fn property(&mut self, node: NodeId, property: MessageProperty) -> Option<TypedExpr> {
-        if !self.came_in(node) {
+        if !self.has_input_records(node) {
             return None;
         }
         let ty = match property {
@@ -253,12 +253,14 @@ impl Graph {
     }
 
     /// Returns whether any of the node's records are original input records.
-    fn came_in(&self, node: NodeId) -> bool {
+    fn has_input_records(&self, node: NodeId) -> bool {
         let layout = self.layout_of(node);
         match self.kinds[layout as usize] {
             LayoutKind::Open => self.inputs.iter().any(|input| input.layout == layout),
-            LayoutKind::Merge(merge) => self.nodes[merge as usize].inputs.iter().any(|input| self.came_in(*input)),
-            LayoutKind::Extended(_) => self.extensions_of(node).1.is_some_and(|before| self.came_in(before)),
+            LayoutKind::Merge(merge) => {
+                self.nodes[merge as usize].inputs.iter().any(|input| self.has_input_records(*input))
+            }
+            LayoutKind::Extended(_) => self.extensions_of(node).1.is_some_and(|before| self.has_input_records(before)),
             LayoutKind::Composite(_) | LayoutKind::Closed => false,
         }
     }
@@ -286,7 +288,7 @@ impl Graph {
                 Op::Process { .. } | Op::Late { .. } => {}
                 Op::Merge(_) => {
                     nodes.extend(&draft.inputs);
-                    self.take_made_fields(node);
+                    self.add_computed_fields(node);
                 }
                 _ => nodes.extend(&draft.inputs),
             }
@@ -307,7 +309,7 @@ impl Graph {
                 // Results that fire on time are never late.
                 Op::Window { allowed_lateness: 0, .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } => {}
                 Op::Window { .. } | Op::Changes(_) => self.need_whole(node),
-                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) if self.came_in(node) => {
+                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) if self.has_input_records(node) => {
                     nodes.push(draft.inputs[0])
                 }
                 Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => self.need_whole(node),
@@ -332,19 +334,19 @@ impl Graph {
     }
 
     /// Adds all fields of a merge's computed inputs to its layout, because those records exist only as columns.
-    fn take_made_fields(&mut self, merge: NodeId) {
+    fn add_computed_fields(&mut self, merge: NodeId) {
         let inputs = &self.nodes[merge as usize].inputs;
-        let made: Vec<NodeId> = inputs.iter().copied().filter(|input| !self.is_open(*input)).collect();
-        for &input in &made {
+        let computed: Vec<NodeId> = inputs.iter().copied().filter(|input| !self.is_open(*input)).collect();
+        for &input in &computed {
             if let LayoutKind::Composite(composite) = self.kinds[self.layout_of(input) as usize] {
                 self.need_composite(composite);
             }
             let columns = self.layouts[self.layout_of(input) as usize].columns.clone();
             for ColumnDef { name, ty, .. } in columns.into_iter().filter(|column| !column.hidden) {
-                if let Some(place) = self.column(merge, &name, &ty) {
+                if let Some(index) = self.column(merge, &name, &ty) {
                     let layout = self.layout_of(merge) as usize;
-                    let keep_null = self.keep_null(&made, &name);
-                    self.layouts[layout].columns[place as usize].keep_null = keep_null;
+                    let keep_null = self.keep_null(&computed, &name);
+                    self.layouts[layout].columns[index as usize].keep_null = keep_null;
                 }
             }
         }
@@ -353,7 +355,7 @@ impl Graph {
     /// Maps the columns of merges, matches, join rows and late records to their inputs. Nodes are in topological order,
     /// so one backward pass suffices.
     pub fn finish(&mut self) {
-        self.read_fields_of_rows();
+        self.propagate_row_reads();
         for node in (0..count(self.nodes.len())).rev() {
             if let LayoutKind::Composite(composite) = self.kinds[self.layout_of(node) as usize]
                 && self.is_composite(composite, node)

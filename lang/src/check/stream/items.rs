@@ -1,6 +1,6 @@
 //! Operators that make new records or keys: select, emit, process, partition_by.
 
-use super::chain::{Chain, ChainStage, PartitionClause, own_name};
+use super::chain::{Chain, ChainStage, PartitionClause, implicit_name};
 use super::graph::{Graph, column, hidden};
 use super::record::RecordScope;
 use super::shape::RecordShape;
@@ -27,7 +27,7 @@ impl Chain<'_, '_> {
         let mut items: Vec<RecordItem> = Vec::new();
         let mut names: HashSet<Arc<str>> = HashSet::new();
         for arg in args {
-            let Some(name) = arg.name.clone().or_else(|| own_name(&arg.value)).or_else(|| default(arg)) else {
+            let Some(name) = arg.name.clone().or_else(|| implicit_name(&arg.value)).or_else(|| default(arg)) else {
                 let problem = Diagnostic::new("E0304", arg.value.span, "name this item");
                 self.expressions.report(problem.help("write `name: …`"));
                 items.push(RecordItem { name: Ident { name: "".into(), span: arg.value.span }, arg });
@@ -73,11 +73,11 @@ impl Chain<'_, '_> {
     /// Carries keys as hidden columns to the downstream window and aggregate.
     fn keep_keys(&mut self, columns: &mut Vec<ColumnDef>, exprs: &mut Vec<Expr>) {
         self.each_needed_key(|_, key, ty| {
-            let place = u32::try_from(columns.len()).unwrap_or(u32::MAX);
+            let index = u32::try_from(columns.len()).unwrap_or(u32::MAX);
             // The space keeps the name from clashing with an identifier.
-            let name = format!("{} {place}", key.name).into();
+            let name = format!("{} {index}", key.name).into();
             columns.push(ColumnDef { hidden: true, ..column(name, ty.clone()) });
-            exprs.push(std::mem::replace(&mut key.value, Expr::Column(place)));
+            exprs.push(std::mem::replace(&mut key.value, Expr::Column(index)));
         });
     }
 
@@ -88,10 +88,10 @@ impl Chain<'_, '_> {
         if !self.follows_keyed() && !compares_windows {
             return;
         }
-        let of_window = self.window.as_mut().filter(|_| windowed).map(|window| &mut window.keys);
-        let pending = self.partition.as_mut().filter(|partition| partition.behind_window == windowed);
+        let window_keys = self.window.as_mut().filter(|_| windowed).map(|window| &mut window.keys);
+        let pending = self.partition.as_mut().filter(|partition| partition.after_window == windowed);
         let pending = pending.map(|partition| &mut partition.keys);
-        for (key, ty) in of_window.into_iter().chain(pending).flatten() {
+        for (key, ty) in window_keys.into_iter().chain(pending).flatten() {
             take(self.graph, key, ty);
         }
     }
@@ -108,7 +108,7 @@ impl Chain<'_, '_> {
         let event = ty.map_or(&self.ast.name.name, |ty| &ty.name).clone();
         self.project(word, &items, Some(event));
         self.has_output = true;
-        self.pass(Op::Emit, word.span);
+        self.push_passthrough(Op::Emit, word.span);
     }
 
     /// Returns whether `arg` is the scheduling hint `context: c`. If `c` is a known field and not a context, it is an
@@ -136,12 +136,12 @@ impl Chain<'_, '_> {
             self.expressions.process_call(&arg.value, &mut scope)
         });
         let (function, args) = call.clone().unwrap_or_default();
-        let layout = self.graph.open_behind(columns);
+        let layout = self.graph.open_with(columns);
         let op = Op::Process { function, args, carried };
         let node = self.graph.add(op, vec![self.record.node], layout, self.stream, word.span);
         self.replace(node, RecordShape::unknown(), Some(self.ast.name.name.clone()));
         if call.is_none() {
-            self.forget();
+            self.invalidate_shape();
         }
     }
 
@@ -153,8 +153,13 @@ impl Chain<'_, '_> {
         self.drop_partition();
         let keys = self.keys(args);
         let behind_window = self.stage == ChainStage::Windowed;
-        self.partition =
-            Some(PartitionClause { keys, word: word.span, used: args.is_empty(), behind_window, args: args.to_vec() });
+        self.partition = Some(PartitionClause {
+            keys,
+            word: word.span,
+            used: args.is_empty(),
+            after_window: behind_window,
+            args: args.to_vec(),
+        });
     }
 
     pub(super) fn keys(&mut self, args: &[Arg]) -> Vec<(Key, Type)> {

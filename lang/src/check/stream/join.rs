@@ -18,10 +18,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// The default join window.
-const WINDOW_NS: i64 = 60_000_000_000;
+const DEFAULT_WINDOW_NS: i64 = 60_000_000_000;
 
 /// The maximum number of join inputs. A bare field name may resolve to every one of them.
-const JOIN_INPUTS: usize = 128;
+const MAX_JOIN_INPUTS: usize = 128;
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
     /// Checks the inputs of a join and returns its output record and clock.
@@ -33,8 +33,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         inputs: &[InputClause],
         stream: StreamId,
     ) -> (StreamRecord, Vec<ClockTerm>) {
-        self.refuse_doubles(inputs);
-        self.refuse_double_inputs(inputs);
+        self.report_duplicate_aliases(inputs);
+        self.report_duplicate_inputs(inputs);
         if kind != JoinKind::Inner && inputs.len() > 2 {
             let problem = Diagnostic::new("E0907", word, "outer joins of more than two inputs are not supported yet");
             self.expressions.report(problem.help("join two of them, then join the result with the third"));
@@ -43,14 +43,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let problem = Diagnostic::new("W0509", word, "join has one input: each of its records is a row by itself");
             self.expressions.report(problem.help("add a second input: join(A, B)"));
         }
-        if inputs.len() > JOIN_INPUTS {
-            let message = format!("a join of more than {JOIN_INPUTS} inputs is not supported yet");
+        if inputs.len() > MAX_JOIN_INPUTS {
+            let message = format!("a join of more than {MAX_JOIN_INPUTS} inputs is not supported yet");
             self.expressions.report(
                 Diagnostic::new("E0900", word, message).help("join some of them, then join the result with the rest"),
             );
         }
-        let inputs = &inputs[..inputs.len().min(JOIN_INPUTS)];
-        self.ask_for_condition(ast, word, inputs);
+        let inputs = &inputs[..inputs.len().min(MAX_JOIN_INPUTS)];
+        self.check_join_clauses(ast, word, inputs);
         let event = ast.name.name.clone();
         let mut matched = MatchShape::new(self.graph.composite(), MatchKind::Join, event.clone());
         let mut clock = Vec::new();
@@ -61,13 +61,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             conditions: Vec::new(),
             equalities: Vec::new(),
             residual: None,
-            window: WINDOW_NS,
+            window: DEFAULT_WINDOW_NS,
             items: Vec::new(),
             whole: false,
         };
-        for (place, input) in (0..).zip(inputs) {
-            let reading = self.reading(&input.source, stream);
-            self.refuse_late(&reading, input.source.span);
+        for (index, input) in (0..).zip(inputs) {
+            let reading = self.resolve_source(&input.source, stream);
+            self.reject_late(&reading, input.source.span);
             clock = join_clocks(clock, &reading.clock);
             let own = input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source);
             let given = input.name.iter().chain(&input.alias).map(|name| name.name.clone());
@@ -81,15 +81,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             by_type.push(reading.names.clone());
             let NamedSource { node, shape, .. } = reading;
             let prefix = own.name.clone();
-            matched.push(MatchPart { names, prefix, node, place, shape, repeats: false, shown: true });
+            matched.push(MatchPart { names, prefix, node, slot: index, shape, repeats: false, visible: true });
         }
         // Explicit names take precedence. An input can also be named by its source or event type (even through
         // filters), if that name is unique.
         let sources: Vec<Vec<Arc<str>>> = inputs.iter().map(|input| vec![input.source.name.clone()]).collect();
         for all in [sources, by_type] {
             for (part, names) in all.iter().enumerate() {
-                let is_alone = |name: &&Arc<str>| all.iter().filter(|names| names.contains(name)).count() == 1;
-                for name in names.iter().filter(is_alone) {
+                let is_unique = |name: &&Arc<str>| all.iter().filter(|names| names.contains(name)).count() == 1;
+                for name in names.iter().filter(is_unique) {
                     matched.name(part, name.clone());
                 }
             }
@@ -106,9 +106,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// Reports a missing `.on` (E0507) or `.window` (W0502).
-    fn ask_for_condition(&mut self, ast: &StreamDecl, word: Span, inputs: &[InputClause]) {
+    fn check_join_clauses(&mut self, ast: &StreamDecl, word: Span, inputs: &[InputClause]) {
         let is = |op: &AstOp, name: &str| matches!(op, AstOp::Call(word, _) if &*word.name == name);
-        if super::chain::is_vague(&ast.ops) {
+        if super::chain::has_unknown_operator(&ast.ops) {
             return;
         }
         if !ast.ops.iter().any(|op| is(op, "on")) && inputs.iter().all(|input| input.on.is_empty()) {
@@ -124,7 +124,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
 impl Streams<'_, '_> {
     /// Reports duplicate input names (E0213).
-    pub(super) fn refuse_double_inputs(&mut self, inputs: &[InputClause]) {
+    pub(super) fn report_duplicate_inputs(&mut self, inputs: &[InputClause]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for name in inputs.iter().map(|input| input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source)) {
             if !seen.insert(&name.name) {
@@ -138,7 +138,7 @@ impl Streams<'_, '_> {
 impl Chain<'_, '_> {
     /// Returns whether the current records are join rows.
     pub(super) fn is_join(&self) -> bool {
-        self.record.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Join)
+        self.record.matched.as_ref().is_some_and(|matched| matched.kind == MatchKind::Join)
     }
 
     /// Checks the `on` conditions inside the join's parentheses.
@@ -176,7 +176,9 @@ impl Chain<'_, '_> {
         conjuncts::split(condition, &mut conjuncts);
         let Some(join) = self.own_join() else { return };
         for conjunct in conjuncts {
-            match conjuncts::equality(&conjunct).and_then(|(left, right)| Some((of_input(left)?, of_input(right)?))) {
+            match conjuncts::equality(&conjunct)
+                .and_then(|(left, right)| Some((single_input(left)?, single_input(right)?)))
+            {
                 Some((left, right)) if left.0 != right.0 => add_equality(&mut join.equalities, left, right),
                 _ => join.residual = conjuncts::all(join.residual.take().into_iter().chain([conjunct])),
             }
@@ -185,7 +187,7 @@ impl Chain<'_, '_> {
 
     /// The join that the chain begins with.
     fn own_join(&mut self) -> Option<&mut Join> {
-        let matched = self.record.matched.as_ref().filter(|matched| matched.of == MatchKind::Join)?;
+        let matched = self.record.matched.as_ref().filter(|matched| matched.kind == MatchKind::Join)?;
         match &mut self.graph.composite_node(matched.composite).op {
             Op::Join(join) => Some(join),
             _ => None,
@@ -214,7 +216,7 @@ impl Chain<'_, '_> {
                 }
                 let what = "one positive duration";
                 let help = "the first .window sets the join window: .window(1m)";
-                self.expressions.misfit("window", what, help, word.span);
+                self.expressions.report_invalid_argument("window", what, help, word.span);
             }
         }
     }
@@ -225,7 +227,7 @@ impl Chain<'_, '_> {
 }
 
 /// If `value` reads exactly one input, returns that input and the value rewritten over its columns.
-fn of_input(value: &Expr) -> Option<(u32, Expr)> {
+fn single_input(value: &Expr) -> Option<(u32, Expr)> {
     let reads = conjuncts::reads(value);
     let [input] = reads.parts[..] else { return None };
     let over_columns = |part: &Expr| match part {

@@ -47,11 +47,11 @@ pub(super) fn key_clocks(
     }
     let mut keys: BTreeMap<StreamId, Origins> = BTreeMap::new();
     // An invalid key must not cause follow-on errors.
-    let is_refused = expressions.refusals() > 0;
+    let has_errors = expressions.error_count() > 0;
     for (stream, clause) in clauses {
         match graph.origins(clause.at) {
             Some(origins) => _ = keys.insert(*stream, origins),
-            None if is_refused => {}
+            None if has_errors => {}
             None => {
                 let message = format!("per: requires a field of the input events, but {} is computed", clause.field);
                 let help = "put it on a stream that reads the events, or use the field that the value is computed from";
@@ -70,7 +70,7 @@ pub(super) fn key_clocks(
         } else {
             node.inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
         };
-        if node.op.goes_by_watermark()
+        if node.op.uses_watermark()
             && node.op.properties().time != TimeDependence::Versions
             && let Some(first) = clauses_of_node.first().map(|stream| &clauses[stream])
         {
@@ -87,7 +87,7 @@ pub(super) fn key_clocks(
                         None => clocks.push(KeyClock { columns, operators: vec![operator] }),
                     }
                 }
-                None => expressions.report(lacks_key(&node.op, own, first, &streams[node.stream as usize])),
+                None => expressions.report(missing_key(&node.op, own, first, &streams[node.stream as usize])),
             }
         }
         followed.push(clauses_of_node);
@@ -96,7 +96,7 @@ pub(super) fn key_clocks(
 }
 
 /// Returns E0513 for the stream with the `per:` clause, and W0505 for downstream streams.
-fn lacks_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> Diagnostic {
+fn missing_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> Diagnostic {
     let field = &clause.field;
     let (what, help) = match op {
         Op::Join(_) => ("join", format!("compare it: .on(a.{field} == b.{field})")),
@@ -121,7 +121,7 @@ impl Graph {
     /// and the key expression for each input.
     fn key_from(&self, node: NodeId, wanted: &[&Origins]) -> Option<(Origins, Vec<Expr>)> {
         let inputs = &self.nodes[node as usize].inputs;
-        let of_inputs: Vec<Vec<Expr>> =
+        let input_keys: Vec<Vec<Expr>> =
             match (self.nodes[node as usize].op.properties().distribution, &self.nodes[node as usize].op) {
                 (Distribution::ByKey(key), _) => (0..inputs.len()).map(|input| key.of_input(input)).collect(),
                 // Without arguments, every column is part of the distinct key.
@@ -132,9 +132,9 @@ impl Graph {
                 (_, Op::Distinct { by, .. }) => vec![by.clone()],
                 _ => return None,
             };
-        (0..of_inputs.first()?.len()).find_map(|place| {
+        (0..input_keys.first()?.len()).find_map(|position| {
             // If the program has errors, some inputs may lack a key value.
-            let key: Vec<Expr> = of_inputs.iter().map(|keys| keys.get(place).cloned()).collect::<Option<_>>()?;
+            let key: Vec<Expr> = input_keys.iter().map(|keys| keys.get(position).cloned()).collect::<Option<_>>()?;
             let mut origins = Origins::new();
             for (value, input) in key.iter().zip(inputs) {
                 let Expr::Column(column) = value else { return None };
@@ -154,22 +154,22 @@ impl Graph {
                 origins.insert((input, column));
                 continue;
             }
-            let before = self.before(node, column)?;
-            open.extend(before.into_iter().filter(|place| seen.insert(*place)));
+            let before = self.upstream_columns(node, column)?;
+            open.extend(before.into_iter().filter(|position| seen.insert(*position)));
         }
         Some(origins)
     }
 
     /// Maps a node's column to the columns of its direct inputs.
-    fn before(&self, node: NodeId, column: u32) -> Option<Vec<(NodeId, u32)>> {
+    fn upstream_columns(&self, node: NodeId, column: u32) -> Option<Vec<(NodeId, u32)>> {
         let of = &self.nodes[node as usize];
         let first = *of.inputs.first()?;
         let same = |value: Option<&Expr>| match value {
             Some(Expr::Column(column)) => Some(vec![(first, *column)]),
             _ => None,
         };
-        let of_keys = |keys: Vec<Vec<Expr>>, place: usize| -> Option<Vec<(NodeId, u32)>> {
-            let column = |(input, keys): (&NodeId, Vec<Expr>)| match keys.get(place) {
+        let key_columns = |keys: Vec<Vec<Expr>>, position: usize| -> Option<Vec<(NodeId, u32)>> {
+            let column = |(input, keys): (&NodeId, Vec<Expr>)| match keys.get(position) {
                 Some(Expr::Column(column)) => Some((*input, *column)),
                 _ => None,
             };
@@ -181,19 +181,19 @@ impl Graph {
             | Op::AggregateReleased { aggregate, key }
             | Op::AggregateRunning { aggregate, key } => same(reported_key(aggregate, key, column)),
             Op::Merge(branches) => {
-                let of_branch = |branch: &plan::Branch| {
+                let branch_column = |branch: &plan::Branch| {
                     Some((of.inputs[branch.input as usize], (*branch.columns.get(column as usize)?)?))
                 };
-                branches.iter().map(of_branch).collect()
+                branches.iter().map(branch_column).collect()
             }
             Op::Sequence(sequence) => {
                 let keys = (0..of.inputs.len())
                     .map(|input| sequence.key.iter().filter_map(|key| key.values.get(input).cloned()).collect());
-                of_keys(keys.collect(), key_of_match(sequence, sequence.items.get(column as usize)?)?)
+                key_columns(keys.collect(), match_key_index(sequence, sequence.items.get(column as usize)?)?)
             }
             Op::Join(join) => {
                 let keys = (0..of.inputs.len()).map(|input| join_key(join, input));
-                of_keys(keys.collect(), key_of_row(join, join.items.get(column as usize)?)?)
+                key_columns(keys.collect(), join_key_index(join, join.items.get(column as usize)?)?)
             }
             // The carried columns come first.
             Op::Process { carried, .. } => same(carried.get(column as usize)),
@@ -230,7 +230,7 @@ fn reported_key<'k>(aggregate: &Aggregate, keys: &'k [Key], column: u32) -> Opti
 }
 
 /// Returns the index of the sequence key that a match item reads, directly or as a field of a captured record.
-fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
+fn match_key_index(sequence: &Sequence, item: &Expr) -> Option<usize> {
     let (slot, column) = match item {
         Expr::Key(key) => return Some(*key as usize),
         Expr::Of(slot, column) | Expr::Captured(slot, Capture::First(column) | Capture::At(column, _)) => {
@@ -250,12 +250,12 @@ fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
 }
 
 /// Returns the index of the join key that a row item reads.
-fn key_of_row(join: &Join, item: &Expr) -> Option<usize> {
+fn join_key_index(join: &Join, item: &Expr) -> Option<usize> {
     match item {
         Expr::Of(input, column) => {
             join_key(join, *input as usize).iter().position(|value| *value == Expr::Column(*column))
         }
-        Expr::Coalesce(one, other) => key_of_row(join, one).filter(|key| key_of_row(join, other) == Some(*key)),
+        Expr::Coalesce(one, other) => join_key_index(join, one).filter(|key| join_key_index(join, other) == Some(*key)),
         _ => None,
     }
 }

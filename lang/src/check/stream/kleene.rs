@@ -40,38 +40,38 @@ impl MatchScope<'_> {
                 expressions.report(
                     problem.help("write `X+ as b`, and aggregate over b (`all X` on the first step takes one X)"),
                 );
-                return Some(Resolution::Refused);
+                return Some(Resolution::Invalid);
             }
             (_, Some(_)) => {
                 let problem =
                     Diagnostic::new("E0509", name.span, format!("aggregate {} inside an aggregate", name.name));
                 expressions.report(problem.help("aggregate in one stream, and aggregate its results in a second one"));
-                return Some(Resolution::Refused);
+                return Some(Resolution::Invalid);
             }
             ([part], None) => *part,
             _ => {
                 let problem = Diagnostic::new("E0406", name.span, "an aggregate takes one Kleene alias");
                 expressions.report(problem.help("use an aggregate for each of them"));
-                return Some(Resolution::Refused);
+                return Some(Resolution::Invalid);
             }
         };
         let whole = matches!(&first.value.kind, ExprKind::Name(_)) && &*name.name == "count";
-        let place = self.part(part).place;
+        let slot = self.part(part).slot;
         if whole && args.len() == 1 {
-            return Some(Resolution::Value(TypedExpr { expr: Expr::Captured(place, Capture::Count), ty: Type::Int }));
+            return Some(Resolution::Value(TypedExpr { expr: Expr::Captured(slot, Capture::Count), ty: Type::Int }));
         }
         let called = find(&name.name, arity(args))?;
         if called.function == AggregateFn::TimeAvg {
             let problem = Diagnostic::new("E0505", name.span, "time_avg needs a window");
             expressions.report(problem.help("use it in the .aggregate of a window"));
-            return Some(Resolution::Refused);
+            return Some(Resolution::Invalid);
         }
         let call = BoundCall::new(called, name, args, expressions)?;
         self.over = Some(part);
         let checked = call.check(name, self, expressions);
         self.over = None;
-        let Some((call, ty)) = checked else { return Some(Resolution::Refused) };
-        Some(Resolution::Value(TypedExpr { expr: Expr::Captured(place, Capture::Aggregate(Box::new(call))), ty }))
+        let Some((call, ty)) = checked else { return Some(Resolution::Invalid) };
+        Some(Resolution::Value(TypedExpr { expr: Expr::Captured(slot, Capture::Aggregate(Box::new(call))), ty }))
     }
 
     pub(super) fn previous(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Resolution {
@@ -93,7 +93,7 @@ impl MatchScope<'_> {
         };
         let problem = Diagnostic::new("E0406", name.span, message);
         expressions.report(problem.help("write it in that step: all X where f > prev(b).f as b"));
-        Resolution::Refused
+        Resolution::Invalid
     }
 
     pub(super) fn time_of(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Option<Resolution> {
@@ -102,11 +102,11 @@ impl MatchScope<'_> {
             && let Some(part) = self.find(alias)
         {
             let expr =
-                if self.is_own(part) { Expr::EventTime } else { Expr::Captured(self.part(part).place, Capture::Time) };
+                if self.is_own(part) { Expr::EventTime } else { Expr::Captured(self.part(part).slot, Capture::Time) };
             return Some(Resolution::Value(TypedExpr { expr, ty: Type::Time }));
         }
         let problem = Diagnostic::new("E0301", name.span, "event_time takes an alias");
         expressions.report(problem.help("event_time() is the time of the match"));
-        Some(Resolution::Refused)
+        Some(Resolution::Invalid)
     }
 }

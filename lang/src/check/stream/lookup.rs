@@ -20,12 +20,12 @@ impl Chain<'_, '_> {
             unreachable!("the parser gives the table first")
         };
         let Some(table) = table::find(self.tables, &Ident { name: name.clone(), span: *span }, self.expressions) else {
-            return self.forget();
+            return self.invalidate_shape();
         };
         if self.is_taken(&alias.name) {
             let problem = Diagnostic::new("E0213", alias.span, format!("{} is used twice", alias.name));
             self.expressions.report(problem.help(format!("give the row an alias: {name} as x")));
-            return self.forget();
+            return self.invalidate_shape();
         }
         let bound = self.expressions.bind(
             word,
@@ -35,12 +35,13 @@ impl Chain<'_, '_> {
         let flag = |value: &Value| if let Value::Bool(flag) = value { Some(*flag) } else { None };
         let [outer, all] = [("outer", 1), ("all", 2)].map(|(name, index)| {
             let given = bound.args[index].map(|arg| &arg.value);
-            given.and_then(|of| self.expressions.asked(name, of, "true or false", "without quotes", flag)) == Some(true)
+            given.and_then(|of| self.expressions.expect_constant(name, of, "true or false", "without quotes", flag))
+                == Some(true)
         });
         let extension =
             self.extend(vec![AddedField::row(&alias.name, 0, name, &table.shape)], Some(table.node), word.span);
         let mut rest = Vec::new();
-        let refusals = self.expressions.refusals();
+        let error_count = self.expressions.error_count();
         if let Some(on) = &bound.args[0] {
             conjuncts::split(self.condition(&on.value), &mut rest);
         }
@@ -52,9 +53,9 @@ impl Chain<'_, '_> {
             let (fields, values) = whole.iter().filter_map(|of| self.graph.equated_field(extension, of)).unzip();
             (search, key, rest) = (Some(fields), Some(values), whole);
         }
-        if key.is_none() && bound.ok && self.expressions.refusals() == refusals {
+        if key.is_none() && bound.ok && self.expressions.error_count() == error_count {
             let span = bound.args[0].map_or(word.span, |on| on.value.span);
-            self.expressions.report(lacks_key(&table, name, &alias.name, span));
+            self.expressions.report(missing_key(&table, name, &alias.name, span));
         }
         // Allow for the table's out-of-order tolerance.
         let delay = table.clock.iter().map(|term| term.delay).max().unwrap_or_default();
@@ -98,10 +99,12 @@ impl Graph {
     /// Removes the conjunct that equates a key part with a record value. Returns that value, rewritten over the
     /// lookup's input.
     fn take_key(&self, extension: ExtensionId, part: &Arc<str>, conjuncts: &mut Vec<Expr>) -> Option<Expr> {
-        let (place, value) = conjuncts.iter().enumerate().find_map(|(place, conjunct)| {
-            self.equated_field(extension, conjunct).filter(|(field, _)| field == part).map(|(_, value)| (place, value))
+        let (position, value) = conjuncts.iter().enumerate().find_map(|(position, conjunct)| {
+            self.equated_field(extension, conjunct)
+                .filter(|(field, _)| field == part)
+                .map(|(_, value)| (position, value))
         })?;
-        conjuncts.remove(place);
+        conjuncts.remove(position);
         Some(value)
     }
 
@@ -112,10 +115,10 @@ impl Graph {
         let before = |expr: &Expr| {
             if let ColumnSource::Input(column) = source(expr)? { Some(Expr::Column(*column)) } else { None }
         };
-        let value = |of_row: &Expr, other: &Expr| {
-            let is_of_record = other.columns().into_iter().all(|column| before(&Expr::Column(column)).is_some());
-            let ColumnSource::Field(0, field) = source(of_row)? else { return None };
-            is_of_record.then(|| (field.clone(), other.map(&before)))
+        let value = |row_side: &Expr, other: &Expr| {
+            let reads_only_record = other.columns().into_iter().all(|column| before(&Expr::Column(column)).is_some());
+            let ColumnSource::Field(0, field) = source(row_side)? else { return None };
+            reads_only_record.then(|| (field.clone(), other.map(&before)))
         };
         let (left, right) = conjuncts::equality(conjunct)?;
         value(left, right).or_else(|| value(right, left))
@@ -123,7 +126,7 @@ impl Graph {
 }
 
 /// Builds the diagnostic for an incomplete lookup key (E0703).
-fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnostic {
+fn missing_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnostic {
     let parts: Vec<&str> = table.key.iter().map(|(part, _)| &**part).collect();
     let problem =
         Diagnostic::new("E0703", span, format!("on: must specify the key of {name}, which is {}", parts.join(", ")));

@@ -70,19 +70,19 @@ impl<'s> MatchScope<'s> {
     }
 
     /// Creates the scope for a step's condition.
-    pub fn of_step(graph: &'s mut Graph, matched: &'s MatchShape, own: &'s CurrentStep) -> MatchScope<'s> {
+    pub fn for_step(graph: &'s mut Graph, matched: &'s MatchShape, own: &'s CurrentStep) -> MatchScope<'s> {
         MatchScope { graph, matched, own: Some(own), over: None }
     }
 
-    fn of(&self, object: Object) -> (usize, PartForm) {
+    fn decode_object(&self, object: Object) -> (usize, PartForm) {
         match object.0.checked_sub(INDEXED) {
-            Some(number) => (self.graph.noted_index(self.matched.composite, number).0, PartForm::At(number)),
+            Some(number) => (self.graph.stored_index(self.matched.composite, number).0, PartForm::At(number)),
             None => ((object.0 / FORMS) as usize, ALL_FORMS[(object.0 % FORMS) as usize]),
         }
     }
 
     pub fn name_of(&self, object: Object) -> Arc<str> {
-        let part = self.part(self.of(object).0);
+        let part = self.part(self.decode_object(object).0);
         part.names.first().unwrap_or(&part.prefix).clone()
     }
 
@@ -106,30 +106,30 @@ impl<'s> MatchScope<'s> {
     fn read(&mut self, part: usize, form: PartForm, name: &Arc<str>) -> Option<TypedExpr> {
         if let Some(own) = self.own.filter(|_| self.is_own(part)) {
             if form == PartForm::Itself && self.over != Some(part) {
-                return self.tried(own, name);
+                return self.candidate_field(own, name);
             }
             let ty = own.part.field_type(name)?;
-            let place = own.part.place;
-            let column = self.graph.slot_column(self.matched.composite, place, name, &ty);
-            return Some(TypedExpr { expr: self.form(form, place, column), ty });
+            let slot = own.part.slot;
+            let column = self.graph.slot_column(self.matched.composite, slot, name, &ty);
+            return Some(TypedExpr { expr: self.form(form, slot, column), ty });
         }
         let index = match form {
-            PartForm::At(number) => Some(self.graph.noted_index(self.matched.composite, number).1),
+            PartForm::At(number) => Some(self.graph.stored_index(self.matched.composite, number).1),
             _ => None,
         };
-        self.matched.field(self.graph, part, name, |place, column| captured(form, index, place, column))
+        self.matched.field(self.graph, part, name, |slot, column| captured(form, index, slot, column))
     }
 
-    fn form(&self, form: PartForm, place: u32, column: u32) -> Expr {
+    fn form(&self, form: PartForm, slot: u32, column: u32) -> Expr {
         let index = match form {
-            PartForm::At(number) => Some(self.graph.noted_index(self.matched.composite, number).1),
+            PartForm::At(number) => Some(self.graph.stored_index(self.matched.composite, number).1),
             _ => None,
         };
-        captured(form, index, place, column)
+        captured(form, index, slot, column)
     }
 
     /// Reads a field of the candidate record.
-    fn tried(&mut self, own: &CurrentStep, name: &Arc<str>) -> Option<TypedExpr> {
+    fn candidate_field(&mut self, own: &CurrentStep, name: &Arc<str>) -> Option<TypedExpr> {
         let ty = own.part.field_type(name)?;
         let column = self.graph.column(own.node, name, &ty);
         let expr = column.map_or(Expr::Const(Value::Null), Expr::Column);
@@ -142,7 +142,7 @@ impl<'s> MatchScope<'s> {
         let problem = Diagnostic::new("E0206", name.span, format!("{of} has no field {}", name.name));
         let help = expressions.did_you_mean(&name.name, || part.shape.fields.keys().collect());
         expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
-        Resolution::Refused
+        Resolution::Invalid
     }
 
     /// Resolves a bare name as a field of the candidate record.
@@ -151,11 +151,11 @@ impl<'s> MatchScope<'s> {
         if !open && !own.part.shape.fields.contains_key(name) {
             return None;
         }
-        self.tried(own, name)
+        self.candidate_field(own, name)
     }
 
     /// Resolves a bare field name in a join to the first non-null value among the inputs.
-    fn first_of_inputs(&mut self, name: &Arc<str>, open: bool) -> Option<TypedExpr> {
+    fn coalesce_inputs(&mut self, name: &Arc<str>, open: bool) -> Option<TypedExpr> {
         if !open && !self.matched.parts.iter().any(|part| part.shape.fields.contains_key(name)) {
             return None;
         }
@@ -179,9 +179,9 @@ impl<'s> MatchScope<'s> {
 
     /// Reads a field, if the record declares it.
     fn declared_field(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
-        let first = match self.matched.of {
+        let first = match self.matched.kind {
             _ if self.own.is_some() => return self.own_value(name, false),
-            MatchKind::Join => self.first_of_inputs(name, false),
+            MatchKind::Join => self.coalesce_inputs(name, false),
             MatchKind::Sequence => None,
         };
         let is_declared = first.is_none() && self.matched.declares(name);
@@ -189,10 +189,10 @@ impl<'s> MatchScope<'s> {
     }
 
     fn bare(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
-        match self.matched.of {
+        match self.matched.kind {
             _ if self.own.is_some() => self.own_value(name, false),
             MatchKind::Join => {
-                self.first_of_inputs(name, false).or_else(|| self.matched.record_field(self.graph, name))
+                self.coalesce_inputs(name, false).or_else(|| self.matched.record_field(self.graph, name))
             }
             // Constants take precedence over undeclared fields of a forecast's event.
             MatchKind::Sequence
@@ -209,12 +209,12 @@ impl<'s> MatchScope<'s> {
 }
 
 /// Builds the expression that reads a column of a captured record.
-fn captured(form: PartForm, index: Option<Expr>, place: u32, column: u32) -> Expr {
+fn captured(form: PartForm, index: Option<Expr>, slot: u32, column: u32) -> Expr {
     match (form, index) {
-        (PartForm::Previous, _) => Expr::Captured(place, Capture::Previous(column)),
-        (PartForm::First, _) => Expr::Captured(place, Capture::First(column)),
-        (PartForm::At(_), Some(index)) => Expr::Captured(place, Capture::At(column, Box::new(index))),
-        _ => Expr::Of(place, column),
+        (PartForm::Previous, _) => Expr::Captured(slot, Capture::Previous(column)),
+        (PartForm::First, _) => Expr::Captured(slot, Capture::First(column)),
+        (PartForm::At(_), Some(index)) => Expr::Captured(slot, Capture::At(column, Box::new(index))),
+        _ => Expr::Of(slot, column),
     }
 }
 
@@ -227,9 +227,9 @@ impl Scope for MatchScope<'_> {
     }
 
     fn open_field(&mut self, name: &Ident, _: &mut Expressions) -> Resolution {
-        match self.matched.of {
+        match self.matched.kind {
             _ if self.own.is_some() => self.own_value(&name.name, true),
-            MatchKind::Join => self.first_of_inputs(&name.name, true),
+            MatchKind::Join => self.coalesce_inputs(&name.name, true),
             MatchKind::Sequence => self.matched.summary.and_then(|_| self.matched.record_field(self.graph, &name.name)),
         }
         .map_or(Resolution::Unknown, Resolution::Value)
@@ -242,25 +242,25 @@ impl Scope for MatchScope<'_> {
         {
             return field;
         }
-        let (part, form) = self.of(object);
+        let (part, form) = self.decode_object(object);
         let of = self.part(part);
-        let place = of.place;
+        let slot = of.slot;
         let repeats = of.repeats && form == PartForm::Itself && self.over != Some(part);
         let ty = types::open_map();
-        let is_tried = self.is_own(part) && form == PartForm::Itself && self.over.is_none() && !repeats;
-        if let Some(own) = self.own.filter(|_| is_tried) {
+        let is_candidate = self.is_own(part) && form == PartForm::Itself && self.over.is_none() && !repeats;
+        if let Some(own) = self.own.filter(|_| is_candidate) {
             self.graph.need_whole(own.node);
             return TypedExpr { expr: Expr::Record, ty };
         }
         let node = self.part(part).node;
-        self.graph.need_part(self.matched.composite, place, node);
-        let records = Expr::Captured(place, Capture::Records);
+        self.graph.need_part(self.matched.composite, slot, node);
+        let records = Expr::Captured(slot, Capture::Records);
         let index = |index| Expr::Index(Box::new(records.clone()), Box::new(index));
         match form {
             PartForm::Itself if repeats => TypedExpr { expr: records, ty: Type::Array(Box::new(ty)) },
-            PartForm::Itself => TypedExpr { expr: Expr::Captured(place, Capture::Record), ty },
+            PartForm::Itself => TypedExpr { expr: Expr::Captured(slot, Capture::Record), ty },
             PartForm::At(number) => {
-                TypedExpr { expr: index(self.graph.noted_index(self.matched.composite, number).1), ty }
+                TypedExpr { expr: index(self.graph.stored_index(self.matched.composite, number).1), ty }
             }
             PartForm::First => TypedExpr { expr: index(Expr::Const(Value::Int(0))), ty },
             PartForm::Last | PartForm::Previous => TypedExpr { expr: index(Expr::Const(Value::Int(-1))), ty },
@@ -268,14 +268,14 @@ impl Scope for MatchScope<'_> {
     }
 
     fn member(&mut self, at: Object, name: &Ident, expressions: &mut Expressions) -> Resolution {
-        let (part, form) = self.of(at);
+        let (part, form) = self.decode_object(at);
         if self.part(part).repeats && form == PartForm::Itself && self.over != Some(part) {
-            let place = self.part(part).place;
+            let slot = self.part(part).slot;
             match &*name.name {
                 "first" => return Resolution::Object(object(part, PartForm::First)),
                 "last" => return Resolution::Object(object(part, PartForm::Last)),
                 "len" | "count" => {
-                    return Resolution::Value(TypedExpr { expr: Expr::Captured(place, Capture::Count), ty: Type::Int });
+                    return Resolution::Value(TypedExpr { expr: Expr::Captured(slot, Capture::Count), ty: Type::Int });
                 }
                 _ => {}
             }
@@ -287,7 +287,7 @@ impl Scope for MatchScope<'_> {
     }
 
     fn index(&mut self, at: Object, index: &AstExpr, expressions: &mut Expressions) -> Resolution {
-        let (part, form) = self.of(at);
+        let (part, form) = self.decode_object(at);
         if form != PartForm::Itself || !self.part(part).repeats || self.over == Some(part) {
             let field = match &index.kind {
                 ExprKind::Str(name) if !name.ends_with(' ') => self.read(part, form, name),
@@ -298,7 +298,7 @@ impl Scope for MatchScope<'_> {
         let index = expressions.check(index, self);
         // Other index types fall back to array indexing, which reports the error.
         if types::is_unknown(&index.ty) || index.ty == Type::Int {
-            let number = self.graph.note_index(self.matched.composite, part, index.expr);
+            let number = self.graph.store_index(self.matched.composite, part, index.expr);
             Resolution::Object(object(part, PartForm::At(number)))
         } else {
             Resolution::Unknown
@@ -314,9 +314,9 @@ impl Scope for MatchScope<'_> {
             return Some(Resolution::Value(TypedExpr { expr: Expr::Const(Value::Str(event.clone())), ty: Type::Str }));
         }
         match &*name.name {
-            "prev" if self.matched.of != MatchKind::Join => Some(self.previous(name, args, expressions)),
+            "prev" if self.matched.kind != MatchKind::Join => Some(self.previous(name, args, expressions)),
             "event_time" => self.time_of(name, args, expressions),
-            known if self.matched.of != MatchKind::Join && is_aggregate(known, arity(args)) => {
+            known if self.matched.kind != MatchKind::Join && is_aggregate(known, arity(args)) => {
                 self.aggregate(name, args, expressions)
             }
             _ => None,

@@ -23,12 +23,12 @@ pub(super) struct MatchPart {
     /// The node that produces the part's records, or one of several.
     pub node: NodeId,
     /// The join input or sequence slot.
-    pub place: u32,
+    pub slot: u32,
     pub shape: RecordShape,
     pub repeats: bool,
     /// Whether the part's fields appear in the flattened record. False for a second unaliased step of the same type,
     /// and for members of an aliased OR.
-    pub shown: bool,
+    pub visible: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) enum SummaryKind {
 #[derive(Debug)]
 pub(super) struct MatchShape {
     pub composite: CompositeId,
-    pub of: MatchKind,
+    pub kind: MatchKind,
     /// The stream's name: its records' event type.
     pub event: Arc<str>,
     pub parts: Vec<MatchPart>,
@@ -78,7 +78,7 @@ impl MatchShape {
         let by_prefix = HashMap::new();
         MatchShape {
             composite,
-            of,
+            kind: of,
             event,
             parts: Vec::new(),
             by_name,
@@ -93,11 +93,11 @@ impl MatchShape {
 
     /// Adds a part. If names or prefixes clash, the first part wins.
     pub fn push(&mut self, mut part: MatchPart) {
-        let place = self.parts.len();
+        let index = self.parts.len();
         for name in &part.names {
-            self.by_name.entry(name.clone()).or_insert(place);
+            self.by_name.entry(name.clone()).or_insert(index);
         }
-        part.shown = part.shown && *self.by_prefix.entry(part.prefix.clone()).or_insert(place) == place;
+        part.visible = part.visible && *self.by_prefix.entry(part.prefix.clone()).or_insert(index) == index;
         self.parts.push(part);
     }
 
@@ -129,19 +129,19 @@ impl MatchShape {
         let own = self.event_parts().flat_map(|part| self.parts[part].shape.fields.keys());
         let own = own.filter(|name| !self.results.iter().any(|(result, _)| result == *name));
         let mut fields: Vec<(Arc<str>, Type)> = own.map(|name| (name.clone(), self.event_field_type(name))).collect();
-        for part in self.parts.iter().filter(|part| part.shown) {
+        for part in self.parts.iter().filter(|part| part.visible) {
             let own = |(field, ty): (&Arc<str>, &Type)| (format!("{}_{field}", part.prefix).into(), ty.clone());
             fields.extend(part.shape.fields.iter().map(own));
             if part.repeats {
                 fields.push((format!("_count_{}", part.prefix).into(), Type::Int));
             }
         }
-        if self.of == MatchKind::Sequence {
+        if self.kind == MatchKind::Sequence {
             fields.extend(self.keys.iter().cloned());
             fields.push(("_partition".into(), Type::Str));
             fields.extend(self.results.iter().cloned());
         }
-        RecordShape { open: self.parts.iter().any(|part| part.shown && part.shape.open), ..RecordShape::of(fields) }
+        RecordShape { open: self.parts.iter().any(|part| part.visible && part.shape.open), ..RecordShape::of(fields) }
     }
 
     /// Returns the names of all parts.
@@ -151,12 +151,12 @@ impl MatchShape {
 
     /// Resolves a flattened field: `alias_f`, `_count_alias`, a key or `_partition`.
     pub fn record_field(&self, graph: &mut Graph, name: &Arc<str>) -> Option<TypedExpr> {
-        if let Some((place, (_, ty))) = (0..).zip(&self.results).find(|(_, (result, _))| result == name) {
-            return Some(TypedExpr { expr: Expr::Aggregate(place), ty: ty.clone() });
+        if let Some((index, (_, ty))) = (0..).zip(&self.results).find(|(_, (result, _))| result == name) {
+            return Some(TypedExpr { expr: Expr::Aggregate(index), ty: ty.clone() });
         }
-        if self.of == MatchKind::Sequence {
-            if let Some((place, (_, ty))) = (0..).zip(&self.keys).find(|(_, (key, _))| key == name) {
-                return Some(TypedExpr { expr: Expr::Key(place), ty: ty.clone() });
+        if self.kind == MatchKind::Sequence {
+            if let Some((index, (_, ty))) = (0..).zip(&self.keys).find(|(_, (key, _))| key == name) {
+                return Some(TypedExpr { expr: Expr::Key(index), ty: ty.clone() });
             }
             if &**name == "_partition" {
                 return Some(TypedExpr { expr: Expr::Partition, ty: Type::Str });
@@ -168,11 +168,11 @@ impl MatchShape {
         if let Some(&part) = name.strip_prefix("_count_").and_then(|prefix| self.by_prefix.get(prefix))
             && self.parts[part].repeats
         {
-            return Some(TypedExpr { expr: Expr::Captured(self.parts[part].place, Capture::Count), ty: Type::Int });
+            return Some(TypedExpr { expr: Expr::Captured(self.parts[part].slot, Capture::Count), ty: Type::Int });
         }
-        let of_part =
+        let part_field =
             self.split(name).into_iter().find_map(|(part, field)| self.field(graph, part, &field.into(), Expr::Of));
-        of_part.or_else(|| self.event_field(graph, name))
+        part_field.or_else(|| self.event_field(graph, name))
     }
 
     /// Returns the parts that the event of a forecast can be in.
@@ -190,7 +190,7 @@ impl MatchShape {
         for part in self.event_parts() {
             let Some(value) = self.field(graph, part, name, Expr::Of) else { continue };
             let slots =
-                [Expr::Aggregate(self.results.len() as u32), Expr::Const(Value::Int(self.parts[part].place.into()))];
+                [Expr::Aggregate(self.results.len() as u32), Expr::Const(Value::Int(self.parts[part].slot.into()))];
             let [captured, own] = slots.map(Box::new);
             let otherwise = Box::new(expr.unwrap_or(Expr::Const(Value::Null)));
             expr = Some(Expr::If(Box::new(Expr::Binary(BinOp::Eq, captured, own)), Box::new(value.expr), otherwise));
@@ -201,8 +201,8 @@ impl MatchShape {
     /// Returns whether `name` is a declared field of the flattened record.
     pub fn declares(&self, name: &str) -> bool {
         let is_declared = |(part, field): (usize, &str)| self.parts[part].shape.fields.contains_key(field);
-        let is_of_event = self.event_parts().any(|part| self.parts[part].shape.fields.contains_key(name));
-        is_of_event
+        let is_event_field = self.event_parts().any(|part| self.parts[part].shape.fields.contains_key(name));
+        is_event_field
             || self.keys.iter().chain(&self.results).any(|(key, _)| **key == *name)
             || self.split(name).into_iter().any(is_declared)
     }
@@ -223,15 +223,15 @@ impl MatchShape {
 
     /// `match_start`, `match_end`, `match_duration_ms`
     pub fn match_bound(&self, name: &str) -> Option<TypedExpr> {
-        if self.of != MatchKind::Sequence {
+        if self.kind != MatchKind::Sequence {
             return None;
         }
         match name {
             "match_start" => Some(TypedExpr { expr: Expr::MatchStart, ty: Type::Time }),
             "match_end" => Some(TypedExpr { expr: Expr::EventTime, ty: Type::Time }),
             "match_duration_ms" => {
-                let took = Expr::Binary(BinOp::Sub, Box::new(Expr::EventTime), Box::new(Expr::MatchStart));
-                Some(TypedExpr { expr: Expr::Call(Builtin::Millis, vec![took]), ty: Type::Int })
+                let duration = Expr::Binary(BinOp::Sub, Box::new(Expr::EventTime), Box::new(Expr::MatchStart));
+                Some(TypedExpr { expr: Expr::Call(Builtin::Millis, vec![duration]), ty: Type::Int })
             }
             _ => None,
         }
@@ -247,13 +247,13 @@ impl MatchShape {
     ) -> Option<TypedExpr> {
         let part = &self.parts[part];
         let ty = part.field_type(name)?;
-        let column = match self.of {
+        let column = match self.kind {
             MatchKind::Join => graph.column(part.node, name, &ty),
-            _ => Some(graph.slot_column(self.composite, part.place, name, &ty)),
+            _ => Some(graph.slot_column(self.composite, part.slot, name, &ty)),
         };
         // A window's first result has no `_revision`, so it defaults to 0.
         let expr = match column {
-            Some(column) => read(part.place, column),
+            Some(column) => read(part.slot, column),
             None => Expr::Const(Value::Null),
         };
         let zero = || Box::new(Expr::Const(Value::Int(0)));

@@ -8,57 +8,57 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 /// Renumbers the slots that start at `from` to start at `to`, and drops the unused ones.
-pub(super) fn place(sequence: &mut Sequence, from: u32, to: u32) {
-    let places = MemberPlaces { from, to, read: RefCell::default() };
+pub(super) fn assign(sequence: &mut Sequence, from: u32, to: u32) {
+    let renumbering = SlotRenumbering { from, to, read: RefCell::default() };
     for item in &mut sequence.items {
-        places.renumber(item);
+        renumbering.renumber(item);
     }
     if let Some(MatchSkip::ToFirst(slot) | MatchSkip::ToLast(slot)) = &mut sequence.skip {
-        *slot = places.of(*slot);
-        places.read.borrow_mut().insert(*slot);
+        *slot = renumbering.map_slot(*slot);
+        renumbering.read.borrow_mut().insert(*slot);
     }
     let elements = sequence.alternatives.iter_mut().flatten().flat_map(super::composite::events_of);
     let mut events: Vec<&mut SequenceEvent> = elements.chain(&mut sequence.nots).chain(&mut sequence.untils).collect();
     for event in &mut events {
-        event.slot = places.of(event.slot);
+        event.slot = renumbering.map_slot(event.slot);
         for (_, captured) in &mut event.equalities {
-            places.renumber(captured);
+            renumbering.renumber(captured);
         }
         if let Some(condition) = &mut event.condition {
-            places.renumber(condition);
+            renumbering.renumber(condition);
         }
         for note in &mut event.notes {
             match note {
                 Note::Print(items) => {
                     for item in items.iter_mut() {
-                        places.renumber(item);
+                        renumbering.renumber(item);
                     }
                 }
                 Note::Log { message, data, .. } => {
                     for part in message.iter_mut().chain(data) {
-                        places.renumber(part);
+                        renumbering.renumber(part);
                     }
                 }
             }
         }
     }
-    let read = places.read.borrow();
+    let read = renumbering.read.borrow();
     for event in events {
         if let Some(member) = &mut event.member {
-            member.slot = places.of(member.slot);
+            member.slot = renumbering.map_slot(member.slot);
         }
         event.member.take_if(|member| !read.contains(&member.slot));
     }
 }
 
-struct MemberPlaces {
+struct SlotRenumbering {
     from: u32,
     to: u32,
     read: RefCell<BTreeSet<u32>>,
 }
 
-impl MemberPlaces {
-    fn of(&self, slot: u32) -> u32 {
+impl SlotRenumbering {
+    fn map_slot(&self, slot: u32) -> u32 {
         // An absence has no slot.
         if slot == u32::MAX { slot } else { slot.checked_sub(self.from).map_or(slot, |member| self.to + member) }
     }
@@ -69,7 +69,7 @@ impl MemberPlaces {
 
     fn renumbered(&self, expr: &Expr) -> Expr {
         let of = |slot: u32| {
-            let slot = self.of(slot);
+            let slot = self.map_slot(slot);
             self.read.borrow_mut().insert(slot);
             slot
         };

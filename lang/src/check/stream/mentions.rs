@@ -59,16 +59,16 @@ pub(super) fn last_mentions<'n>(ops: &[AstOp], wanted: &[&'n str]) -> Vec<(&'n s
 }
 
 /// Functions that iterate over a list. A Kleene alias passed to them means the whole list.
-const OVER_LISTS: [&str; 4] = ["map", "filter", "any", "all"];
+const LIST_FUNCTIONS: [&str; 4] = ["map", "filter", "any", "all"];
 
 /// Collects the names that may refer to a single Kleene element.
 pub(super) fn elements<'e>(expr: &'e AstExpr, found: &mut Vec<&'e Arc<str>>) {
     let mut lists = Vec::new();
     walk(expr, &mut |expr| match &expr.kind {
-        ExprKind::Call(function, args) if OVER_LISTS.contains(&&*function.name) => {
+        ExprKind::Call(function, args) if LIST_FUNCTIONS.contains(&&*function.name) => {
             lists.extend(args.first().map(|list| list.value.span));
         }
-        ExprKind::Method(list, function, _) if OVER_LISTS.contains(&&*function.name) => lists.push(list.span),
+        ExprKind::Method(list, function, _) if LIST_FUNCTIONS.contains(&&*function.name) => lists.push(list.span),
         ExprKind::Name(name) if !lists.contains(&expr.span) => found.push(name),
         _ => {}
     });
@@ -76,7 +76,7 @@ pub(super) fn elements<'e>(expr: &'e AstExpr, found: &mut Vec<&'e Arc<str>>) {
 
 /// Returns whether a lambda uses its parameter to index or aggregate a Kleene step, as in `i => b[i].v` or
 /// `x => sum(b.v * x)`.
-pub(super) fn takes_elements(expr: &AstExpr, matched: &MatchShape) -> bool {
+pub(super) fn lambda_reads_kleene(expr: &AstExpr, matched: &MatchShape) -> bool {
     let repeats = |name: &Arc<str>| matched.find(name).is_some_and(|part| matched.parts[part].repeats);
     let mut found = false;
     walk(expr, &mut |expr| {

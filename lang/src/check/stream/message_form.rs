@@ -1,7 +1,7 @@
 //! The `format:` of a `.from`, with the parameters that belong to it.
 
 use super::chain::Chain;
-use super::from::{Params, place, taken, taken_text, text_of};
+use super::from::{Params, argument_span, take_param, take_text, text_of};
 use crate::ast::{Arg, Ident};
 use crate::check::suggestion::did_you_mean;
 use crate::codec::{CodecInfo, CodecUse, Framing};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The formats that need no codec.
 const BUILT_IN: [&str; 4] = ["json", "text", "csv", "hex"];
 /// The parameters of `.from` that only codecs take.
-const OF_CODECS: [&str; 3] = ["schema", "message", "rebirth"];
+const CODEC_PARAMS: [&str; 3] = ["schema", "message", "rebirth"];
 
 pub(super) fn schema_help(codec: &CodecInfo) -> String {
     let has_messages = codec.parameters.contains(&"message");
@@ -44,29 +44,30 @@ impl Chain<'_, '_> {
         word: &Ident,
         args: &[Arg],
     ) -> (MessageForm, Vec<Arc<str>>) {
-        let each = taken_text(params, "each");
-        let fields = match taken(params, "fields") {
+        let each = take_text(params, "each");
+        let fields = match take_param(params, "fields") {
             Some(Value::Array(fields)) => fields.iter().map(|field| to_text(field).into()).collect(),
             _ => Vec::new(),
         };
         let transport = self.transport(connector);
         let of = &self.expressions.connectors[connector as usize];
         let file_format = (transport == Transport::File).then(|| text_of("format", params, of));
-        let of_connector = of.params.iter().filter(|_| matches!(transport, Transport::Bodies | Transport::File));
-        let given = params.iter().chain(of_connector).find(|(name, _)| &**name == "format").map(|(_, of)| to_text(of));
-        let span = place(args, "format").unwrap_or(word.span);
+        let connector_params = of.params.iter().filter(|_| matches!(transport, Transport::Bodies | Transport::File));
+        let given =
+            params.iter().chain(connector_params).find(|(name, _)| &**name == "format").map(|(_, of)| to_text(of));
+        let span = argument_span(args, "format").unwrap_or(word.span);
         let codec = self.expressions.known.codecs.iter().find(|codec| Some(codec.name) == given.as_deref());
-        self.refuse_unused(&OF_CODECS, codec, args);
+        self.check_codec_params(&CODEC_PARAMS, codec, args);
         let settings = CodecUse {
-            schema: taken_text(params, "schema"),
-            message: taken_text(params, "message"),
-            rebirth: taken(params, "rebirth") == Some(Value::Bool(true)),
+            schema: take_text(params, "schema"),
+            message: take_text(params, "message"),
+            rebirth: take_param(params, "rebirth") == Some(Value::Bool(true)),
             ..CodecUse::default()
         };
         let format = match (given.as_deref(), codec) {
             // The connector converts such payloads to JSON.
-            (Some(name), _) if self.is_of_registry(connector, name, args) => Some(MessageFormat::Json),
-            (_, Some(codec)) => Some(self.decoded_by(codec, settings, transport, span, args)),
+            (Some(name), _) if self.uses_registry_schema(connector, name, args) => Some(MessageFormat::Json),
+            (_, Some(codec)) => Some(self.decoder_format(codec, settings, transport, span, args)),
             (Some("text"), _) => Some(MessageFormat::Text),
             (Some("hex"), _) => Some(MessageFormat::Hex),
             (None, _) => None,
@@ -74,8 +75,8 @@ impl Chain<'_, '_> {
             (Some("csv"), _) => Some(MessageFormat::Csv(fields.clone())),
             (Some("json"), _) => Some(MessageFormat::Json),
             (Some(other), _) => {
-                let help = self.other_formats(other, &BUILT_IN, |_| true);
-                Some(self.parsed_as_json(span, format!("format {other} is unknown"), help))
+                let help = self.unknown_format_help(other, &BUILT_IN, |_| true);
+                Some(self.fall_back_to_json(span, format!("format {other} is unknown"), help))
             }
         };
         if format.is_some() && transport != Transport::Bodies {
@@ -83,7 +84,7 @@ impl Chain<'_, '_> {
         }
         let is_csv_file = matches!(file_format.as_deref(), Some("" | "csv"));
         let is_csv = is_csv_file || matches!(format, Some(MessageFormat::Csv(_)));
-        if let Some(place) = place(args, "fields").filter(|_| !is_csv) {
+        if let Some(place) = argument_span(args, "fields").filter(|_| !is_csv) {
             let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
             self.expressions.report(problem.help("add format: \"csv\""));
         }
@@ -99,8 +100,8 @@ impl Chain<'_, '_> {
     }
 
     /// Returns whether the schemas for a format come from the connector's registry.
-    pub(super) fn is_of_registry(&self, connector: u32, format: &str, args: &[Arg]) -> bool {
-        matches!(format, "avro" | "protobuf") && self.has_registry(connector) && place(args, "schema").is_none()
+    pub(super) fn uses_registry_schema(&self, connector: u32, format: &str, args: &[Arg]) -> bool {
+        matches!(format, "avro" | "protobuf") && self.has_registry(connector) && argument_span(args, "schema").is_none()
     }
 
     /// Returns whether payloads in this form cannot name their event type.
@@ -110,9 +111,9 @@ impl Chain<'_, '_> {
     }
 
     /// Reports E0304 for each of `parameters` that is set but not supported by the codec.
-    pub(super) fn refuse_unused(&mut self, parameters: &[&str], codec: Option<&CodecInfo>, args: &[Arg]) {
+    pub(super) fn check_codec_params(&mut self, parameters: &[&str], codec: Option<&CodecInfo>, args: &[Arg]) {
         for name in parameters.iter().filter(|name| !codec.is_some_and(|codec| codec.parameters.contains(name))) {
-            let Some(span) = place(args, name) else { continue };
+            let Some(span) = argument_span(args, name) else { continue };
             let takes = self.expressions.known.codecs.iter().find(|codec| codec.parameters.contains(name));
             let format = takes.map_or("…", |codec| codec.name);
             let problem = Diagnostic::new("E0304", span, format!("{name}: requires format: \"{format}\""));
@@ -121,11 +122,16 @@ impl Chain<'_, '_> {
     }
 
     /// The help for an unknown format.
-    pub(super) fn other_formats(&self, name: &str, built_in: &[&'static str], fits: fn(&&CodecInfo) -> bool) -> String {
+    pub(super) fn unknown_format_help(
+        &self,
+        name: &str,
+        built_in: &[&'static str],
+        fits: fn(&&CodecInfo) -> bool,
+    ) -> String {
         let codecs = self.expressions.known.codecs.iter().filter(fits).map(|codec| codec.name);
         let known: Vec<&str> = built_in.iter().copied().chain(codecs).collect();
-        let near = did_you_mean(name, known.iter().copied());
-        near.unwrap_or_else(|| format!("the formats are {}", known.join(", ")))
+        let suggestion = did_you_mean(name, known.iter().copied());
+        suggestion.unwrap_or_else(|| format!("the formats are {}", known.join(", ")))
     }
 
     fn transport(&self, connector: u32) -> Transport {
@@ -137,7 +143,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    fn decoded_by(
+    fn decoder_format(
         &mut self,
         codec: &CodecInfo,
         settings: CodecUse,
@@ -146,12 +152,12 @@ impl Chain<'_, '_> {
         args: &[Arg],
     ) -> MessageFormat {
         let name = codec.name;
-        if codec.parameters.contains(&"schema") && place(args, "schema").is_none() {
-            return self.parsed_as_json(span, format!("format {name} needs schema:"), schema_help(codec));
+        if codec.parameters.contains(&"schema") && argument_span(args, "schema").is_none() {
+            return self.fall_back_to_json(span, format!("format {name} needs schema:"), schema_help(codec));
         }
         if transport == Transport::Lines && codec.framing != Framing::Lines {
             let help = "use a connector that delivers messages, such as mqtt or http".into();
-            return self.parsed_as_json(span, format!("format {name} cannot be read from lines"), help);
+            return self.fall_back_to_json(span, format!("format {name} cannot be read from lines"), help);
         }
         if transport == Transport::File && codec.framing == Framing::Messages {
             let message = format!("a file cannot delimit {name} messages: only recorded lines are decoded");
@@ -160,14 +166,14 @@ impl Chain<'_, '_> {
         }
         let settings = CodecUse { name: name.into(), is_stateful: codec.is_stateful, ..settings };
         // An empty schema means that the file was unreadable, which is already reported.
-        if let (false, Err(why)) = (settings.schema.as_deref() == Some(""), (codec.check)(&settings)) {
-            let span = place(args, "message").or(place(args, "schema")).unwrap_or(span);
-            self.expressions.report(Diagnostic::new("E0305", span, why));
+        if let (false, Err(reason)) = (settings.schema.as_deref() == Some(""), (codec.check)(&settings)) {
+            let span = argument_span(args, "message").or(argument_span(args, "schema")).unwrap_or(span);
+            self.expressions.report(Diagnostic::new("E0305", span, reason));
         }
         MessageFormat::Codec(settings)
     }
 
-    fn parsed_as_json(&mut self, span: Span, cause: String, help: String) -> MessageFormat {
+    fn fall_back_to_json(&mut self, span: Span, cause: String, help: String) -> MessageFormat {
         let problem = Diagnostic::new("W0205", span, format!("{cause}: messages are parsed as JSON"));
         self.expressions.report(problem.help(help));
         MessageFormat::Json

@@ -15,17 +15,17 @@ mod computed_time;
 mod conjuncts;
 mod count_filter;
 mod elements;
-mod ends;
+mod endpoints;
 mod enrich;
 mod extension;
 mod forecast;
 mod from;
 mod graph;
-mod in_vain;
 mod items;
 mod join;
 mod key_clocks;
 mod kleene;
+mod lints;
 mod lookup;
 mod match_scope;
 mod match_shape;
@@ -95,11 +95,11 @@ struct StreamOutput {
     /// The node for the late records, if any stream reads them.
     late_node: Option<NodeId>,
     /// Whether the records come from `late(…)`.
-    of_late: bool,
+    is_late: bool,
     /// Whether the records have a `_revision`.
     revised: bool,
     /// Whether the chain has an unknown operator.
-    vague: bool,
+    has_unknown_ops: bool,
 }
 
 /// The state for lowering all streams of a program.
@@ -142,7 +142,7 @@ pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::probl
         key_clauses: BTreeMap::new(),
         subscribed,
         time_notations: HashMap::new(),
-        streams: asts.iter().map(|ast| fresh(ast)).collect(),
+        streams: asts.iter().map(|ast| empty_stream(ast)).collect(),
         asts,
     };
     let order = streams.order();
@@ -166,7 +166,7 @@ fn streams_of<'a>(declared: &Declarations<'a>) -> Vec<&'a StreamDecl> {
     streams
 }
 
-fn fresh(ast: &StreamDecl) -> plan::Stream {
+fn empty_stream(ast: &StreamDecl) -> plan::Stream {
     plan::Stream { name: ast.name.name.clone(), node: 0, clock: Vec::new(), used: false, span: ast.name.span }
 }
 
@@ -182,9 +182,9 @@ fn id(index: usize) -> u32 {
 impl<'s, 'a: 's> Streams<'s, 'a> {
     /// Returns the streams in dependency order, and reports cycles.
     fn order(&mut self) -> Vec<usize> {
-        let mut places: HashMap<&Arc<str>, usize> = HashMap::new();
-        for (index, ast) in self.asts.iter().enumerate().filter(|(_, ast)| self.is_meant(ast)) {
-            places.insert(&ast.name.name, index);
+        let mut indices: HashMap<&Arc<str>, usize> = HashMap::new();
+        for (index, ast) in self.asts.iter().enumerate().filter(|(_, ast)| self.is_first_declaration(ast)) {
+            indices.insert(&ast.name.name, index);
         }
         let patterns = patterns_of(self.expressions.declared());
         let uses: Vec<Vec<usize>> = self
@@ -195,20 +195,20 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 let through: Vec<&Arc<str>> =
                     names.iter().filter_map(|name| patterns.get(*name)).flatten().copied().collect();
                 names.extend(through);
-                let mut used: Vec<usize> = names.iter().filter_map(|name| places.get(*name).copied()).collect();
+                let mut used: Vec<usize> = names.iter().filter_map(|name| indices.get(*name).copied()).collect();
                 used.sort_unstable();
                 used.dedup();
                 used
             })
             .collect();
         let order = routing::order(&uses);
-        for circle in &order.circles {
+        for cycle in &order.cycles {
             let names: Vec<&str> =
-                circle.iter().chain(circle.first()).map(|index| &*self.asts[*index].name.name).collect();
-            let has_table = circle.iter().any(|index| self.asts[*index].kind != ChainKind::Stream);
+                cycle.iter().chain(cycle.first()).map(|index| &*self.asts[*index].name.name).collect();
+            let has_table = cycle.iter().any(|index| self.asts[*index].kind != ChainKind::Stream);
             let what = if has_table { "tables and streams" } else { "streams" };
             let message = format!("{what} form a cycle: {}", names.join(" -> "));
-            let problem = Diagnostic::new("E0203", self.asts[circle[0]].name.span, message);
+            let problem = Diagnostic::new("E0203", self.asts[cycle[0]].name.span, message);
             self.expressions.report(problem.help("let one of them read an event type instead"));
         }
         order.streams
@@ -255,17 +255,17 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.idle.extend(idle.into_iter().flat_map(|idle| clock.iter().map(move |term| (term.input, idle))));
         }
         for of in subscriptions {
-            self.agree_on_times(ast, &of.event, &of.times);
-            self.agree_on_columns(ast, &of);
-            self.agree_on_computed_time(ast, &of);
+            self.check_time_notation_conflict(ast, &of.event, &of.times);
+            self.check_column_conflict(ast, &of);
+            self.check_computed_time_conflict(ast, &of);
             self.subscriptions.push(plan::Subscription { idle, ..of });
         }
     }
 
     fn chain(&mut self, ast: &'s StreamDecl, stream: plan::StreamId) {
         let index = stream as usize;
-        let (record, clock, event) = self.begin(ast, stream);
-        let of_late = self.reads_late(ast);
+        let (record, clock, event) = self.lower_source(ast, stream);
+        let late_source = self.reads_late(ast);
         let source_names = record.names.clone();
         let mut chain = Chain::new(&mut self.expressions, &mut self.graph, &self.tables, stream, ast, record, clock);
         chain.is_split = event.as_ref().is_some_and(|event| self.subscribed.is_split(event));
@@ -280,26 +280,27 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         if let StreamSource::Join(_, _, inputs) = &ast.source {
             chain.input_conditions(inputs);
         }
-        chain.of_late = of_late;
+        chain.late_source = late_source;
         if chain.record.matched.is_some() {
             for input in chain.graph.nodes[chain.record.node as usize].inputs.clone() {
                 chain.graph.need_late(input);
             }
             let parts = chain.record.matched.iter().flat_map(|matched| &matched.parts).map(|part| &part.shape);
             let inputs = chain.graph.nodes[chain.record.node as usize].inputs.len();
-            let late_fields = in_vain::fields_of(&ast.name.name, inputs, parts);
+            let late_fields = lints::fields_of(&ast.name.name, inputs, parts);
             let record = StreamRecord::new(chain.record.node, RecordShape::unknown());
             let record = StreamRecord { late_fields, ..record };
             chain.late = Some(Lateness { operator: chain.record.node, record });
         }
         chain.walk();
-        let Chain { record, out_of_order, idle, per, subscriptions, clock, has_output, late, vague, .. } = chain;
+        let Chain { record, out_of_order, idle, per, subscriptions, clock, has_output, late, has_unknown_ops, .. } =
+            chain;
         self.key_clauses.extend(per.map(|per| (stream, per)));
         self.subscribe(ast, subscriptions, idle, &clock);
-        let mere_filters =
+        let only_filters =
             record.replaced.is_empty() && !matches!(ast.source, StreamSource::Merge(..) | StreamSource::Timer(..));
         let mut names = vec![ast.name.name.clone()];
-        if mere_filters {
+        if only_filters {
             let alias = match &ast.source {
                 StreamSource::Step(step) => step.alias.as_ref().map(|alias| alias.name.clone()),
                 _ => None,
@@ -314,32 +315,43 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         stream.clock = clock.clone();
         let alerts = ast.ops.iter().any(|op| matches!(op, AstOp::Call(word, _) if &*word.name == "alert"));
         stream.used = has_output || alerts;
-        let affordable = record.matched.as_ref().is_none_or(|matched| self.graph.afford(matched));
-        if !affordable || std::mem::take(&mut self.graph.overfull) {
+        let within_budget = record.matched.as_ref().is_none_or(|matched| self.graph.charge_field_names(matched));
+        if !within_budget || std::mem::take(&mut self.graph.too_many_fields) {
             let problem =
                 Diagnostic::new("E0900", ast.name.span, "a record with this many fields is not supported yet");
             self.expressions.report(problem.help("emit only the fields you need: .emit(x: a.x)"));
         }
         let typed = record.event.as_ref() == Some(&ast.name.name);
         let node = record.node;
-        let of_late = of_late.is_some();
+        let late_source = late_source.is_some();
         let revised = record.revised;
-        let shape = if affordable { record.into_shape() } else { RecordShape::unknown() };
+        let shape = if within_budget { record.into_shape() } else { RecordShape::unknown() };
         let stream = id(index);
-        let known =
-            StreamOutput { stream, node, shape, names, clock, typed, late, late_node: None, of_late, revised, vague };
-        if self.is_meant(ast) {
+        let known = StreamOutput {
+            stream,
+            node,
+            shape,
+            names,
+            clock,
+            typed,
+            late,
+            late_node: None,
+            is_late: late_source,
+            revised,
+            has_unknown_ops,
+        };
+        if self.is_first_declaration(ast) {
             self.known.insert(ast.name.name.clone(), known);
         }
     }
 
     /// Returns whether this is the first declaration of its name. Duplicates are checked but never read.
-    fn is_meant(&self, ast: &StreamDecl) -> bool {
+    fn is_first_declaration(&self, ast: &StreamDecl) -> bool {
         self.expressions.declared().is_first(&ast.name)
     }
 
     /// Reports unused streams (W0202) and patterns (W0203).
-    fn warn_of_unused(&mut self) {
+    fn warn_on_unused(&mut self) {
         let read: HashSet<Arc<str>> = self.asts.iter().flat_map(|ast| routing::reads(ast)).cloned().collect();
         let declared = self.expressions.declared();
         let patterns = patterns_of(declared);
@@ -372,9 +384,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     fn finish(mut self) -> (Plan, super::problems::Problems) {
-        self.warn_of_unused();
+        self.warn_on_unused();
         self.graph.finish();
-        count_filter::warn_of_count_filters(&self.graph.nodes, &mut self.expressions);
+        count_filter::warn_on_count_filters(&self.graph.nodes, &mut self.expressions);
         let declared = self.expressions.declared();
         for event in declared.event_names() {
             self.graph.declared_input(event);
@@ -405,16 +417,16 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             input.computed_time = self.subscriptions.iter().filter(own).find_map(|of| of.computed_time.clone());
             input.time_field = named.or_else(typed).filter(|_| !input.by_arrival && input.computed_time.is_none());
             input.times = self.time_notations.get(&input.event).map(|(_, times)| times.clone()).unwrap_or_default();
-            let places =
+            let indices =
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);
-            input.subscriptions = places.map(|(place, _)| id(place)).collect();
+            input.subscriptions = indices.map(|(place, _)| id(place)).collect();
         }
         let untyped_event = untyped_event(&self.graph);
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
         row_versions::check_arrival(&self.asts, &self.subscriptions, &mut self.expressions);
-        row_versions::warn_of_version_as_value(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
+        row_versions::warn_on_version_as_value(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
         let checked = self.expressions.finish();
         let plan = Plan {
             version: PLAN_VERSION,
@@ -447,8 +459,8 @@ fn untyped_event(graph: &Graph) -> Option<Arc<str>> {
         plan::Op::Input(input) => Some(&graph.inputs[input as usize]),
         _ => None,
     });
-    let (of_tables, of_streams): (Vec<_>, Vec<_>) = read.partition(|input| input.tables_only);
-    match (&of_streams[..], &of_tables[..]) {
+    let (table_inputs, stream_inputs): (Vec<_>, Vec<_>) = read.partition(|input| input.tables_only);
+    match (&stream_inputs[..], &table_inputs[..]) {
         ([only], _) | ([], [only]) => Some(only.event.clone()),
         _ => None,
     }
@@ -460,7 +472,7 @@ fn patterns_of<'a>(declared: &Declarations<'a>) -> HashMap<&'a Arc<str>, Vec<&'a
     for item in declared.items() {
         if let Item::Pattern(pattern) = item {
             let mut names = Vec::new();
-            routing::of_pattern(&pattern.expr, &mut names);
+            routing::collect_pattern_names(&pattern.expr, &mut names);
             patterns.insert(&pattern.name.name, names);
         }
     }
@@ -472,6 +484,6 @@ fn has_arrow(ast: &StreamDecl) -> bool {
 }
 
 /// Suggests a known name that is similar to `name`.
-fn near(name: &str, known: &[Arc<str>]) -> Option<String> {
+fn suggest(name: &str, known: &[Arc<str>]) -> Option<String> {
     did_you_mean(name, known.iter().map(|name| &**name))
 }

@@ -9,7 +9,7 @@ use crate::plan::{Ending, SelectionStrategy, Sequence, StepGraph};
 use crate::span::Span;
 
 /// The default limit on open runs per key.
-const MAX_RUNS: u64 = 10_000;
+const DEFAULT_MAX_RUNS: u64 = 10_000;
 
 /// The sequence-wide options of a stream.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Modes {
 
     /// Returns the limit on open runs per key.
     pub fn max_runs(&self) -> u64 {
-        self.max_runs.unwrap_or(MAX_RUNS)
+        self.max_runs.unwrap_or(DEFAULT_MAX_RUNS)
     }
 }
 
@@ -56,11 +56,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         if let Some((_, within)) = pattern.and_then(|pattern| pattern.within.first()) {
             modes.bound = self.expressions.positive_duration("within", within);
         }
-        let of_whole = super::sequence::within_of_whole(ast);
+        let overall_within = super::sequence::overall_within_index(ast);
         for (index, op) in ast.ops.iter().enumerate() {
             let AstOp::Call(word, args) = op else { continue };
             match &*word.name {
-                "within" if of_whole.is_some_and(|of_whole| index < of_whole) => {
+                "within" if overall_within.is_some_and(|overall_within| index < overall_within) => {
                     // This one limits a step, or is a duplicate.
                     self.one_argument(word, "d", args);
                 }
@@ -131,9 +131,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// A trailing Kleene step without `within` implies `.each()`. Sets it, reports W0402, and returns whether it did.
-    fn end_with_each(&mut self, endings: &[(Ending, Span)], modes: &mut Modes, ast: &StreamDecl) -> bool {
-        let is_said = modes.within.or(modes.each).or(modes.longest).or(modes.any).is_some();
-        if is_said || super::chain::is_vague(&ast.ops) {
+    fn infer_each(&mut self, endings: &[(Ending, Span)], modes: &mut Modes, ast: &StreamDecl) -> bool {
+        let is_explicit = modes.within.or(modes.each).or(modes.longest).or(modes.any).is_some();
+        if is_explicit || super::chain::has_unknown_operator(&ast.ops) {
             return false;
         }
         let Some(&(_, last)) = endings.iter().find(|(ending, _)| *ending == Ending::Loop) else { return false };
@@ -156,7 +156,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     ) {
         let ending = |(index, list): (usize, &Vec<DraftElement>)| Some((sequence.ending(index), list.last()?.span));
         let endings: Vec<(Ending, Span)> = alternatives.iter().enumerate().filter_map(ending).collect();
-        let is_each_implied = self.end_with_each(&endings, modes, ast);
+        let is_each_implied = self.infer_each(&endings, modes, ast);
         let repeats =
             |list: &Vec<DraftElement>| list.iter().enumerate().any(|(index, element)| element.repeats(index == 0));
         if let (Some(each), false) = (modes.each, alternatives.iter().any(repeats)) {
@@ -184,13 +184,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 ElementKind::Absence => (list[0].span, "needs a within: it says for how long the event is absent"),
                 _ => continue,
             };
-            if modes.within.is_none() && !super::chain::is_vague(&ast.ops) {
+            if modes.within.is_none() && !super::chain::has_unknown_operator(&ast.ops) {
                 let problem = Diagnostic::new("E0402", span, message);
                 self.expressions.report(problem.help("add .within(5m)"));
                 open_ended = true;
             }
         }
-        if modes.within.is_none() && !open_ended && !super::chain::is_vague(&ast.ops) {
+        if modes.within.is_none() && !open_ended && !super::chain::has_unknown_operator(&ast.ops) {
             let problem = Diagnostic::new("W0401", ast.name.span, "sequence without within: runs wait forever");
             self.expressions.report(problem.help(
                 ".within(d) frees old runs, but changes the result: matches that take longer than d are lost. \
@@ -230,7 +230,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             .flatten()
             .flat_map(|of| of.events())
             .any(|event| event.min > 1 || !event.rules.is_default());
-        let is_unrolled = (has_clauses || !sequence.groups.is_empty()) && self.expressions.refusals() == 0;
+        let is_unrolled = (has_clauses || !sequence.groups.is_empty()) && self.expressions.error_count() == 0;
         if is_unrolled && StepGraph::of(sequence).is_none() {
             let problem = Diagnostic::new("E0108", ast.name.span, "this sequence has too many states");
             self.expressions.report(problem.help("lower the counts of nested groups, or split it into two sequences"));

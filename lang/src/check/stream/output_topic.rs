@@ -1,15 +1,15 @@
 //! Templates for an output's topic, URL path or file path, in which `{field}` is replaced per record.
 
 use super::chain::Chain;
-use super::from::place;
-use super::template::{field_expression, next_field_but_variables};
+use super::from::argument_span;
+use super::template::{field_expression, next_field_skipping_env};
 use crate::ast::{Arg, Ident};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::TopicPart;
 use crate::span::Span;
 use crate::value::{Type, Value};
-use crate::variables::outside;
+use crate::variables::strip_variables;
 use std::sync::Arc;
 
 const TOPIC: &str = "topic";
@@ -26,30 +26,31 @@ impl Chain<'_, '_> {
         let Some((parameter, Value::Str(text))) = self.destination(connector, params) else { return Vec::new() };
         let is_url = self.expressions.kind_info(connector).is_some_and(|kind| kind.topic == Some("path"));
         // The `path:` of a file is literal.
-        if &*parameter == "path" && !(is_url && next_field_but_variables(&text).is_some()) {
+        if &*parameter == "path" && !(is_url && next_field_skipping_env(&text).is_some()) {
             return Vec::new();
         }
-        self.topic_parts(&parameter, &text, place(args, &parameter).unwrap_or(word.span))
+        self.topic_parts(&parameter, &text, argument_span(args, &parameter).unwrap_or(word.span))
     }
 
     /// Returns the destination parameter of a `.to`.
     pub(super) fn destination(&self, connector: u32, params: &[(Arc<str>, Value)]) -> Option<(Arc<str>, Value)> {
         let has = |name| self.expressions.has_parameter(connector, name);
-        let (of_use, of_connector): (&[&str], &[&str]) = match (has(TOPIC), has("paths")) {
+        let (sink_params, connector_params): (&[&str], &[&str]) = match (has(TOPIC), has("paths")) {
             (true, _) => (&[TOPIC], &[TOPIC]),
             (_, true) => (&["path", "paths"], &["path", "paths"]),
             // The `path` of an HTTP connector is where it listens.
             _ => (&["path"], &[]),
         };
-        let own = params.iter().find(|(name, _)| of_use.contains(&&**name));
-        let declared = self.expressions.params_of(connector).iter().find(|(name, _)| of_connector.contains(&&**name));
+        let own = params.iter().find(|(name, _)| sink_params.contains(&&**name));
+        let declared =
+            self.expressions.params_of(connector).iter().find(|(name, _)| connector_params.contains(&&**name));
         own.or(declared).cloned()
     }
 
     fn topic_parts(&mut self, parameter: &str, text: &str, span: Span) -> Vec<TopicPart> {
         let mut parts = Vec::new();
         let mut rest = text;
-        while let Some(field) = next_field_but_variables(rest) {
+        while let Some(field) = next_field_skipping_env(rest) {
             parts.push(TopicPart::Text(field.before.into()));
             let value = self.check(&field_expression(field.path, span));
             if matches!(value.ty, Type::Array(_) | Type::Map(..) | Type::Record(..)) {
@@ -65,13 +66,14 @@ impl Chain<'_, '_> {
             rest = field.after;
         }
         parts.push(TopicPart::Text(rest.into()));
-        let has_brace = |part: &TopicPart| matches!(part, TopicPart::Text(text) if outside(text).contains(['{', '}']));
+        let has_brace =
+            |part: &TopicPart| matches!(part, TopicPart::Text(text) if strip_variables(text).contains(['{', '}']));
         if parts.iter().any(has_brace) {
             let help = "for example `alerts/{sensor}`, or `{path...}` for a value that has slashes";
-            self.expressions.misfit(parameter, "field names in braces", help, span);
+            self.expressions.report_invalid_argument(parameter, "field names in braces", help, span);
         }
         parts.retain(|part| !matches!(part, TopicPart::Text(text) if text.is_empty()));
-        let is_same = parts.iter().all(|part| matches!(part, TopicPart::Text(_)));
-        if is_same { Vec::new() } else { parts }
+        let is_constant = parts.iter().all(|part| matches!(part, TopicPart::Text(_)));
+        if is_constant { Vec::new() } else { parts }
     }
 }

@@ -27,7 +27,7 @@ struct OwnReads {
 }
 
 /// Warns about each test in a condition that reads a field both with and without the step's own alias.
-pub(super) fn warn_of_self_comparison(condition: &AstExpr, own: &CurrentStep, expressions: &mut Expressions) {
+pub(super) fn warn_on_self_comparison(condition: &AstExpr, own: &CurrentStep, expressions: &mut Expressions) {
     walk_while(condition, &mut |expr| {
         let is_test =
             !matches!(expr.kind, ExprKind::And(..) | ExprKind::Or(..) | ExprKind::Unary(..) | ExprKind::If(..));

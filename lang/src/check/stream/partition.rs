@@ -2,7 +2,7 @@
 //! after them, unless it reads an alias.
 
 use super::Streams;
-use super::chain::{Chain, PartitionClause, own_name};
+use super::chain::{Chain, PartitionClause, implicit_name};
 use super::mentions;
 use super::record::{RecordScope, StreamRecord};
 use super::sequence::{DraftSequence, SequenceInput};
@@ -14,7 +14,7 @@ use crate::value::{Type, Value};
 use std::sync::Arc;
 
 /// The maximum number of keys in a sequence. Each key has one expression per input.
-const SEQUENCE_KEYS: usize = 64;
+const MAX_SEQUENCE_KEYS: usize = 64;
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
     /// Checks a sequence's keys, once all its inputs are known.
@@ -25,10 +25,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         draft: &mut DraftSequence,
     ) -> Vec<SequenceKey> {
         let mut keys: Vec<SequenceKey> = Vec::new();
-        let of_pattern = pattern.iter().flat_map(|pattern| pattern.partition.iter().flat_map(|(_, keys)| keys));
-        for key in of_pattern {
+        let pattern_keys = pattern.iter().flat_map(|pattern| pattern.partition.iter().flat_map(|(_, keys)| keys));
+        for key in pattern_keys {
             let found = self.pattern_key(key, draft);
-            let name = own_name(&key.value).expect("the parser accepts only fields");
+            let name = implicit_name(&key.value).expect("the parser accepts only fields");
             self.add_key(&name, found, draft, &mut keys);
         }
         draft.matched.key_operators = self.key_operators(ast, draft);
@@ -45,7 +45,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     }
                     _ => self.computed_key(arg, draft),
                 };
-                let Some(name) = arg.name.clone().or_else(|| own_name(&arg.value)) else {
+                let Some(name) = arg.name.clone().or_else(|| implicit_name(&arg.value)) else {
                     let problem = Diagnostic::new("E0304", arg.value.span, "name this item");
                     self.expressions.report(problem.help("write `name: …`"));
                     continue;
@@ -74,8 +74,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 continue;
             }
             let inside = precedes_summary || last_arrow.is_some_and(|last| index < last);
-            let first_behind = found.is_empty() && !replaced;
-            if inside || (first_behind && self.reads_events(args, &ast.ops[..index], draft)) {
+            let first_after = found.is_empty() && !replaced;
+            if inside || (first_after && self.reads_events(args, &ast.ops[..index], draft)) {
                 found.push(index);
             }
         }
@@ -119,11 +119,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         draft: &mut DraftSequence,
         keys: &mut Vec<SequenceKey>,
     ) {
-        if keys.len() == SEQUENCE_KEYS {
-            let message = format!("a sequence with more than {SEQUENCE_KEYS} keys is not supported yet");
+        if keys.len() == MAX_SEQUENCE_KEYS {
+            let message = format!("a sequence with more than {MAX_SEQUENCE_KEYS} keys is not supported yet");
             self.expressions.report(Diagnostic::new("E0900", name.span, message));
         }
-        if keys.len() >= SEQUENCE_KEYS {
+        if keys.len() >= MAX_SEQUENCE_KEYS {
             return;
         }
         if keys.iter().any(|key| key.name == name.name) {
@@ -141,7 +141,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut ty = None;
         for input in &draft.inputs {
             let Some(own) = field_type(input, &key.name) else {
-                self.lacks_key(key, input);
+                self.report_missing_key(key, input);
                 break;
             };
             let column = self.graph.column(input.node, &key.name, &own);
@@ -151,7 +151,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         (values, super::aggregate::key_type(&ty.unwrap_or_default()))
     }
 
-    fn lacks_key(&mut self, key: &Ident, input: &SequenceInput) {
+    fn report_missing_key(&mut self, key: &Ident, input: &SequenceInput) {
         let of = input.names.first().cloned().unwrap_or_default();
         let problem = Diagnostic::new("E0206", key.span, format!("{of} has no field {}", key.name));
         let help = self.expressions.did_you_mean(&key.name, || input.shape.fields.keys().collect());
@@ -162,13 +162,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn computed_key(&mut self, arg: &Arg, draft: &DraftSequence) -> (Vec<Expr>, Type) {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
-        let refusals = self.expressions.refusals();
+        let error_count = self.expressions.error_count();
         for input in &draft.inputs {
             let record =
                 StreamRecord { names: input.names.clone(), ..StreamRecord::new(input.node, input.shape.clone()) };
             let mut scope = RecordScope { graph: &mut self.graph, record: &record };
             let typed = self.expressions.check(&arg.value, &mut scope);
-            if self.expressions.refusals() != refusals {
+            if self.expressions.error_count() != error_count {
                 break;
             }
             values.push(typed.expr);
@@ -185,12 +185,12 @@ impl Chain<'_, '_> {
         if &*word.name != "partition_by" || !self.follows_keyed() {
             return;
         }
-        let names = args.iter().filter_map(|arg| arg.name.clone().or_else(|| own_name(&arg.value)));
+        let names = args.iter().filter_map(|arg| arg.name.clone().or_else(|| implicit_name(&arg.value)));
         let fields = names.map(|name| Arg { name: None, value: read(name) });
         let mut args = self.partition.take().map(|partition| partition.args).unwrap_or_default();
         args.extend(fields);
         let keys = self.keys(&args);
-        self.partition = Some(PartitionClause { keys, word: word.span, used: true, behind_window: false, args });
+        self.partition = Some(PartitionClause { keys, word: word.span, used: true, after_window: false, args });
     }
 }
 

@@ -1,7 +1,7 @@
 //! The payload of a `.to` or `.alert`: `body:`, `format:` and its parameters, and `headers:`.
 
 use super::chain::Chain;
-use super::from::{argument, place};
+use super::from::{argument, argument_span};
 use super::message_form::schema_help;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident};
 use crate::codec::{CodecInfo, CodecUse, Measurement};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The output formats that need no codec.
 const BUILT_IN: [&str; 3] = ["json", "text", "csv"];
 /// The parameters of `.to` that only codecs take.
-const OF_CODECS: [&str; 3] = ["measurement", "tags", "schema"];
+const CODEC_PARAMS: [&str; 3] = ["measurement", "tags", "schema"];
 /// Headers that describe the connection or identify the output.
 const RESERVED_HEADERS: [&str; 5] = ["connection", "content-length", "host", "rarog-id", "transfer-encoding"];
 
@@ -32,13 +32,13 @@ impl Chain<'_, '_> {
             payload.order_key.clear();
         }
         let name = params.iter().find(|(name, _)| &**name == "format").map(|(_, value)| to_text(value));
-        let span = place(args, "format").unwrap_or(word.span);
+        let span = argument_span(args, "format").unwrap_or(word.span);
         let codec = self.expressions.known.codecs.iter().find(|codec| Some(codec.name) == name.as_deref());
-        self.refuse_unused(&OF_CODECS, codec, args);
+        self.check_codec_params(&CODEC_PARAMS, codec, args);
         let has_body = payload.body.is_some();
         payload.format = match (name.as_deref(), codec) {
             (None, _) => None,
-            (Some(name), _) if self.is_of_registry(connector, name, args) => None,
+            (Some(name), _) if self.uses_registry_schema(connector, name, args) => None,
             (Some("json" | "jsonl" | "ndjson"), _) => Some(PayloadFormat::Json),
             (Some("text"), _) => (has_body || self.has_text(span)).then_some(PayloadFormat::Text),
             (Some("csv"), _) => {
@@ -50,15 +50,15 @@ impl Chain<'_, '_> {
                 Some(PayloadFormat::Csv { file: file.map(|(_, path)| to_text(&path).into()) })
             }
             (_, Some(codec)) if codec.writes => {
-                let settings = self.encoded_by(codec, has_body, span, args);
-                self.with_schema(codec, settings, params, place(args, "schema").unwrap_or(span))
+                let settings = self.encoder_settings(codec, has_body, span, args);
+                self.with_schema(codec, settings, params, argument_span(args, "schema").unwrap_or(span))
                     .map(PayloadFormat::Codec)
             }
             (Some(other), _) => {
                 let cause = if codec.is_some() || other == "hex" { "is only for .from" } else { "is unknown" };
                 let problem =
                     Diagnostic::new("W0205", span, format!("format {other} {cause}: outputs are sent as JSON"));
-                let help = self.other_formats(other, &BUILT_IN, |codec| codec.writes);
+                let help = self.unknown_format_help(other, &BUILT_IN, |codec| codec.writes);
                 self.expressions.report(problem.help(help));
                 None
             }
@@ -88,16 +88,16 @@ impl Chain<'_, '_> {
 
     /// Names must be constant, so that no record can add a header.
     fn headers(&mut self, headers: &AstExpr) -> Vec<(Arc<str>, Expr)> {
-        let refusals = self.expressions.refusals();
+        let error_count = self.expressions.error_count();
         let entries: Vec<_> = match self.check(headers).expr {
             Expr::Map(entries) => entries,
             Expr::Const(Value::Map(map)) => {
                 map.iter().map(|(name, of)| (name.clone(), Expr::Const(of.clone()))).collect()
             }
-            _ if self.expressions.refusals() != refusals => Vec::new(),
+            _ if self.expressions.error_count() != error_count => Vec::new(),
             _ => {
                 let help = "for example `{ \"Title\": f\"{room} is warm\" }`";
-                self.expressions.misfit("headers", "a map with constant names", help, headers.span);
+                self.expressions.report_invalid_argument("headers", "a map with constant names", help, headers.span);
                 Vec::new()
             }
         };
@@ -147,7 +147,7 @@ impl Chain<'_, '_> {
         ))
     }
 
-    fn encoded_by(&mut self, codec: &CodecInfo, has_body: bool, span: Span, args: &[Arg]) -> CodecUse {
+    fn encoder_settings(&mut self, codec: &CodecInfo, has_body: bool, span: Span, args: &[Arg]) -> CodecUse {
         let measurement = argument(args, "measurement").and_then(|value| match &value.kind {
             ExprKind::Name(name) if self.expressions.declared().global(name).is_none() => {
                 Some(Measurement::Field(self.output_field(name, value.span, has_body)))
@@ -159,7 +159,7 @@ impl Chain<'_, '_> {
         tags.dedup();
         let settings = CodecUse { name: codec.name.into(), measurement, tags, ..CodecUse::default() };
         if codec.parameters.contains(&"tags") && !has_body {
-            self.warn_of_untyped_fields(&settings, span);
+            self.warn_on_untyped_fields(&settings, span);
         }
         settings
     }
@@ -183,8 +183,8 @@ impl Chain<'_, '_> {
         };
         let settings = CodecUse { schema: Some(schema.clone()), ..settings };
         // An empty schema means that the file was unreadable, which is already reported.
-        if let (false, Err(why)) = (schema.is_empty(), (codec.check)(&settings)) {
-            self.expressions.report(Diagnostic::new("E0305", span, why));
+        if let (false, Err(reason)) = (schema.is_empty(), (codec.check)(&settings)) {
+            self.expressions.report(Diagnostic::new("E0305", span, reason));
         }
         Some(settings)
     }
@@ -197,7 +197,12 @@ impl Chain<'_, '_> {
         let names: Option<Vec<_>> =
             if let ExprKind::Array(items) = &list.kind { items.iter().map(name).collect() } else { None };
         if names.is_none() {
-            self.expressions.misfit("tags", "an array of field names", "for example `[room, floor]`", list.span);
+            self.expressions.report_invalid_argument(
+                "tags",
+                "an array of field names",
+                "for example `[room, floor]`",
+                list.span,
+            );
         }
         names.into_iter().flatten().map(|(name, span)| self.output_field(&name, span, has_body)).collect()
     }
@@ -206,15 +211,16 @@ impl Chain<'_, '_> {
     fn output_field(&mut self, name: &Arc<str>, span: Span, has_body: bool) -> Arc<str> {
         let shape = self.record.clone().into_shape();
         if !has_body && !shape.open && !shape.fields.contains_key(name) {
-            let near = self.expressions.did_you_mean(name, || shape.fields.keys().collect());
+            let suggestion = self.expressions.did_you_mean(name, || shape.fields.keys().collect());
             let problem = Diagnostic::new("E0206", span, format!("the output has no field {name}"));
-            self.expressions.report(problem.help(near.unwrap_or_else(|| "add it to the .select or .emit".into())));
+            self.expressions
+                .report(problem.help(suggestion.unwrap_or_else(|| "add it to the .select or .emit".into())));
         }
         name.clone()
     }
 
     /// W0209: the type of a field in InfluxDB is that of its first value.
-    fn warn_of_untyped_fields(&mut self, settings: &CodecUse, span: Span) {
+    fn warn_on_untyped_fields(&mut self, settings: &CodecUse, span: Span) {
         let shape = self.record.clone().into_shape();
         let is_field = |name: &Arc<str>| {
             !settings.tags.contains(name) && settings.measurement != Some(Measurement::Field(name.clone()))

@@ -2,7 +2,7 @@
 
 use super::aggregate_call::{arity, is_aggregate};
 use super::graph::Graph;
-use super::in_vain::warn_of_absent;
+use super::lints::warn_on_absent_field;
 use super::match_scope::MatchScope;
 use super::match_shape::{MatchKind, MatchShape, REVISION};
 use super::shape::RecordShape;
@@ -63,8 +63,8 @@ impl StreamRecord {
     }
 
     /// Returns whether the records are sequence matches or derived from them.
-    pub fn is_of_match(&self) -> bool {
-        self.matches || self.matched.as_ref().is_some_and(|matched| matched.of == MatchKind::Sequence)
+    pub fn derives_from_match(&self) -> bool {
+        self.matches || self.matched.as_ref().is_some_and(|matched| matched.kind == MatchKind::Sequence)
     }
 
     /// Returns the fields that downstream streams see. Matches and join rows are flattened to `part_f`.
@@ -117,7 +117,7 @@ impl RecordScope<'_> {
         if super::conjuncts::reads(&typed.expr).local {
             let message = "reading a parameter in an expression over captured events is not supported yet";
             expressions.report(Diagnostic::new("E0900", span, message));
-            return expressions.refused();
+            return expressions.error_expr();
         }
         if matched.summary == Some(super::match_shape::SummaryKind::Trends)
             && super::trends::reads_one_match(&typed.expr)
@@ -126,7 +126,7 @@ impl RecordScope<'_> {
                 Diagnostic::new("E0404", span, "this describes a single match, and .trend_aggregate has merged them");
             expressions
                 .report(problem.help("use an item of .trend_aggregate, such as count_events(b), or window_start"));
-            return expressions.refused();
+            return expressions.error_expr();
         }
         let column = self.graph.item(matched.composite, typed.expr, &typed.ty);
         let column = self.graph.lift(self.record.node, None, column);
@@ -147,11 +147,11 @@ impl RecordScope<'_> {
     fn is_ambiguous(&self, name: &Ident, expressions: &mut Expressions) -> bool {
         let rows = self.graph.rows_with(self.record.node, &name.name);
         if rows.len() > 1 {
-            let meant: Vec<String> =
+            let candidates: Vec<String> =
                 rows.iter().map(|row| format!("{}.{}", self.graph.added_field(*row).name, name.name)).collect();
             let problem =
                 Diagnostic::new("E0213", name.span, format!("{} may be a field of several tables", name.name));
-            expressions.report(problem.help(format!("say which: {}", meant.join(" or "))));
+            expressions.report(problem.help(format!("say which: {}", candidates.join(" or "))));
         }
         rows.len() > 1
     }
@@ -159,8 +159,8 @@ impl RecordScope<'_> {
     fn field(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
         let ty = self.record.shape.fields.get(name)?.clone();
         let typed = self.column(name, ty)?;
-        let made = !self.graph.is_open(self.record.node);
-        Some(if &**name == REVISION && made { or_zero(typed) } else { typed })
+        let is_computed = !self.graph.is_open(self.record.node);
+        Some(if &**name == REVISION && is_computed { or_zero(typed) } else { typed })
     }
 
     fn column(&mut self, name: &Arc<str>, ty: Type) -> Option<TypedExpr> {
@@ -191,8 +191,8 @@ impl RecordScope<'_> {
     /// Resolves `event_time(alias)` where the alias is the current record.
     fn time_of(&self, name: &Ident, args: &[Arg]) -> Option<Resolution> {
         let [Arg { name: None, value: AstExpr { kind: ExprKind::Name(alias), .. } }] = args else { return None };
-        let is_meant = &*name.name == "event_time" && self.record.names.contains(alias);
-        is_meant.then(|| Resolution::Value(TypedExpr { expr: Expr::EventTime, ty: Type::Time }))
+        let is_own_time = &*name.name == "event_time" && self.record.names.contains(alias);
+        is_own_time.then(|| Resolution::Value(TypedExpr { expr: Expr::EventTime, ty: Type::Time }))
     }
 
     /// `topic()`, `key()`, `header("name")` and the like.
@@ -247,7 +247,7 @@ impl Scope for RecordScope<'_> {
             };
         }
         if self.record.shape.fields.contains_key(&name.name) && self.is_ambiguous(name, expressions) {
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
         let hidden = self.record.matched.as_ref().is_some_and(|matched| matched.find(&name.name).is_some());
         if let Some(bound) = self.match_bound(name, expressions).filter(|_| !hidden) {
@@ -259,8 +259,8 @@ impl Scope for RecordScope<'_> {
                 return self.composed(found, name.span, expressions);
             }
         }
-        if let Some(place) = self.record.names.iter().position(|known| *known == name.name) {
-            return Resolution::Object(Object(u32::try_from(place).unwrap_or(u32::MAX)));
+        if let Some(position) = self.record.names.iter().position(|known| *known == name.name) {
+            return Resolution::Object(Object(u32::try_from(position).unwrap_or(u32::MAX)));
         }
         if let Some(field) = self.field(&name.name) {
             return Resolution::Value(field);
@@ -276,7 +276,7 @@ impl Scope for RecordScope<'_> {
             let message = format!("{} is not visible here: an earlier operator replaced the record", name.name);
             let help = format!("keep the fields you need: .select(x: {}.x)", name.name);
             expressions.report(Diagnostic::new("E0214", name.span, message).help(help));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
         Resolution::Unknown
     }
@@ -287,9 +287,9 @@ impl Scope for RecordScope<'_> {
             return self.composed(found, name.span, expressions);
         }
         if self.is_ambiguous(name, expressions) {
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
-        warn_of_absent(self.record, name, expressions);
+        warn_on_absent_field(self.record, name, expressions);
         self.open(&name.name).map_or(Resolution::Unknown, Resolution::Value)
     }
 
@@ -339,7 +339,7 @@ impl Scope for RecordScope<'_> {
         let problem = Diagnostic::new("E0206", name.span, format!("{of} has no field {}", name.name));
         let help = expressions.did_you_mean(&name.name, || known);
         expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
-        Resolution::Refused
+        Resolution::Invalid
     }
 
     fn index(&mut self, object: Object, index: &AstExpr, expressions: &mut Expressions) -> Resolution {
@@ -368,13 +368,13 @@ impl Scope for RecordScope<'_> {
             return if is_replaced {
                 None
             } else if self.record.lost_match && takes_alias {
-                Some(Resolution::Refused)
+                Some(Resolution::Invalid)
             } else {
                 self.time_of(name, args).or_else(|| self.property(name, args, expressions))
             };
         };
-        if matched.of == MatchKind::Sequence
-            && args.iter().any(|arg| super::mentions::takes_elements(&arg.value, matched))
+        if matched.kind == MatchKind::Sequence
+            && args.iter().any(|arg| super::mentions::lambda_reads_kleene(&arg.value, matched))
         {
             // A lambda that reads captured events through its parameter must be evaluated in the sequence operator.
             let call = AstExpr { kind: ExprKind::Call(name.clone(), args.to_vec()), span };

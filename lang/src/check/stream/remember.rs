@@ -33,11 +33,11 @@ impl Chain<'_, '_> {
         };
         let mut items = Vec::new();
         let mut added = Vec::new();
-        for (RecordItem { name, arg }, place) in named.into_iter().zip(0..) {
+        for (RecordItem { name, arg }, position) in named.into_iter().zip(0..) {
             let TypedExpr { expr, ty } = self.expressions.check(&arg.value, &mut scope);
             scope.types.push(ty.clone());
             items.push((name.name.clone(), expr));
-            added.push(AddedField { name: name.name, ty, source: ColumnSource::Item(place), members: None });
+            added.push(AddedField { name: name.name, ty, source: ColumnSource::Item(position), members: None });
         }
         let remember = Remember { key, items, previous: scope.previous, ttl: None, columns: ColumnSources::default() };
         self.extend(added, None, word.span);
@@ -59,12 +59,12 @@ impl Chain<'_, '_> {
 
     /// Sorts the records by time if the stream has an `out_of_order`, unless an event-time operator already has.
     pub(super) fn reorder(&mut self, word: &Ident, key: &[Key]) {
-        if self.late.is_some() || self.of_late.is_some() || !self.is_delayed() {
+        if self.late.is_some() || self.late_source.is_some() || !self.is_delayed() {
             return;
         }
         let record = self.record.clone();
         self.graph.need_late(record.node);
-        self.pass(Op::Reorder { key: key.to_vec() }, word.span);
+        self.push_passthrough(Op::Reorder { key: key.to_vec() }, word.span);
         self.late = Some(Lateness { operator: self.record.node, record });
     }
 
@@ -91,20 +91,20 @@ struct RememberScope<'s> {
 impl RememberScope<'_> {
     fn prev(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Resolution {
         let bound = expressions.bind(name, Parameters { names: &["x"], positional: 1, required: 1, given: 0 }, args);
-        let Some(arg) = bound.args[0].filter(|_| bound.ok) else { return Resolution::Refused };
+        let Some(arg) = bound.args[0].filter(|_| bound.ok) else { return Resolution::Invalid };
         let was_in_prev = std::mem::replace(&mut self.is_in_prev, true);
         let TypedExpr { expr, ty } = expressions.check(&arg.value, self);
         self.is_in_prev = was_in_prev;
         if !expr.outer_locals().is_empty() {
             let message = "a lambda parameter cannot be used inside prev, which is evaluated with the previous record";
             expressions.report(Diagnostic::new("E0207", arg.value.span, message).help("apply it outside: prev(xs)[i]"));
-            return Resolution::Refused;
+            return Resolution::Invalid;
         }
-        let place = self.previous.iter().position(|known| *known == expr).unwrap_or_else(|| {
+        let position = self.previous.iter().position(|known| *known == expr).unwrap_or_else(|| {
             self.previous.push(expr);
             self.previous.len() - 1
         });
-        Resolution::Value(TypedExpr { expr: Expr::Of(Remember::PREVIOUS, count(place)), ty })
+        Resolution::Value(TypedExpr { expr: Expr::Of(Remember::PREVIOUS, count(position)), ty })
     }
 }
 
@@ -126,7 +126,7 @@ impl Scope for RememberScope<'_> {
         }
         let problem = Diagnostic::new("E0206", name.span, format!("{} is not defined yet", name.name));
         expressions.report(problem.help(format!("its value after the previous record is prev({})", name.name)));
-        Resolution::Refused
+        Resolution::Invalid
     }
 
     fn object(&mut self, object: Object, called: &AstExpr, expressions: &mut Expressions) -> TypedExpr {

@@ -54,7 +54,7 @@ impl<'g> ResultLineage<'g> {
 
 /// Reports W0511 to W0513 for a complete graph.
 pub(super) fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressions: &mut Expressions) {
-    if expressions.refusals() > 0 {
+    if expressions.error_count() > 0 {
         return;
     }
     let name = |node: &Node| &*streams[node.stream as usize].name;
@@ -64,28 +64,28 @@ pub(super) fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], e
         if let Some(window) = input.corrected_by.filter(|window| window.stream != node.stream)
             && aggregate_of(&node.op).is_some_and(accumulates)
         {
-            expressions.report(counts_corrections(node, name(window)));
+            expressions.report(double_count_warning(node, name(window)));
         }
         if let Some(operator) = input.unplaced_by.filter(|_| node.op.is_time_window() && !compensates(&node.op)) {
-            expressions.report(stays_shifted(node, operator, name(operator)));
+            expressions.report(shifted_window_warning(node, operator, name(operator)));
         }
         lineages.push(input.through(node));
     }
     for (window, producer) in differing_key_clocks(graph, key_clocks) {
-        expressions.report(closes_early(window, name(producer)));
+        expressions.report(early_close_warning(window, name(producer)));
     }
 }
 
 impl Graph {
     fn input_lineage<'g>(&self, node: &Node, lineages: &[ResultLineage<'g>]) -> ResultLineage<'g> {
-        let of_port = |(port, input): (u32, &NodeId)| {
+        let port_lineage = |(port, input): (u32, &NodeId)| {
             let lineage = lineages[*input as usize];
             ResultLineage {
                 corrected_by: lineage.corrected_by.filter(|_| !self.filters_revisions(node, port)),
                 ..lineage
             }
         };
-        (0..).zip(node.record_inputs()).map(of_port).fold(ResultLineage::default(), ResultLineage::union)
+        (0..).zip(node.record_inputs()).map(port_lineage).fold(ResultLineage::default(), ResultLineage::union)
     }
 
     /// Returns whether a node selects the records of an input by `_revision`.
@@ -143,7 +143,7 @@ fn differing_key_clocks<'g>(graph: &'g Graph, key_clocks: &[KeyClock]) -> Vec<(&
     (0..).zip(&graph.nodes).filter_map(differing).collect()
 }
 
-fn counts_corrections(node: &Node, producer: &str) -> Diagnostic {
+fn double_count_warning(node: &Node, producer: &str) -> Diagnostic {
     let message = format!("corrections from {producer} are aggregated in addition to the results that they replace");
     let help = format!(
         "keep only first results with .where(_revision == 0), or let {producer} wait with \
@@ -152,7 +152,7 @@ fn counts_corrections(node: &Node, producer: &str) -> Diagnostic {
     Diagnostic::new("W0511", node.span, message).help(help)
 }
 
-fn stays_shifted(window: &Node, operator: &Node, stream: &str) -> Diagnostic {
+fn shifted_window_warning(window: &Node, operator: &Node, stream: &str) -> Diagnostic {
     let what = match operator.op {
         Op::Join(_) => "join",
         Op::Sequence(_) => "sequence",
@@ -169,7 +169,7 @@ fn stays_shifted(window: &Node, operator: &Node, stream: &str) -> Diagnostic {
     Diagnostic::new("W0512", window.span, message).help(help)
 }
 
-fn closes_early(window: &Node, producer: &str) -> Diagnostic {
+fn early_close_warning(window: &Node, producer: &str) -> Diagnostic {
     let message = format!(
         "this window can close before {producer} has fired, because their per-key clocks differ in event types or in \
          idle: results of {producer} can be late for it"

@@ -16,16 +16,16 @@ pub(super) fn reads(stream: &StreamDecl) -> Vec<&Arc<str>> {
         StreamSource::Late(_, name) => names.push(&name.name),
         StreamSource::Sequence(_, steps) => {
             for (_, step) in steps {
-                of_step(step, &mut names);
+                collect_step_names(step, &mut names);
             }
         }
-        StreamSource::Step(step) => of_step(step, &mut names),
-        StreamSource::Pattern(pattern) => of_pattern(pattern, &mut names),
+        StreamSource::Step(step) => collect_step_names(step, &mut names),
+        StreamSource::Pattern(pattern) => collect_pattern_names(pattern, &mut names),
         StreamSource::Timer(..) | StreamSource::Unsupported(_) => {}
     }
     for op in &stream.ops {
         if let AstOp::Then(_, step) | AstOp::Not(_, step) = op {
-            of_step(step, &mut names);
+            collect_step_names(step, &mut names);
         }
         if let AstOp::Call(word, args) = op
             && &*word.name == "lookup"
@@ -37,27 +37,27 @@ pub(super) fn reads(stream: &StreamDecl) -> Vec<&Arc<str>> {
     names
 }
 
-fn of_step<'s>(step: &'s SequenceStep, names: &mut Vec<&'s Arc<str>>) {
+fn collect_step_names<'s>(step: &'s SequenceStep, names: &mut Vec<&'s Arc<str>>) {
     match &step.target {
         StepTarget::Name(name) => names.push(&name.name),
-        StepTarget::Group(group) => of_pattern(group, names),
+        StepTarget::Group(group) => collect_pattern_names(group, names),
     }
     for clause in &step.clauses {
         if let StepClause::Until(_, end) = clause {
-            of_step(end, names);
+            collect_step_names(end, names);
         }
     }
 }
 
 /// Collects the names that a pattern reads.
-pub(super) fn of_pattern<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<str>>) {
+pub(super) fn collect_pattern_names<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<str>>) {
     match &pattern.kind {
         PatternExprKind::Seq(parts) | PatternExprKind::And(parts, _) | PatternExprKind::Or(parts, _) => {
             for part in parts {
-                of_pattern(part, names);
+                collect_pattern_names(part, names);
             }
         }
-        PatternExprKind::Step(step) => of_step(step, names),
+        PatternExprKind::Step(step) => collect_step_names(step, names),
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn of_pattern<'s>(pattern: &'s PatternExpr, names: &mut Vec<&'s Arc<s
 pub(super) struct TopologicalOrder {
     pub streams: Vec<usize>,
     /// Each cycle starts with its earliest declared stream.
-    pub circles: Vec<Vec<usize>>,
+    pub cycles: Vec<Vec<usize>>,
 }
 
 /// Sorts the streams topologically. `uses[i]` lists the streams that stream `i` reads.
@@ -95,35 +95,36 @@ pub(super) fn order(uses: &[Vec<usize>]) -> TopologicalOrder {
         ready = next;
     }
     let left: BTreeSet<usize> = (0..uses.len()).filter(|stream| open[*stream] > 0).collect();
-    let circles = circles(uses, &left);
+    let cycles = find_cycles(uses, &left);
     streams.extend(left);
-    TopologicalOrder { streams, circles }
+    TopologicalOrder { streams, cycles }
 }
 
 /// Finds cycles among the unsorted streams by following dependencies until a stream repeats.
-fn circles(uses: &[Vec<usize>], left: &BTreeSet<usize>) -> Vec<Vec<usize>> {
-    let mut circles = Vec::new();
+fn find_cycles(uses: &[Vec<usize>], left: &BTreeSet<usize>) -> Vec<Vec<usize>> {
+    let mut cycles = Vec::new();
     let mut done: BTreeSet<usize> = BTreeSet::new();
     for &start in left {
         let mut path: Vec<usize> = Vec::new();
-        let mut places: HashMap<usize, usize> = HashMap::new();
+        let mut positions: HashMap<usize, usize> = HashMap::new();
         let mut at = Some(start);
         while let Some(stream) = at.filter(|stream| !done.contains(stream)) {
-            if let Some(&place) = places.get(&stream) {
-                let mut circle = path.split_off(place);
-                let first = circle.iter().enumerate().min_by_key(|(_, stream)| **stream).map_or(0, |(place, _)| place);
-                circle.rotate_left(first);
-                circles.push(circle.clone());
-                path.extend(circle);
+            if let Some(&position) = positions.get(&stream) {
+                let mut cycle = path.split_off(position);
+                let first =
+                    cycle.iter().enumerate().min_by_key(|(_, stream)| **stream).map_or(0, |(position, _)| position);
+                cycle.rotate_left(first);
+                cycles.push(cycle.clone());
+                path.extend(cycle);
                 break;
             }
-            places.insert(stream, path.len());
+            positions.insert(stream, path.len());
             path.push(stream);
             at = uses[stream].iter().copied().find(|used| left.contains(used) && !done.contains(used));
         }
         done.extend(path);
     }
-    circles
+    cycles
 }
 
 #[cfg(test)]
@@ -134,7 +135,7 @@ mod tests {
     fn dependencies_come_first() {
         let order = order(&[vec![2], vec![], vec![1], vec![]]);
         assert_eq!(order.streams, [1, 3, 2, 0]);
-        assert!(order.circles.is_empty());
+        assert!(order.cycles.is_empty());
     }
 
     #[test]
@@ -145,6 +146,6 @@ mod tests {
     #[test]
     fn cycle_starts_at_first_declaration() {
         let found = order(&[vec![], vec![3], vec![1], vec![2], vec![4], vec![1]]);
-        assert_eq!(found.circles, [vec![1, 3, 2], vec![4]]);
+        assert_eq!(found.cycles, [vec![1, 3, 2], vec![4]]);
     }
 }

@@ -34,7 +34,12 @@ impl Chain<'_, '_> {
         row.key.clear();
         for item in items {
             let (ExprKind::Name(name) | ExprKind::Str(name)) = &item.kind else {
-                self.expressions.misfit("key", "an array of field names", "for example `[site, day]`", item.span);
+                self.expressions.report_invalid_argument(
+                    "key",
+                    "an array of field names",
+                    "for example `[site, day]`",
+                    item.span,
+                );
                 continue;
             };
             let is_envelope = matches!(&**name, "event_type" | "timestamp") && body.is_none() && !row.is_changes;

@@ -43,7 +43,7 @@ fn null_timestamp(ast: &StreamDecl) -> Option<Span> {
 }
 
 /// W0701: a lookup reads the field that versions the rows only because it is their first timestamp.
-pub(super) fn warn_of_version_as_value(
+pub(super) fn warn_on_version_as_value(
     graph: &Graph,
     streams: &[Stream],
     subscriptions: &[Subscription],

@@ -17,25 +17,25 @@ const PARAMETERS: Parameters =
 impl Chain<'_, '_> {
     pub(super) fn score(&mut self, word: &Ident, args: &[Arg]) {
         let [Some(model), Some(inputs), Some(outputs)] = self.expressions.bind(word, PARAMETERS, args).args[..] else {
-            return self.forget();
+            return self.invalidate_shape();
         };
         let read = self.model(&model.value);
         let values = self.model_inputs(&inputs.value);
         let (Some((url, model)), Some(values), Some(names)) =
             (read, values, self.field_names("outputs", &outputs.value, &[]))
         else {
-            return self.forget();
+            return self.invalidate_shape();
         };
         let is_binary = model.is_classifier && model.outputs == 2;
         if values.len() != model.inputs {
             let what = format!("{} values for this model", model.inputs);
             let help = "list them in the order of its training data";
-            self.expressions.misfit("inputs", &what, help, inputs.value.span);
+            self.expressions.report_invalid_argument("inputs", &what, help, inputs.value.span);
         }
         if names.len() != model.outputs && !(is_binary && names.len() == 1) {
             let help =
                 if is_binary { "or one name, for the second class" } else { "one for each class or target, in order" };
-            self.expressions.misfit(
+            self.expressions.report_invalid_argument(
                 "outputs",
                 &format!("{} names for this model", model.outputs),
                 help,
@@ -56,14 +56,20 @@ impl Chain<'_, '_> {
             return None;
         }
         let url = self.expressions.text("model", value)?;
-        let refuse =
-            |why| self.expressions.report(Diagnostic::new("E0218", value.span, "cannot use this model").help(why));
-        Model::from_url(&url).map_err(refuse).ok().map(|model| (url, model))
+        let report = |reason| {
+            self.expressions.report(Diagnostic::new("E0218", value.span, "cannot use this model").help(reason))
+        };
+        Model::from_url(&url).map_err(report).ok().map(|model| (url, model))
     }
 
     fn model_inputs(&mut self, list: &AstExpr) -> Option<Vec<Expr>> {
         let ExprKind::Array(items) = &list.kind else {
-            self.expressions.misfit("inputs", "an array of numbers", "for example `[amount, hour(ts)]`", list.span);
+            self.expressions.report_invalid_argument(
+                "inputs",
+                "an array of numbers",
+                "for example `[amount, hour(ts)]`",
+                list.span,
+            );
             return None;
         };
         let input = |item: &AstExpr| {
@@ -73,7 +79,7 @@ impl Chain<'_, '_> {
                     "this is a {}; encode it as in training, such as `if x then 1 else 0`",
                     types::name(&value.ty)
                 );
-                self.expressions.misfit("inputs", "numbers", &help, item.span);
+                self.expressions.report_invalid_argument("inputs", "numbers", &help, item.span);
             }
             value.expr
         };

@@ -27,7 +27,7 @@ use std::sync::Arc;
 const BETWEEN: [&str; 6] = ["where", "filter", "print", "log", "partition_by", "within"];
 
 /// Returns the index of the last `.within`, which limits the whole match. Earlier ones limit the step that they follow.
-pub(super) fn within_of_whole(ast: &StreamDecl) -> Option<usize> {
+pub(super) fn overall_within_index(ast: &StreamDecl) -> Option<usize> {
     ast.ops.iter().rposition(|op| matches!(op, AstOp::Call(word, _) if &*word.name == "within"))
 }
 
@@ -111,21 +111,21 @@ impl DraftSequence {
     /// Returns the part for a group member's own alias, which exists alongside the group's part.
     pub fn member(&mut self, graph: &mut super::graph::Graph, name: &Arc<str>, of: &MatchPart) -> MatchPart {
         // A name that is also a step elsewhere uses an ordinary step slot.
-        let shown = self.step_names.contains(name);
-        let part = MatchPart { names: vec![name.clone()], prefix: name.clone(), shown, ..of.clone() };
+        let visible = self.step_names.contains(name);
+        let part = MatchPart { names: vec![name.clone()], prefix: name.clone(), visible, ..of.clone() };
         let place = match self.slots.get(name) {
             Some(&slot) => {
                 graph.share_slot(self.composite, slot, part.node, false);
                 slot
             }
-            None if shown => self.slot(graph, &part),
+            None if visible => self.slot(graph, &part),
             None => {
                 let slot = graph.member_slot(self.composite, name, part.node);
                 self.slots.insert(name.clone(), slot);
                 slot
             }
         };
-        MatchPart { place, ..part }
+        MatchPart { slot: place, ..part }
     }
 
     /// Adds a part to the match, or widens the existing part with the same name.
@@ -158,12 +158,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let pattern = self.expressions.declared().pattern(&name.name)?;
         let has_suffix = step.alias.is_some() || !step.conditions.is_empty() || !step.clauses.is_empty();
         if has_suffix || step.quantifier.is_some() || has_arrow(ast) {
-            self.named_as_step(name);
+            self.report_pattern_as_step(name);
         }
         Some(pattern)
     }
 
-    pub(super) fn named_as_step(&mut self, name: &Ident) {
+    pub(super) fn report_pattern_as_step(&mut self, name: &Ident) {
         let problem =
             Diagnostic::new("E0905", name.span, format!("pattern {} as a step is not supported yet", name.name));
         self.expressions.report(problem.help("write its steps here"));
@@ -173,7 +173,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     pub(super) fn sequence(&mut self, ast: &'s StreamDecl, stream: StreamId) -> (StreamRecord, Vec<ClockTerm>) {
         let pattern = self.used_pattern(ast);
         let mut modes = self.modes(ast, pattern);
-        let elements = DraftElements::of_stream(ast, pattern.map(|pattern| &pattern.expr));
+        let elements = DraftElements::from_stream(ast, pattern.map(|pattern| &pattern.expr));
         self.between_arrows(ast);
         let event = ast.name.name.clone();
         let mut draft = DraftSequence::new(self.graph.composite(), stream, event.clone());
@@ -237,7 +237,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     _ => {
                         let what = format!("one of {}", SKIPS.join(", "));
                         let span = bound.args[0]?.value.span;
-                        self.expressions.misfit("after_match", &what, "for example \"skip_past_last\"", span);
+                        self.expressions.report_invalid_argument(
+                            "after_match",
+                            &what,
+                            "for example \"skip_past_last\"",
+                            span,
+                        );
                         None
                     }
                 };
@@ -252,7 +257,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let message = format!("{skip} takes the alias of a step");
             self.expressions.report(Diagnostic::new("E0206", span, message).help("for example (\"skip_to_last\", a)"));
         }
-        part.map(|part| to_alias(matched.parts[part].place))
+        part.map(|part| to_alias(matched.parts[part].slot))
     }
 
     /// Checks a pattern by itself, whether or not a stream uses it.
@@ -267,7 +272,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.expressions.positive_duration("within", within);
         }
         let mut draft = DraftSequence::new(self.graph.composite(), 0, pattern.name.name.clone());
-        self.steps(&DraftElements::of_pattern(&pattern.expr), &mut draft);
+        self.steps(&DraftElements::from_pattern(&pattern.expr), &mut draft);
         for key in pattern.partition.iter().flat_map(|(_, keys)| keys) {
             self.pattern_key(key, &draft);
         }
@@ -314,7 +319,7 @@ impl Chain<'_, '_> {
             AstOp::Then(..) | AstOp::Not(..) => true,
             AstOp::EmitAs { .. } => false,
             AstOp::Call(word, _) => {
-                super::chain::OF_SEQUENCES.contains(&&*word.name) || keys.binary_search(&index).is_ok()
+                super::chain::SEQUENCE_OPERATORS.contains(&&*word.name) || keys.binary_search(&index).is_ok()
             }
         }
     }

@@ -52,7 +52,7 @@ impl RecordShape {
     }
 
     /// The shape of an event type, declared or not.
-    pub fn of_event(event: &str, declared: &Declarations) -> RecordShape {
+    pub fn for_event(event: &str, declared: &Declarations) -> RecordShape {
         match declared.event(event) {
             Some(event) => RecordShape { fields: event.fields.iter().cloned().collect(), open: !event.complete },
             None => RecordShape::unknown(),

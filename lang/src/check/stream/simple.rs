@@ -1,6 +1,6 @@
 //! Operators that forward or drop records: where, having, distinct, limit, print, log, alert, and hints.
 
-use super::chain::{Chain, ChainStage, own_name};
+use super::chain::{Chain, ChainStage, implicit_name};
 use super::key_clocks::KeyClause;
 use super::record::RecordScope;
 use super::template::{field_expression, next_field, unknown_placeholder};
@@ -26,16 +26,16 @@ impl Chain<'_, '_> {
     /// Keeps the records for which a condition is true.
     pub(super) fn keep(&mut self, condition: &AstExpr, span: Span) {
         let condition = self.condition(condition);
-        self.pass(Op::Filter(condition), span);
+        self.push_passthrough(Op::Filter(condition), span);
     }
 
     pub(super) fn having(&mut self, word: &Ident, args: &[Arg]) {
-        if self.stage != ChainStage::Aggregated && !self.vague {
+        if self.stage != ChainStage::Aggregated && !self.has_unknown_ops {
             let problem = Diagnostic::new("E0506", word.span, ".having needs an .aggregate before it");
             self.expressions.report(problem.help("use .where for a condition on records"));
         }
         for condition in args {
-            self.warn_of_empty_windows(&condition.value);
+            self.warn_on_empty_window_test(&condition.value);
         }
         self.filter(word, args);
     }
@@ -52,10 +52,17 @@ impl Chain<'_, '_> {
                 }
                 Some(name) if &*name.name == "on_full" => {
                     let what = "\"stop\" or \"forget\"";
-                    on_full = self.expressions.asked("on_full", &arg.value, what, "in quotes", |value| match value {
-                        Value::Str(text) => ["stop", "forget"].into_iter().find(|known| **known == **text),
-                        _ => None,
-                    });
+                    on_full =
+                        self.expressions.expect_constant(
+                            "on_full",
+                            &arg.value,
+                            what,
+                            "in quotes",
+                            |value| match value {
+                                Value::Str(text) => ["stop", "forget"].into_iter().find(|known| **known == **text),
+                                _ => None,
+                            },
+                        );
                 }
                 Some(name) => {
                     let problem =
@@ -75,7 +82,7 @@ impl Chain<'_, '_> {
                 self.expressions.report(Diagnostic::new("W0508", word.span, message).help(help));
             }
             let forgets = on_full == Some("forget") && within.is_none();
-            return self.pass(Op::Distinct { by, within, per_window, corrected: None, forgets }, word.span);
+            return self.push_passthrough(Op::Distinct { by, within, per_window, corrected: None, forgets }, word.span);
         }
         // A late record arrives on its own, after the window's earlier records, so the window must be part of the key.
         if by.is_empty() {
@@ -83,7 +90,10 @@ impl Chain<'_, '_> {
         }
         by.extend([Expr::WindowStart, Expr::WindowEnd]);
         by.extend(self.window.iter().flat_map(|window| &window.keys).map(|(key, _)| key.value.clone()));
-        self.pass(Op::Distinct { by, within: None, per_window: false, corrected: Some(0), forgets: false }, word.span);
+        self.push_passthrough(
+            Op::Distinct { by, within: None, per_window: false, corrected: Some(0), forgets: false },
+            word.span,
+        );
     }
 
     pub(super) fn limit(&mut self, word: &Ident, args: &[Arg]) {
@@ -91,13 +101,13 @@ impl Chain<'_, '_> {
         let Some(n) = bound.args[0] else { return };
         let zero = matches!(n.value.kind, ExprKind::Int(0)).then_some(0);
         if let Some(n) = zero.or_else(|| self.expressions.positive_integer("limit", &n.value)) {
-            self.pass(Op::Limit(n), word.span);
+            self.push_passthrough(Op::Limit(n), word.span);
         }
     }
 
     pub(super) fn first(&mut self, word: &Ident, args: &[Arg]) {
         if self.bind(word, &[], 0, args).ok {
-            self.pass(Op::Limit(1), word.span);
+            self.push_passthrough(Op::Limit(1), word.span);
         }
     }
 
@@ -107,7 +117,7 @@ impl Chain<'_, '_> {
         if items.is_empty() {
             self.graph.need_whole(self.record.node);
         }
-        self.pass(Op::Print(items), word.span);
+        self.push_passthrough(Op::Print(items), word.span);
     }
 
     pub(super) fn log(&mut self, word: &Ident, args: &[Arg]) {
@@ -116,7 +126,7 @@ impl Chain<'_, '_> {
         if message.is_none() && data.is_none() {
             self.graph.need_whole(self.record.node);
         }
-        self.pass(Op::Log { level, message, data }, word.span);
+        self.push_passthrough(Op::Log { level, message, data }, word.span);
     }
 
     pub(super) fn alert(&mut self, word: &Ident, args: &[Arg]) {
@@ -135,7 +145,7 @@ impl Chain<'_, '_> {
             }
         });
         let payload = Box::new(self.request_payload(body, headers));
-        self.pass(Op::Alert { webhook, message: message.unwrap_or_default(), payload }, word.span);
+        self.push_passthrough(Op::Alert { webhook, message: message.unwrap_or_default(), payload }, word.span);
     }
 
     /// Parses an alert message with `{f}` placeholders.
@@ -166,7 +176,7 @@ impl Chain<'_, '_> {
     pub(super) fn watermark(&mut self, word: &Ident, args: &[Arg]) {
         let bound = self.bind_named(word, &["out_of_order", "idle", "per", "delay"], args);
         if let (Some(_), Some(delay)) = (bound.args[0], bound.args[3]) {
-            self.expressions.misfit(
+            self.expressions.report_invalid_argument(
                 "watermark",
                 "either out_of_order: or delay:",
                 "they mean the same",
@@ -185,22 +195,22 @@ impl Chain<'_, '_> {
         if bound.ok && bound.args.iter().all(Option::is_none) {
             let what = "out_of_order:, idle: or per:";
             let help = "for example .watermark(out_of_order: 5s)";
-            self.expressions.misfit("watermark", what, help, word.span);
+            self.expressions.report_invalid_argument("watermark", what, help, word.span);
         }
     }
 
     /// `per:`, which names a field of the records.
     fn key_clause(&mut self, field: &AstExpr) -> Option<KeyClause> {
-        let refusals = self.expressions.refusals();
+        let error_count = self.expressions.error_count();
         let found = self.check(field).expr;
-        match (found, own_name(field)) {
+        match (found, implicit_name(field)) {
             (Expr::Column(column), Some(name)) => {
                 let at = (self.record.node, column);
                 Some(KeyClause { field: name.name, at, span: field.span, idle: self.idle })
             }
-            _ if self.expressions.refusals() != refusals => None,
+            _ if self.expressions.error_count() != error_count => None,
             _ => {
-                self.expressions.misfit("per", "a field", "for example per: device", field.span);
+                self.expressions.report_invalid_argument("per", "a field", "for example per: device", field.span);
                 None
             }
         }
@@ -224,11 +234,16 @@ impl Chain<'_, '_> {
     /// Reports an unknown context (E0212).
     pub(super) fn context_name(&mut self, context: &AstExpr) {
         let ExprKind::Name(name) = &context.kind else {
-            self.expressions.misfit("context", "the name of a context", "declare it: context c", context.span);
+            self.expressions.report_invalid_argument(
+                "context",
+                "the name of a context",
+                "declare it: context c",
+                context.span,
+            );
             return;
         };
         if !self.expressions.declared().is_context(name) {
-            let known: Vec<Arc<str>> = self.expressions.declared().names_of_contexts();
+            let known: Vec<Arc<str>> = self.expressions.declared().context_names();
             let problem = Diagnostic::new("E0212", context.span, format!("unknown context {name}"));
             let declare = || format!("declare it: context {name}");
             self.expressions
@@ -239,7 +254,7 @@ impl Chain<'_, '_> {
 
 /// Checks the arguments of `print`.
 pub(super) fn print_items(expressions: &mut Expressions, scope: &mut dyn Scope, args: &[Arg]) -> Vec<Expr> {
-    let items = args.iter().map(|arg| expressions.check_shown(&arg.value, scope).expr).collect();
+    let items = args.iter().map(|arg| expressions.check_for_display(&arg.value, scope).expr).collect();
     if let Some(named) = args.iter().find_map(|arg| arg.name.as_ref()) {
         let problem = Diagnostic::new("E0304", named.span, "print takes positional arguments");
         expressions.report(problem.help(format!("leave out `{}:`", named.name)));
@@ -258,12 +273,12 @@ pub(super) fn log_items(
     let bound = expressions.bind(word, parameters, args);
     let level = bound.args[0].and_then(|level| {
         let what = format!("one of {}", LEVELS.join(", "));
-        expressions.asked("level", &level.value, &what, "in quotes", |value| match value {
+        expressions.expect_constant("level", &level.value, &what, "in quotes", |value| match value {
             Value::Str(text) if LEVELS.contains(&&**text) => Some(text.clone()),
             _ => None,
         })
     });
-    let message = bound.args[1].map(|message| expressions.check_shown(&message.value, scope).expr);
-    let data = bound.args[2].map(|data| expressions.check_shown(&data.value, scope).expr);
+    let message = bound.args[1].map(|message| expressions.check_for_display(&message.value, scope).expr);
+    let data = bound.args[2].map(|data| expressions.check_for_display(&data.value, scope).expr);
     (level.unwrap_or_else(|| "info".into()), message, data)
 }

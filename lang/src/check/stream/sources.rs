@@ -3,7 +3,7 @@
 use super::graph::Graph;
 use super::record::{RecordScope, StreamRecord};
 use super::shape::RecordShape;
-use super::{StreamOutput, Streams, near};
+use super::{StreamOutput, Streams, suggest};
 use crate::ast::{Arg, AstExpr, Ident, InputClause, SequenceStep, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::NameKind;
 use crate::check::expression::{Expressions, Parameters};
@@ -25,7 +25,7 @@ pub(super) struct NamedSource {
     /// Set if the source is an input event type.
     pub event: Option<Arc<str>>,
     /// Whether the records come from `late(…)`.
-    pub of_late: bool,
+    pub is_late: bool,
     /// Whether the records have a `_revision`.
     pub revised: bool,
 }
@@ -63,7 +63,7 @@ pub(super) fn is_plain(step: &SequenceStep) -> bool {
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
     /// Resolves a source name.
-    pub(super) fn reading(&mut self, name: &Ident, stream: StreamId) -> NamedSource {
+    pub(super) fn resolve_source(&mut self, name: &Ident, stream: StreamId) -> NamedSource {
         if let Some(known) = self.known.get_mut(&name.name) {
             if !known.typed {
                 let layout = self.graph.layout_of(known.node);
@@ -71,23 +71,23 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 known.node = self.graph.add(retype, vec![known.node], layout, known.stream, name.span);
                 known.typed = true;
             }
-            let StreamOutput { node, shape, names, clock, of_late, revised, .. } = known.clone();
-            return NamedSource { node, shape, names, clock, event: None, of_late, revised };
+            let StreamOutput { node, shape, names, clock, is_late, revised, .. } = known.clone();
+            return NamedSource { node, shape, names, clock, event: None, is_late, revised };
         }
         if matches!(self.expressions.declared().named(&name.name), Some(NameKind::Stream | NameKind::Pattern)) {
             // The name is a stream in a reported cycle, or a misplaced table or pattern. Avoid follow-on errors.
-            self.refuse_table(name);
+            self.reject_table(name);
             if self.expressions.declared().is_pattern(&name.name) {
                 let message = format!("pattern {} is not supported here yet", name.name);
                 let problem = Diagnostic::new("E0905", name.span, message);
                 self.expressions.report(problem.help(format!("make it a stream: stream S = {}", name.name)));
             }
-            let node = self.reading_of_nothing(stream, name);
+            let node = self.error_node(stream, name);
             let names = vec![name.name.clone()];
             let clock = Vec::new();
-            let of_late = false;
+            let is_late = false;
             let revised = false;
-            return NamedSource { node, shape: RecordShape::unknown(), names, clock, event: None, of_late, revised };
+            return NamedSource { node, shape: RecordShape::unknown(), names, clock, event: None, is_late, revised };
         }
         if self.expressions.declared().event(&name.name).is_none() && self.undeclared.insert(name.name.clone()) {
             let message = format!("event {} is not declared; its fields are not checked", name.name);
@@ -95,18 +95,18 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let declared = self.expressions.declared();
             // A stream cannot read itself.
             let own = self.asts.get(stream as usize).map(|own| &own.name.name);
-            let others = || declared.names_of_streams().into_iter().filter(|name| Some(name) != own);
+            let others = || declared.stream_names().into_iter().filter(|name| Some(name) != own);
             let known = || declared.event_names().cloned().chain(others()).collect();
-            let near = self.expressions.did_you_mean(&name.name, known);
+            let suggestion = self.expressions.did_you_mean(&name.name, known);
             self.expressions
-                .report(problem.help(near.unwrap_or_else(|| format!("declare it: event {}: …", name.name))));
+                .report(problem.help(suggestion.unwrap_or_else(|| format!("declare it: event {}: …", name.name))));
         }
         let node = self.graph.input(&name.name, stream, name.span);
         let Op::Input(input) = self.graph.nodes[node as usize].op else { unreachable!("an event type is an input") };
         let declared = self.expressions.declared();
         let subscribed = &self.subscribed;
         let shape = self.shapes.entry(node).or_insert_with(|| {
-            let mut shape = RecordShape::of_event(&name.name, declared);
+            let mut shape = RecordShape::for_event(&name.name, declared);
             for part in subscribed.topic_fields(&name.name) {
                 shape.fields.entry(part.clone()).or_insert(Type::Str);
             }
@@ -120,19 +120,19 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             names: vec![name.name.clone()],
             clock: vec![ClockTerm { input: Some(input), delay: 0 }],
             event: Some(name.name.clone()),
-            of_late: false,
+            is_late: false,
             revised: false,
         }
     }
 
     /// Adds a node of unknown shape for an invalid name.
-    pub(super) fn reading_of_nothing(&mut self, stream: StreamId, name: &Ident) -> NodeId {
+    pub(super) fn error_node(&mut self, stream: StreamId, name: &Ident) -> NodeId {
         let layout = self.graph.open();
         self.graph.add(Op::Emit, Vec::new(), layout, stream, name.span)
     }
 
     /// Lowers a stream's source.
-    pub(super) fn begin(
+    pub(super) fn lower_source(
         &mut self,
         ast: &'s StreamDecl,
         stream: StreamId,
@@ -147,11 +147,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 (record, clock, None)
             }
             StreamSource::Step(step) => {
-                let StepTarget::Name(name) = &step.target else { return self.nothing(stream, step.span) };
+                let StepTarget::Name(name) = &step.target else { return self.error_source(stream, step.span) };
                 if let Some((record, clock)) = self.changes(ast, step, stream) {
                     return (record, clock, None);
                 }
-                let reading = self.reading(name, stream);
+                let reading = self.resolve_source(name, stream);
                 let record = reading.record(step.alias.iter().map(|alias| alias.name.clone()));
                 (record, reading.clock, reading.event)
             }
@@ -166,13 +166,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             StreamSource::Unsupported(word) => {
                 let message = format!("source {} is not supported yet", word.name);
                 self.expressions.report(Diagnostic::new("E0901", word.span, message));
-                self.nothing(stream, word.span)
+                self.error_source(stream, word.span)
             }
             StreamSource::Late(word, of) => {
                 let (record, clock) = self.late_records(*word, of, stream);
                 (record, clock, None)
             }
-            _ => self.nothing(stream, ast.name.span),
+            _ => self.error_source(stream, ast.name.span),
         }
     }
 
@@ -180,22 +180,22 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn late_records(&mut self, word: Span, of: &Ident, stream: StreamId) -> (StreamRecord, Vec<ClockTerm>) {
         let Some(known) = self.known.get_mut(&of.name) else {
             if !self.expressions.declared().is_stream(&of.name) {
-                let known = self.expressions.declared().names_of_streams();
+                let known = self.expressions.declared().stream_names();
                 let problem = Diagnostic::new("E0202", of.span, format!("unknown stream {}", of.name));
-                let help = near(&of.name, &known).unwrap_or_else(|| "name a stream with a window".into());
+                let help = suggest(&of.name, &known).unwrap_or_else(|| "name a stream with a window".into());
                 self.expressions.report(problem.help(help));
             }
-            let (record, clock, _) = self.nothing(stream, of.span);
+            let (record, clock, _) = self.error_source(stream, of.span);
             return (record, clock);
         };
         let clock = known.clock.clone();
         let Some(late) = &known.late else {
-            if !known.vague {
+            if !known.has_unknown_ops {
                 let message = format!("stream {} has no late records", of.name);
                 let help = "only time windows, sessions, sequences and joins have late records";
                 self.expressions.report(Diagnostic::new("E0510", of.span, message).help(help));
             }
-            let (record, ..) = self.nothing(stream, of.span);
+            let (record, ..) = self.error_source(stream, of.span);
             return (record, clock);
         };
         let node = *known.late_node.get_or_insert_with(|| {
@@ -212,7 +212,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
     /// Returns the span of the source that supplies late records, if any.
     pub(super) fn reads_late(&self, ast: &StreamDecl) -> Option<Span> {
-        let is_late = |name: &&Ident| self.known.get(&name.name).is_some_and(|known| known.of_late);
+        let is_late = |name: &&Ident| self.known.get(&name.name).is_some_and(|known| known.is_late);
         match &ast.source {
             StreamSource::Late(_, of) => Some(of.span),
             StreamSource::Step(step) => match &step.target {
@@ -227,14 +227,18 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// E0510 for a sequence or join over late records.
-    pub(super) fn refuse_late(&mut self, reading: &NamedSource, span: Span) {
-        if reading.of_late {
-            refuse_late(&mut self.expressions, span);
+    pub(super) fn reject_late(&mut self, reading: &NamedSource, span: Span) {
+        if reading.is_late {
+            report_late_input(&mut self.expressions, span);
         }
     }
 
     /// Returns a record of unknown shape for an invalid source.
-    pub(super) fn nothing(&mut self, stream: StreamId, span: Span) -> (StreamRecord, Vec<ClockTerm>, Option<Arc<str>>) {
+    pub(super) fn error_source(
+        &mut self,
+        stream: StreamId,
+        span: Span,
+    ) -> (StreamRecord, Vec<ClockTerm>, Option<Arc<str>>) {
         let layout = self.graph.open();
         let node = self.graph.add(Op::Emit, Vec::new(), layout, stream, span);
         let record = StreamRecord { windowed: true, ..StreamRecord::new(node, RecordShape::unknown()) };
@@ -242,7 +246,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     fn merge(&mut self, word: Span, inputs: &[InputClause], stream: StreamId) -> (StreamRecord, Vec<ClockTerm>) {
-        self.refuse_doubles(inputs);
+        self.report_duplicate_aliases(inputs);
         let mut nodes: Vec<NodeId> = Vec::new();
         let mut branches = Vec::new();
         let mut shape: Option<RecordShape> = None;
@@ -253,7 +257,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 let problem = Diagnostic::new("E0507", *word, ".on belongs to a join");
                 self.expressions.report(problem.help("use .where(…) for a condition"));
             }
-            let reading = self.reading(&input.source, stream);
+            let reading = self.resolve_source(&input.source, stream);
             let own = input.name.iter().chain(&input.alias).map(|name| name.name.clone());
             let record = reading.record(own);
             names.extend(record.names.iter().cloned());
@@ -273,7 +277,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// Reports duplicate aliases (E0213).
-    pub(super) fn refuse_doubles(&mut self, inputs: &[InputClause]) {
+    pub(super) fn report_duplicate_aliases(&mut self, inputs: &[InputClause]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for name in inputs.iter().flat_map(|input| input.name.iter().chain(&input.alias)) {
             if !seen.insert(&name.name) {
@@ -305,7 +309,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 }
 
 /// Reports late records that feed an event-time operator (E0510).
-pub(super) fn refuse_late(expressions: &mut Expressions, span: Span) {
+pub(super) fn report_late_input(expressions: &mut Expressions, span: Span) {
     let problem = Diagnostic::new("E0510", span, "late() cannot feed event-time operators");
     expressions
         .report(problem.help("late records are already behind the watermark: count them, or send them to a sink"));

@@ -41,13 +41,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let is_repeated = step.clauses[..index].iter().any(|other| other.word().name == word.name);
             match (clause, &*word.name) {
                 (_, "times" | "until" | "greedy") if step.negated => {
-                    self.refuse_clause("E0404", word, "is not allowed on a not step", "remove it");
+                    self.reject_clause("E0404", word, "is not allowed on a not step", "remove it");
                 }
                 (StepClause::Until(..), _) if !many => self.needs_loop(word),
                 (StepClause::Until(_, end), _) => found.rules.until.extend(self.until(end, seen, draft)),
-                _ if is_repeated => self.refuse_clause("E0404", word, "is given twice", "remove one of them"),
+                _ if is_repeated => self.reject_clause("E0404", word, "is given twice", "remove one of them"),
                 (_, "times") if is_loop || step.all => {
-                    self.refuse_clause("E0405", word, "contradicts the step's +, * or all", "remove that");
+                    self.reject_clause("E0405", word, "contradicts the step's +, * or all", "remove that");
                 }
                 (StepClause::Call(_, args), "times") => {
                     (found.min, found.rules.max) = self.times(word, args).unwrap_or((1, Some(1)));
@@ -64,16 +64,16 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         found
     }
 
-    fn refuse_clause(&mut self, code: &'static str, word: &Ident, why: &str, help: &str) {
-        self.expressions.report(Diagnostic::new(code, word.span, format!(".{} {why}", word.name)).help(help));
+    fn reject_clause(&mut self, code: &'static str, word: &Ident, reason: &str, help: &str) {
+        self.expressions.report(Diagnostic::new(code, word.span, format!(".{} {reason}", word.name)).help(help));
     }
 
     fn needs_loop(&mut self, word: &Ident) {
-        self.refuse_clause("E0401", word, "needs a step that repeats", "write `X+`, `X*` or `X.times(3)`");
+        self.reject_clause("E0401", word, "needs a step that repeats", "write `X+`, `X*` or `X.times(3)`");
     }
 
     fn until(&mut self, end: &'s SequenceStep, seen: &MatchShape, draft: &mut DraftSequence) -> std::ops::Range<u32> {
-        let taken = DraftElements::of_condition("until", end);
+        let taken = DraftElements::from_condition("until", end);
         let first = count(draft.untils.len());
         for problem in taken.problems {
             self.expressions.report(problem);
@@ -98,12 +98,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             [None, Some(min), None] => (self.count(min)?, None),
             [None, Some(min), Some(max)] => (self.count(min)?, Some(self.count(max)?)),
             _ => {
-                self.refuse_clause("E0303", word, "takes a count, a range, or min: and optionally max:", help);
+                self.reject_clause("E0303", word, "takes a count, a range, or min: and optionally max:", help);
                 return None;
             }
         };
         if max.is_some_and(|max| max < min.max(1)) {
-            self.refuse_clause("E0305", word, "allows no repetition", help);
+            self.reject_clause("E0305", word, "allows no repetition", help);
             return None;
         }
         Some((min, max))
@@ -111,7 +111,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
     fn count(&mut self, value: &AstExpr) -> Option<u32> {
         let what = format!("an integer from 0 to {MAX_TIMES}");
-        self.expressions.asked("times", value, &what, "for more, use a count window", |value| match value {
+        self.expressions.expect_constant("times", value, &what, "for more, use a count window", |value| match value {
             Value::Int(count) => u32::try_from(*count).ok().filter(|count| *count <= MAX_TIMES),
             _ => None,
         })
@@ -123,17 +123,17 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let [follows, repeats] = [("follows", 0), ("repeats", 1)].map(|(name, index)| {
             let value = &bound.args[index]?.value;
             let what = "\"strict\", \"next\" or \"any\"";
-            self.expressions.asked(name, value, what, "in quotes", |value| match value {
+            self.expressions.expect_constant(name, value, what, "in quotes", |value| match value {
                 Value::Str(text) => SelectionStrategy::ALL.into_iter().find(|strategy| strategy.name() == &**text),
                 _ => None,
             })
         });
         if args.is_empty() {
-            self.refuse_clause("E0303", word, "takes a contiguity or repeats:", "for example .follows(\"strict\")");
+            self.reject_clause("E0303", word, "takes a contiguity or repeats:", "for example .follows(\"strict\")");
         } else if repeats.is_some() && (!found.many || step.negated) {
-            self.refuse_clause("E0401", word, "has repeats: on a step that does not repeat", "remove repeats:");
+            self.reject_clause("E0401", word, "has repeats: on a step that does not repeat", "remove repeats:");
         } else if follows == Some(SelectionStrategy::Any) && step.negated {
-            self.refuse_clause("E0405", word, "cannot be \"any\" on a not step", "use \"strict\" or \"next\"");
+            self.reject_clause("E0405", word, "cannot be \"any\" on a not step", "use \"strict\" or \"next\"");
         }
         (found.rules.follows, found.rules.repeats) = (follows, repeats);
     }

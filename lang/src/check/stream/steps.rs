@@ -7,7 +7,7 @@ use super::elements::{DraftElement, DraftElements, DraftMember, ElementKind};
 use super::match_scope::{CurrentStep, MatchScope};
 use super::match_shape::{MatchKind, MatchPart, MatchShape};
 use super::mentions::reads_alias;
-use super::own_alias::warn_of_self_comparison;
+use super::own_alias::warn_on_self_comparison;
 use super::sequence::DraftSequence;
 use super::shape::RecordShape;
 use crate::ast::{AstOp, Ident, PatternExpr, PatternExprKind, SequenceStep, StepTarget, StreamDecl};
@@ -30,7 +30,7 @@ struct StepCondition {
 }
 
 /// A step that is bound to a part of the match.
-struct TakenStep {
+struct BoundStep {
     /// The step as its own condition sees it.
     own: CurrentStep,
     /// The input port.
@@ -48,8 +48,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.expressions.report(problem.clone());
         }
         let mut alternatives = Vec::with_capacity(elements.alternatives.len());
-        let of_group = |element: &&DraftElement| element.kind == ElementKind::Or && element.alias.is_some();
-        let steps = elements.alternatives.iter().flatten().filter(|element| !of_group(element));
+        let is_aliased_or = |element: &&DraftElement| element.kind == ElementKind::Or && element.alias.is_some();
+        let steps = elements.alternatives.iter().flatten().filter(|element| !is_aliased_or(element));
         let names = steps.flat_map(|element| &element.members).map(|step| step.alias.unwrap_or(step.name).name.clone());
         draft.step_names.extend(names);
         for list in &elements.alternatives {
@@ -126,19 +126,19 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let mut taken = Vec::with_capacity(element.members.len());
         for member in &element.members {
-            taken.push(self.taken_step(element, member, first, types, draft));
-            self.name_parts_of_pattern(member.name, seen, draft);
+            taken.push(self.bind_step(element, member, first, types, draft));
+            self.declare_pattern_parts(member.name, seen, draft);
         }
         if element.kind == ElementKind::And {
             // The members of an AND can read each other's captures.
             for step in &taken {
-                keep(step.part.clone(), seen, draft);
+                register_part(step.part.clone(), seen, draft);
             }
         }
         let mut events = Vec::with_capacity(taken.len());
         for (member, step) in element.members.iter().zip(&taken) {
             let mut event = self.event(member, &step.own, step.port, seen);
-            event.member = step.named.as_ref().map(|part| MemberSlot { slot: part.place, columns: Vec::new() });
+            event.member = step.named.as_ref().map(|part| MemberSlot { slot: part.slot, columns: Vec::new() });
             events.push(event);
         }
         let (parts, named): (Vec<MatchPart>, Vec<Option<MatchPart>>) =
@@ -151,12 +151,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     whole
                 });
                 for part in union.into_iter().chain(named.into_iter().flatten()) {
-                    keep(part, seen, draft);
+                    register_part(part, seen, draft);
                 }
             }
             _ => {
                 for part in parts {
-                    keep(part, seen, draft);
+                    register_part(part, seen, draft);
                 }
             }
         }
@@ -172,30 +172,30 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// Assigns a step its slot and names.
-    fn taken_step(
+    fn bind_step(
         &mut self,
         element: &DraftElement<'s>,
         member: &DraftMember<'s>,
         first: bool,
         types: &StepTypes,
         draft: &mut DraftSequence,
-    ) -> TakenStep {
+    ) -> BoundStep {
         let only = types.get(&member.name.name) == Some(&1);
         let own_name = member.alias.or_else(|| Some(member.name).filter(|_| only));
-        let of_whole = element.alias.filter(|_| element.kind == ElementKind::Or);
-        let (own, port) = self.own(member, of_whole.or(own_name), element.repeats(first), draft);
-        let place = match element.kind {
+        let group_alias = element.alias.filter(|_| element.kind == ElementKind::Or);
+        let (own, port) = self.resolve_step(member, group_alias.or(own_name), element.repeats(first), draft);
+        let slot = match element.kind {
             ElementKind::Absence => u32::MAX,
             _ => draft.slot(&mut self.graph, &own.part),
         };
-        let named = own_name.filter(|_| of_whole.is_some());
+        let named = own_name.filter(|_| group_alias.is_some());
         let named = named.map(|name| draft.member(&mut self.graph, &name.name, &own.part));
-        let part = MatchPart { place, ..own.part.clone() };
-        TakenStep { own: self.with_own_names(own, place, member), port, part, named }
+        let part = MatchPart { slot, ..own.part.clone() };
+        BoundStep { own: self.with_own_names(own, slot, member), port, part, named }
     }
 
     /// Resolves a step's source and input port.
-    fn own(
+    fn resolve_step(
         &mut self,
         member: &DraftMember<'s>,
         named: Option<&Ident>,
@@ -204,10 +204,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     ) -> (CurrentStep, u32) {
         let name = member.name;
         if self.expressions.declared().is_pattern(&name.name) {
-            self.named_as_step(name);
+            self.report_pattern_as_step(name);
         }
-        let reading = self.reading(name, draft.stream);
-        self.refuse_late(&reading, name.span);
+        let reading = self.resolve_source(name, draft.stream);
+        self.reject_late(&reading, name.span);
         let node = reading.node;
         let port = draft.port(node, &reading.shape, &name.name, &reading.clock);
         if let Some(alias) = member.alias {
@@ -215,15 +215,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let names: Vec<Arc<str>> = named.iter().map(|name| name.name.clone()).collect();
         let prefix = named.unwrap_or(name).name.clone();
-        let part = MatchPart { names, prefix, node, place: u32::MAX, shape: reading.shape, repeats, shown: true };
+        let part = MatchPart { names, prefix, node, slot: u32::MAX, shape: reading.shape, repeats, visible: true };
         (CurrentStep { part, node, event: name.name.clone() }, port)
     }
 
     /// Lets a step's condition refer to the candidate record by its alias or its type.
-    fn with_own_names(&self, own: CurrentStep, place: u32, member: &DraftMember) -> CurrentStep {
+    fn with_own_names(&self, own: CurrentStep, slot: u32, member: &DraftMember) -> CurrentStep {
         let mut names: Vec<Arc<str>> = member.alias.iter().map(|alias| alias.name.clone()).collect();
         names.push(member.name.name.clone());
-        CurrentStep { part: MatchPart { names, place, ..own.part }, ..own }
+        CurrentStep { part: MatchPart { names, slot, ..own.part }, ..own }
     }
 
     /// Conditions, step limit, monotone fields and notes of a step.
@@ -241,7 +241,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
             match own.part.field_type(&field.name) {
                 Some(ty) => {
-                    let column = self.graph.slot_column(seen.composite, own.part.place, &field.name, &ty);
+                    let column = self.graph.slot_column(seen.composite, own.part.slot, &field.name, &ty);
                     monotone.push((*rising, column));
                 }
                 None => self.no_such_field(field, own),
@@ -250,7 +250,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let notes = member.notes.iter().map(|(word, args)| self.note(word, args, own, seen)).collect();
         SequenceEvent {
             input: port,
-            slot: own.part.place,
+            slot: own.part.slot,
             columns: Vec::new(),
             member: None,
             min: 1,
@@ -273,17 +273,17 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
     fn step_condition(&mut self, member: &DraftMember<'s>, own: &CurrentStep, seen: &MatchShape) -> StepCondition {
         let mut parts = Vec::new();
-        for condition in member.step.conditions.iter().chain(member.more.iter().copied()) {
-            let mut scope = MatchScope::of_step(&mut self.graph, seen, own);
+        for condition in member.step.conditions.iter().chain(member.extra_conditions.iter().copied()) {
+            let mut scope = MatchScope::for_step(&mut self.graph, seen, own);
             conjuncts::split(self.expressions.condition(condition, &mut scope).expr, &mut parts);
-            warn_of_self_comparison(condition, own, &mut self.expressions);
+            warn_on_self_comparison(condition, own, &mut self.expressions);
         }
         let mut sorted = StepCondition::default();
-        let mut alone = Vec::new();
+        let mut filters = Vec::new();
         let mut rest = Vec::new();
         for part in parts {
             if is_captured(&part) == Some(false) {
-                alone.push(part);
+                filters.push(part);
                 continue;
             }
             let sides =
@@ -294,12 +294,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 _ => rest.push(part),
             }
         }
-        (sorted.filter, sorted.rest) = (conjuncts::all(alone), conjuncts::all(rest));
+        (sorted.filter, sorted.rest) = (conjuncts::all(filters), conjuncts::all(rest));
         sorted
     }
 
     fn note(&mut self, word: &Ident, args: &[crate::ast::Arg], own: &CurrentStep, seen: &MatchShape) -> Note {
-        let mut scope = MatchScope::of_step(&mut self.graph, seen, own);
+        let mut scope = MatchScope::for_step(&mut self.graph, seen, own);
         let note = match &*word.name {
             "print" => Note::Print(super::simple::print_items(&mut self.expressions, &mut scope, args)),
             _ => {
@@ -307,18 +307,18 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 Note::Log { level, message, data }
             }
         };
-        let of_record = match &note {
+        let prints_record = match &note {
             Note::Print(items) => items.is_empty(),
             Note::Log { message, data, .. } => message.is_none() && data.is_none(),
         };
-        if of_record {
+        if prints_record {
             self.graph.need_whole(own.node);
         }
         note
     }
 
     /// Declares the step names of a pattern that is wrongly used as a step, to avoid follow-on errors.
-    fn name_parts_of_pattern(&mut self, name: &Ident, seen: &mut MatchShape, draft: &mut DraftSequence) {
+    fn declare_pattern_parts(&mut self, name: &Ident, seen: &mut MatchShape, draft: &mut DraftSequence) {
         let Some(pattern) = self.expressions.declared().pattern(&name.name) else { return };
         if !draft.patterns.insert(name.name.clone()) {
             return;
@@ -327,13 +327,20 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         names_in_pattern(&pattern.expr, &mut names);
         names.retain(|name| seen.find(&name.name).is_none());
         for name in names {
-            let node = self.reading_of_nothing(draft.stream, name);
+            let node = self.error_node(draft.stream, name);
             let names = vec![name.name.clone()];
             let prefix = name.name.clone();
-            let part =
-                MatchPart { names, prefix, node, place: 0, shape: RecordShape::unknown(), repeats: false, shown: true };
-            let place = draft.slot(&mut self.graph, &part);
-            keep(MatchPart { place, ..part }, seen, draft);
+            let part = MatchPart {
+                names,
+                prefix,
+                node,
+                slot: 0,
+                shape: RecordShape::unknown(),
+                repeats: false,
+                visible: true,
+            };
+            let slot = draft.slot(&mut self.graph, &part);
+            register_part(MatchPart { slot, ..part }, seen, draft);
         }
     }
 
@@ -347,7 +354,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             .collect();
         for element in absences {
             let members = element.members.iter();
-            let mut conditions = members.flat_map(|of| of.step.conditions.iter().chain(of.more.iter().copied()));
+            let mut conditions =
+                members.flat_map(|of| of.step.conditions.iter().chain(of.extra_conditions.iter().copied()));
             let (message, help) = if rest.is_empty() {
                 ("a pattern cannot consist of negations only", "add a required event")
             } else if !element.opens.is_empty() {
@@ -409,7 +417,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut events = Vec::new();
         for op in &ast.ops {
             let AstOp::Not(_, step) = op else { continue };
-            let taken = DraftElements::of_condition("not", step);
+            let taken = DraftElements::from_condition("not", step);
             for problem in taken.problems {
                 self.expressions.report(problem);
             }
@@ -430,7 +438,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         seen: Option<&MatchShape>,
         draft: &mut DraftSequence,
     ) -> SequenceEvent {
-        let (own, port) = self.own(member, member.alias, false, draft);
+        let (own, port) = self.resolve_step(member, member.alias, false, draft);
         let own = self.with_own_names(own, u32::MAX, member);
         self.event(member, &own, port, seen.unwrap_or(&draft.matched))
     }
@@ -447,7 +455,7 @@ fn is_captured(expr: &Expr) -> Option<bool> {
 }
 
 /// Makes a part visible to later steps and to the match.
-fn keep(part: MatchPart, seen: &mut MatchShape, draft: &mut DraftSequence) {
+fn register_part(part: MatchPart, seen: &mut MatchShape, draft: &mut DraftSequence) {
     seen.push(part.clone());
     draft.add(part);
 }

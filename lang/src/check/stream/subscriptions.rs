@@ -20,7 +20,7 @@ struct EventReaders {
     /// The distinct selections of the readers' `.from` clauses.
     selections: HashSet<String>,
     /// Whether any reader has no `.from`.
-    any_way: bool,
+    has_unfiltered_reader: bool,
     /// Whether any reader is a table.
     has_table: bool,
     has_stream: bool,
@@ -38,7 +38,7 @@ impl SubscribedEvents {
         let mut events = SubscribedEvents::default();
         for name in through {
             let readers = events.0.entry((*name).clone()).or_default();
-            (readers.any_way, readers.has_stream) = (true, true);
+            (readers.has_unfiltered_reader, readers.has_stream) = (true, true);
         }
         for ast in asts {
             for name in routing::reads(ast) {
@@ -62,7 +62,7 @@ impl SubscribedEvents {
                 }
                 _ => {
                     for name in routing::reads(ast) {
-                        events.0.entry(name.clone()).or_default().any_way = true;
+                        events.0.entry(name.clone()).or_default().has_unfiltered_reader = true;
                     }
                 }
             }
@@ -77,7 +77,9 @@ impl SubscribedEvents {
 
     /// Returns whether the event type's readers receive different records.
     pub fn is_split(&self, event: &str) -> bool {
-        self.0.get(event).is_some_and(|readers| readers.selections.len() + usize::from(readers.any_way) > 1)
+        self.0
+            .get(event)
+            .is_some_and(|readers| readers.selections.len() + usize::from(readers.has_unfiltered_reader) > 1)
     }
 
     /// Returns whether a table reads the event type.
@@ -92,7 +94,7 @@ impl SubscribedEvents {
 
     /// Returns whether every reader of the event type has a `.from`.
     pub fn is_subscribed_only(&self, event: &str) -> bool {
-        self.0.get(event).is_some_and(|readers| !readers.selections.is_empty() && !readers.any_way)
+        self.0.get(event).is_some_and(|readers| !readers.selections.is_empty() && !readers.has_unfiltered_reader)
     }
 }
 
@@ -133,7 +135,7 @@ fn selection(all_from: &[&[Arg]], expressions: &mut Expressions) -> Selection {
                     }
                     format!("{value:?}")
                 }
-                Constant::Other | Constant::Refused => format!("{:?}", arg.value.span),
+                Constant::Other | Constant::Invalid => format!("{:?}", arg.value.span),
             },
         };
         parts.push(format!("{index} {name}: {value}"));

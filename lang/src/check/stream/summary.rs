@@ -1,7 +1,7 @@
 //! Checks the position of `.trend_aggregate` and `.forecast`, and rejects conflicting operators.
 
 use super::Streams;
-use super::chain::OF_SEQUENCES;
+use super::chain::SEQUENCE_OPERATORS;
 use super::match_shape::SummaryKind;
 use super::sequence::DraftSequence;
 use crate::ast::{AstOp, StreamDecl};
@@ -45,7 +45,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             } else if index < at && (name, kind, draft.matched.window_operator) == ("window", SummaryKind::Trends, None)
             {
                 draft.matched.window_operator = Some(index);
-            } else if index < at && !ANYWHERE.contains(&name) && !OF_SEQUENCES.contains(&name) {
+            } else if index < at && !ANYWHERE.contains(&name) && !SEQUENCE_OPERATORS.contains(&name) {
                 let problem = Diagnostic::new("E0404", span, format!(".{name} is not allowed before .{}", word.name));
                 self.expressions.report(
                     problem.help("move it after that operator; a condition can also be part of a step: B where x > 1"),

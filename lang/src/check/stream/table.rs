@@ -4,7 +4,7 @@ use super::chain::Chain;
 use super::graph::column;
 use super::shape::RecordShape;
 use super::sources::is_plain;
-use super::{Streams, conjuncts, delayed, id, near};
+use super::{Streams, conjuncts, delayed, id, suggest};
 use crate::ast::{Arg, AstExpr, AstOp, ChainKind, ExprKind, Ident, Item, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::Declarations;
 use crate::check::expression::{Expressions, Parameters};
@@ -52,7 +52,7 @@ pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Express
             format!("declare a table from it: table T = {} .key(…)", name.name),
         ),
         None => {
-            let near = near(&name.name, &tables.keys().cloned().collect::<Vec<_>>());
+            let near = suggest(&name.name, &tables.keys().cloned().collect::<Vec<_>>());
             let declare = || format!("declare it: table {} = MyEvent .key(…)", name.name);
             (format!("unknown table {}", name.name), near.unwrap_or_else(declare))
         }
@@ -96,7 +96,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 problem.help("declare this as a stream and build the table from it; to join tables, use a view"),
             );
         };
-        let reading = self.reading(source, stream);
+        let reading = self.resolve_source(source, stream);
         let record = reading.record(step.alias.iter().map(|alias| alias.name.clone()));
         let mut chain =
             Chain::new(&mut self.expressions, &mut self.graph, &self.tables, stream, ast, record, reading.clock);
@@ -123,13 +123,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let ast = self.asts[stream as usize];
         let typed = |field: &TableField| (field.name.clone(), field.ty.clone());
         let shape = RecordShape { fields: table.fields.iter().map(typed).collect(), open: table.others.is_some() };
-        let of_changes = ["key", "before", "after"].map(|name| column(name.into(), Type::Any));
+        let change_columns = ["key", "before", "after"].map(|name| column(name.into(), Type::Any));
         let key = table.key.iter().map(typed).collect();
-        let layout = self.graph.closed(of_changes.into());
+        let layout = self.graph.closed(change_columns.into());
         let node = self.graph.add(Op::Table(Box::new(table)), vec![input], layout, stream, ast.name.span);
         let of = &mut self.streams[stream as usize];
         (of.node, of.clock) = (node, clock.clone());
-        if self.is_meant(ast) {
+        if self.is_first_declaration(ast) {
             self.tables.insert(
                 ast.name.name.clone(),
                 Some(KnownTable { node, shape, key, clock, is_view: ast.kind == ChainKind::View, every }),
@@ -138,7 +138,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// Reports E0702 if a table is used where events are expected.
-    pub(super) fn refuse_table(&mut self, Ident { name, span }: &Ident) {
+    pub(super) fn reject_table(&mut self, Ident { name, span }: &Ident) {
         if self.tables.contains_key(name) {
             let problem = Diagnostic::new("E0702", *span, format!("{name} has rows, but events are needed here"));
             let help = format!(
@@ -173,19 +173,19 @@ impl Chain<'_, '_> {
         for condition in conditions {
             self.table_condition(&mut table, condition);
         }
-        let mut is_understood = true;
+        let mut all_valid = true;
         for op in &self.ast.ops {
-            self.once(op);
+            self.check_once(op);
             match allowed(op, ChainKind::Table, &OPERATORS, self.expressions) {
                 Some((word, args)) => self.table_operator(&mut table, word, args),
-                None => is_understood = false,
+                None => all_valid = false,
             }
         }
         if let Some(per) = &self.per {
             let problem = Diagnostic::new("E0304", per.span, "a table has no per-key watermark");
             self.expressions.report(problem.help("remove per: because rows of a table are never late"));
         }
-        if table.key.is_empty() && is_understood {
+        if table.key.is_empty() && all_valid {
             let problem =
                 Diagnostic::new("E0701", self.ast.name.span, format!("table {} has no key", self.ast.name.name));
             self.expressions.report(problem.help("name the fields that identify a row: .key(id)"));
@@ -258,9 +258,9 @@ impl Chain<'_, '_> {
         let shape = self.record.shape.clone();
         table.fields = table.key.iter().filter(|part| !shape.fields.contains_key(&part.name)).cloned().collect();
         for (name, ty) in shape.fields.iter() {
-            let of_key = table.key.iter().find(|part| part.name == *name).cloned();
+            let key_field = table.key.iter().find(|part| part.name == *name).cloned();
             let field = |column| TableField { name: name.clone(), ty: ty.clone(), value: Expr::Column(column) };
-            table.fields.extend(of_key.or_else(|| self.graph.column(node, name, ty).map(field)));
+            table.fields.extend(key_field.or_else(|| self.graph.column(node, name, ty).map(field)));
         }
         if shape.open {
             self.graph.need_whole(node);

@@ -4,7 +4,7 @@ use crate::ast::{AstExpr, ExprKind, Ident};
 use crate::span::Span;
 
 /// A placeholder and the text around it.
-pub(super) struct FieldInText<'t> {
+pub(super) struct FieldPlaceholder<'t> {
     /// The text before the opening brace.
     pub before: &'t str,
     /// The dotted field path.
@@ -16,23 +16,23 @@ pub(super) struct FieldInText<'t> {
 }
 
 /// Returns the first placeholder. Braces around anything other than a field path are literal.
-pub(super) fn next_field(text: &str) -> Option<FieldInText<'_>> {
+pub(super) fn next_field(text: &str) -> Option<FieldPlaceholder<'_>> {
     fields(text).next()
 }
 
 /// Returns the first placeholder, skipping environment variables (`${…}`).
-pub(super) fn next_field_but_variables(text: &str) -> Option<FieldInText<'_>> {
+pub(super) fn next_field_skipping_env(text: &str) -> Option<FieldPlaceholder<'_>> {
     fields(text).find(|field| !field.before.ends_with('$'))
 }
 
-fn fields(text: &str) -> impl Iterator<Item = FieldInText<'_>> {
+fn fields(text: &str) -> impl Iterator<Item = FieldPlaceholder<'_>> {
     text.match_indices('{').filter_map(|(at, _)| {
         let inner = &text[at + 1..];
         // Stop at the first non-path character, so that many unclosed braces do not take quadratic time.
-        let (inner, after) = inner.split_at(inner.find(|char| !is_of_path(char)).unwrap_or(inner.len()));
+        let (inner, after) = inner.split_at(inner.find(|char| !is_path_char(char)).unwrap_or(inner.len()));
         let (path, takes_rest) = inner.strip_suffix("...").map_or((inner, false), |path| (path, true));
         let after = after.strip_prefix('}').filter(|_| is_path(path))?;
-        Some(FieldInText { before: &text[..at], path, takes_rest, after })
+        Some(FieldPlaceholder { before: &text[..at], path, takes_rest, after })
     })
 }
 
@@ -40,10 +40,10 @@ fn fields(text: &str) -> impl Iterator<Item = FieldInText<'_>> {
 pub(super) fn unknown_placeholder(text: &str) -> Option<&str> {
     let mut enclosed = text.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
     let is_json = |inner: &str| inner.trim_start().starts_with('"') && inner.contains(':');
-    enclosed.find(|inner| !(inner.chars().all(is_of_path) && is_path(inner) || is_json(inner)))
+    enclosed.find(|inner| !(inner.chars().all(is_path_char) && is_path(inner) || is_json(inner)))
 }
 
-fn is_of_path(char: char) -> bool {
+fn is_path_char(char: char) -> bool {
     matches!(char, '.' | '_') || char.is_ascii_alphanumeric()
 }
 
@@ -75,7 +75,7 @@ mod tests {
         for text in ["", "{", "{}", "{a", "a}", "{a b}", "{1}", "{a..b}", "{...}", "{a....}", "{ä}"] {
             assert_eq!(found(text), None, "{text}");
         }
-        let behind = next_field_but_variables("${A}/$${b}/{c}").map(|field| field.before.len());
-        assert_eq!((found("${A}"), behind), (Some((1, "A".into(), false)), Some(11)));
+        let after_env = next_field_skipping_env("${A}/$${b}/{c}").map(|field| field.before.len());
+        assert_eq!((found("${A}"), after_env), (Some((1, "A".into(), false)), Some(11)));
     }
 }

@@ -15,8 +15,8 @@ impl Chain<'_, '_> {
     /// Removes the time options from `params`, because the connector does not use them.
     pub(super) fn time_notation(&mut self, params: &mut Vec<(Arc<str>, Value)>, args: &[Arg]) -> TimeNotation {
         let [unit, zone, format] = TIME_PARAMETERS.map(|parameter| {
-            let place = params.iter().position(|(name, _)| **name == *parameter)?;
-            let Value::Str(text) = params.remove(place).1 else { return None };
+            let index = params.iter().position(|(name, _)| **name == *parameter)?;
+            let Value::Str(text) = params.remove(index).1 else { return None };
             let arg = args.iter().find(|arg| arg.name.as_ref().is_some_and(|name| *name.name == *parameter))?;
             Some((text, arg.value.span))
         });
@@ -26,9 +26,12 @@ impl Chain<'_, '_> {
         // Skip the format if the zone is invalid, to avoid a follow-on error about a missing zone.
         let Some((format, span)) = format.filter(|_| zone != Some(None)) else { return notation };
         let notation = TimeNotation { format: Some(format.clone()), ..notation };
-        if let Err(why) = TimeReader::try_from(notation.clone()) {
-            let problem =
-                Diagnostic::new("E0305", span, format!("time_format {format:?} does not determine a timestamp: {why}"));
+        if let Err(reason) = TimeReader::try_from(notation.clone()) {
+            let problem = Diagnostic::new(
+                "E0305",
+                span,
+                format!("time_format {format:?} does not determine a timestamp: {reason}"),
+            );
             self.expressions
                 .report(problem.help("for example time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\""));
         }
@@ -39,7 +42,7 @@ impl Chain<'_, '_> {
         let unit = TimeUnit::NAMES.iter().find(|(known, _)| *known == name).map(|(_, unit)| *unit);
         if unit.is_none() {
             let help = "the units are \"d\", \"s\", \"ms\", \"us\" and \"ns\"";
-            self.expressions.misfit("time_unit", "a unit", help, span);
+            self.expressions.report_invalid_argument("time_unit", "a unit", help, span);
         }
         unit
     }
@@ -48,7 +51,7 @@ impl Chain<'_, '_> {
 impl Streams<'_, '_> {
     /// Reports E0217 if an earlier stream uses different time options for this event type. The options apply to all its
     /// records.
-    pub(super) fn agree_on_times(&mut self, ast: &StreamDecl, event: &Arc<str>, notation: &TimeNotation) {
+    pub(super) fn check_time_notation_conflict(&mut self, ast: &StreamDecl, event: &Arc<str>, notation: &TimeNotation) {
         let this = (ast.name.name.clone(), notation.clone());
         let (stream, other) = self.time_notations.entry(event.clone()).or_insert(this);
         if other == notation {

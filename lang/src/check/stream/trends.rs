@@ -17,9 +17,9 @@ use std::cell::Cell;
 /// The maximum number of sliding windows that a trend is in.
 const OVERLAP: i64 = 1000;
 
-fn contains(expr: &Expr, is_it: fn(&Expr) -> bool) -> bool {
+fn contains(expr: &Expr, predicate: fn(&Expr) -> bool) -> bool {
     let found = Cell::new(false);
-    expr.map(&|part| is_it(part).then(|| found.set(true)).map(|()| Expr::EventTime));
+    expr.map(&|part| predicate(part).then(|| found.set(true)).map(|()| Expr::EventTime));
     found.get()
 }
 
@@ -33,7 +33,7 @@ pub(super) fn reads_one_match(expr: &Expr) -> bool {
 }
 
 /// Describes the feature that prevents merging the sequence's runs, if any.
-fn obstacle(sequence: &Sequence) -> Option<&'static str> {
+fn unsupported_feature(sequence: &Sequence) -> Option<&'static str> {
     let reads_all =
         |part: &Expr| matches!(part, Expr::Captured(_, Capture::Records | Capture::At(..) | Capture::Aggregate(_)));
     let has_strategy =
@@ -62,7 +62,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         sequence: &Sequence,
         draft: &mut DraftSequence,
     ) -> Trends {
-        if let Some(what) = (self.expressions.refusals() == 0).then(|| obstacle(sequence)).flatten() {
+        if let Some(what) = (self.expressions.error_count() == 0).then(|| unsupported_feature(sequence)).flatten() {
             let problem = Diagnostic::new("E0905", word.span, format!("{what} is not supported with .trend_aggregate"));
             self.expressions
                 .report(problem.help("use .skip_till_any() with a window and an aggregate, which lists the trends"));
@@ -149,7 +149,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         };
         let Some((function, name, args)) = known else {
             let names = TrendFn::NAMES.map(|(name, _)| name).join(", ");
-            self.expressions.misfit(
+            self.expressions.report_invalid_argument(
                 "trend_aggregate",
                 &format!("calls of {names}"),
                 "compute with them in a later .emit",
@@ -165,7 +165,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut steps = self.steps_read(argument, sequence, draft)?;
         let is_step = |x: &&AstExpr| matches!(&x.kind, ExprKind::Name(name) if draft.matched.find(name).is_some());
         if let Some(other) = argument.filter(|x| function == TrendFn::Events && !is_step(x)) {
-            self.expressions.misfit("count_events", "the alias of a step", "or nothing, for all steps", other.span);
+            self.expressions.report_invalid_argument(
+                "count_events",
+                "the alias of a step",
+                "or nothing, for all steps",
+                other.span,
+            );
         }
         steps.retain(|_| !names.is_empty());
         let value = |(event, step): (&SequenceEvent, CurrentStep)| {
@@ -173,10 +178,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 return TrendArgument { slot: event.slot, input: event.input, value: Expr::Const(Value::Int(1)) };
             };
             let typed =
-                self.expressions.check(argument, &mut MatchScope::of_step(&mut self.graph, &draft.matched, &step));
+                self.expressions.check(argument, &mut MatchScope::for_step(&mut self.graph, &draft.matched, &step));
             let is_number = matches!(typed.ty, Type::Int | Type::Float) || types::is_unknown(&typed.ty);
             if !is_number || contains(&typed.expr, |part| matches!(part, Expr::Of(..) | Expr::Captured(..))) {
-                self.expressions.misfit(
+                self.expressions.report_invalid_argument(
                     &name.name,
                     "a number that is computed from one event",
                     "for example b.price * b.qty",
@@ -201,7 +206,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let part = named
                 .into_iter()
                 .chain(draft.matched.parts.iter().filter(|_| named.is_none()))
-                .find(|part| part.place == event.slot)?;
+                .find(|part| part.slot == event.slot)?;
             let input = draft.inputs.get(event.input as usize)?;
             let part = MatchPart { shape: input.shape.clone(), node: input.node, ..part.clone() };
             Some((event, CurrentStep { part, node: input.node, event: input.names[0].clone() }))
@@ -209,7 +214,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut steps: Vec<_> = sequence.captures().filter_map(step).collect();
         steps.sort_by_key(|(event, _)| (event.slot, event.input));
         steps.dedup_by_key(|(event, _)| (event.slot, event.input));
-        if let (true, Some(argument), 0) = (steps.is_empty(), argument, self.expressions.refusals()) {
+        if let (true, Some(argument), 0) = (steps.is_empty(), argument, self.expressions.error_count()) {
             let problem = Diagnostic::new(
                 "E0905",
                 argument.span,

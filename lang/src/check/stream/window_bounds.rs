@@ -10,10 +10,10 @@ use crate::value::Value;
 use std::sync::Arc;
 
 /// The maximum number of windows that contain one record.
-const WINDOW_OVERLAP: i128 = 10_000;
+const MAX_WINDOW_OVERLAP: i128 = 10_000;
 
 /// The maximum number of consecutive empty windows.
-const EMPTY_WINDOWS: i64 = 1_000_000;
+const MAX_EMPTY_WINDOWS: i64 = 1_000_000;
 
 /// The values of `calendar:`.
 const CALENDARS: [(&str, Period); 4] = [
@@ -46,18 +46,18 @@ impl Chain<'_, '_> {
             (Some(size), None, None) => {
                 let sized = self.sized(&size.value, slide.map(|slide| &slide.value));
                 match (sized, time_zone.or(offset)) {
-                    (Some(Window::Count { .. }), Some(placed)) => self.refuse_place_of_records(placed),
+                    (Some(Window::Count { .. }), Some(placed)) => self.reject_count_alignment(placed),
                     (Some(Window::Time { size, slide: ns }), Some(_)) => {
-                        let window = self.placed(Some(Period::Time { size, slide: ns }), time_zone, offset)?;
-                        self.slides_divide(window, slide)
+                        let window = self.aligned(Some(Period::Time { size, slide: ns }), time_zone, offset)?;
+                        self.check_slide_divides_size(window, slide)
                     }
-                    (None, Some(_)) => self.placed(None, time_zone, offset),
+                    (None, Some(_)) => self.aligned(None, time_zone, offset),
                     (sized, _) => sized,
                 }
             }
             (None, None, Some(calendar)) => {
                 let period = self.calendar(&calendar.value);
-                let window = self.placed(period, time_zone, offset);
+                let window = self.aligned(period, time_zone, offset);
                 let Some(slide) = slide else { return window };
                 let message = "sliding requires a size and cannot be used with calendar:";
                 let problem = Diagnostic::new("E0502", slide.value.span, message);
@@ -120,8 +120,8 @@ impl Chain<'_, '_> {
                 return None;
             }
         };
-        if empty / slide > EMPTY_WINDOWS {
-            let message = format!("empty must not span more than {EMPTY_WINDOWS} windows");
+        if empty / slide > MAX_EMPTY_WINDOWS {
+            let message = format!("empty must not span more than {MAX_EMPTY_WINDOWS} windows");
             self.expressions.report(Diagnostic::new("E0502", given.span, message).help("shorten it"));
         } else if empty <= size {
             let message = "empty has no effect: a key has been silent for longer when its first empty window ends";
@@ -174,7 +174,7 @@ impl Chain<'_, '_> {
     }
 
     fn overlap_fits(&mut self, size: i64, slide: i64, span: Span) -> Option<()> {
-        if i128::from(size) > i128::from(slide) * WINDOW_OVERLAP {
+        if i128::from(size) > i128::from(slide) * MAX_WINDOW_OVERLAP {
             self.bad_slide(span, "must be at least a 10000th of the size");
             return None;
         }
@@ -182,7 +182,7 @@ impl Chain<'_, '_> {
     }
 
     /// In a zone with daylight saving time, the size must be a multiple of the slide.
-    fn slides_divide(&mut self, window: Window, slide: Option<&Arg>) -> Option<Window> {
+    fn check_slide_divides_size(&mut self, window: Window, slide: Option<&Arg>) -> Option<Window> {
         if let (
             Window::Calendar(Calendar { period: Period::Time { size, slide }, time_zone: Some(zone), .. }),
             Some(arg),
@@ -219,7 +219,7 @@ impl Chain<'_, '_> {
     }
 
     /// Aligns a time window to a zone and offset. Both are checked even if `period` is `None`.
-    fn placed(&mut self, period: Option<Period>, time_zone: Option<&Arg>, offset: Option<&Arg>) -> Option<Window> {
+    fn aligned(&mut self, period: Option<Period>, time_zone: Option<&Arg>, offset: Option<&Arg>) -> Option<Window> {
         let zone = time_zone.map(|zone| self.time_zone(&zone.value));
         let offset = offset.map_or(Some(0), |offset| self.offset(&offset.value, period));
         let time_zone = match zone {
@@ -239,10 +239,17 @@ impl Chain<'_, '_> {
     }
 
     fn offset(&mut self, value: &AstExpr, period: Option<Period>) -> Option<i64> {
-        let ns = self.expressions.asked("offset", value, "a duration", "for example `6h`", |value| match value {
-            Value::Duration(ns) => Some(*ns),
-            _ => None,
-        })?;
+        let ns =
+            self.expressions.expect_constant(
+                "offset",
+                value,
+                "a duration",
+                "for example `6h`",
+                |value| match value {
+                    Value::Duration(ns) => Some(*ns),
+                    _ => None,
+                },
+            )?;
         if period.is_none_or(|period| ns.unsigned_abs() < period.length().0.unsigned_abs()) {
             return Some(ns);
         }
@@ -252,7 +259,7 @@ impl Chain<'_, '_> {
     }
 
     /// Rejects `time_zone:` and `offset:` on a count window.
-    fn refuse_place_of_records(&mut self, placed: &Arg) -> Option<Window> {
+    fn reject_count_alignment(&mut self, placed: &Arg) -> Option<Window> {
         let name = placed.name.as_ref().map_or("", |name| &name.name);
         let message = format!("{name} requires a time window, not a count window");
         let problem = Diagnostic::new("E0502", placed.value.span, message);
@@ -309,9 +316,9 @@ impl Chain<'_, '_> {
     fn constant(&mut self, value: &AstExpr, name: &str, what: &str, help: &str) -> Option<Value> {
         match self.expressions.constant(value) {
             Constant::Value(value, _) => Some(value),
-            Constant::Refused => None,
+            Constant::Invalid => None,
             Constant::Other => {
-                self.expressions.misfit(name, what, help, value.span);
+                self.expressions.report_invalid_argument(name, what, help, value.span);
                 None
             }
         }

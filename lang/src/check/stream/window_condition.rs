@@ -11,7 +11,7 @@ impl Chain<'_, '_> {
             let message = "operator .pattern over event types is not supported yet";
             let problem = Diagnostic::new("E0901", word.span, message);
             self.expressions.report(problem.help("to match consecutive events, use a sequence: stream S = A -> B"));
-            self.forget();
+            self.invalidate_shape();
             return;
         };
         if params.len() != 1 {
@@ -21,7 +21,7 @@ impl Chain<'_, '_> {
         }
         let condition = self.expressions.condition_on_records(params, body, *span);
         if self.stage != ChainStage::Windowed {
-            if !self.vague {
+            if !self.has_unknown_ops {
                 let problem = Diagnostic::new("E0505", word.span, ".pattern needs a window");
                 self.expressions
                     .report(problem.help("put .window(…) before it; to filter single records, use .where(…)"));
@@ -31,6 +31,6 @@ impl Chain<'_, '_> {
         // A correction must re-evaluate the condition over the whole window.
         self.releases_again();
         self.graph.need_whole(self.record.node);
-        self.pass(Op::ReleasedFilter(condition), word.span);
+        self.push_passthrough(Op::ReleasedFilter(condition), word.span);
     }
 }

@@ -37,12 +37,12 @@ impl Chain<'_, '_> {
             releases_again: false,
         };
         let before = self.record.clone();
-        self.pass(op, word.span);
+        self.push_passthrough(op, word.span);
         let window = self.record.node;
         if !matches!(bounds, Some(Window::Count { .. })) {
-            self.warn_of_arrival(word);
-            if let Some(span) = self.of_late {
-                super::sources::refuse_late(self.expressions, span);
+            self.warn_on_arrival_time(word);
+            if let Some(span) = self.late_source {
+                super::sources::report_late_input(self.expressions, span);
             }
             self.graph.need_late(before.node);
             // Keep an earlier sequence or join as the source of late records, because its outputs are never behind the
@@ -56,7 +56,7 @@ impl Chain<'_, '_> {
     }
 
     /// W0504: an event-time operator over a declared event without a time field.
-    fn warn_of_arrival(&mut self, word: &Ident) {
+    fn warn_on_arrival_time(&mut self, word: &Ident) {
         let Some(event) = self.event.clone() else { return };
         let Some(declared) = self.expressions.declared().event(&event) else { return };
         let timed = declared
@@ -80,18 +80,18 @@ impl Chain<'_, '_> {
             return;
         }
         let windowed = self.stage == ChainStage::Windowed;
-        if !windowed && !self.vague {
+        if !windowed && !self.has_unknown_ops {
             let problem = Diagnostic::new("W0501", word.span, "aggregate without window: a running result per record");
             self.expressions.report(problem.help("put .window(…) before it for one result per window"));
         }
         let keys = self.state_keys();
-        let items = self.named_items(args, counted);
-        let mut scope = AggregateScope::new(self.graph, &self.record, &keys, windowed || self.vague);
+        let items = self.named_items(args, implicit_count_name);
+        let mut scope = AggregateScope::new(self.graph, &self.record, &keys, windowed || self.has_unknown_ops);
         let mut shape = RecordShape::default();
         let mut columns: Vec<(ColumnDef, Expr)> = Vec::new();
-        for (place, (key, ty)) in (0..).zip(&keys) {
+        for (index, (key, ty)) in (0..).zip(&keys) {
             shape.fields.insert(key.name.clone(), ty.clone());
-            columns.push((column(key.name.clone(), ty.clone()), Expr::Key(place)));
+            columns.push((column(key.name.clone(), ty.clone()), Expr::Key(index)));
         }
         for RecordItem { name, arg } in items {
             let typed = self.expressions.check(&arg.value, &mut scope);
@@ -119,11 +119,11 @@ impl Chain<'_, '_> {
             calls.push(AggregateCall::LATEST_TIME);
         }
         columns.extend(self.revision(&shape));
-        let kept_keys = self.follows("remember").then(|| keys_of_results(&keys, &mut columns));
+        let kept_keys = self.follows("remember").then(|| output_keys(&keys, &mut columns));
         let (columns, items): (Vec<ColumnDef>, Vec<Expr>) = columns.into_iter().unzip();
         self.add_aggregate(word, Aggregate { calls, items }, keys.into_iter().map(|(key, _)| key).collect(), columns);
         if let Some((partition, keys)) = self.partition.as_mut().zip(kept_keys) {
-            (partition.keys, partition.behind_window) = (keys, false);
+            (partition.keys, partition.after_window) = (keys, false);
         }
         let node = self.record.node;
         self.replace(node, shape, Some(self.ast.name.name.clone()));
@@ -137,7 +137,7 @@ impl Chain<'_, '_> {
 
     /// Checks `empty:`, `time_avg` and reordering, which make a result depend on earlier windows (E0505, E0508).
     pub(super) fn check_continuity(&mut self) {
-        let Some(window) = self.window.as_ref().filter(|_| !self.vague) else { return };
+        let Some(window) = self.window.as_ref().filter(|_| !self.has_unknown_ops) else { return };
         let nodes = &self.graph.nodes[window.node as usize..];
         let Op::Window { aggregate, empty, .. } = &nodes[0].op else { return };
         let holds_values = nodes.iter().any(|node| match &node.op {
@@ -174,7 +174,7 @@ impl Chain<'_, '_> {
     /// The keys of the last `partition_by`, else the window's.
     pub(super) fn state_keys(&mut self) -> Vec<(Key, Type)> {
         let windowed = self.stage == ChainStage::Windowed;
-        if let Some(partition) = self.partition.as_mut().filter(|partition| !windowed || partition.behind_window) {
+        if let Some(partition) = self.partition.as_mut().filter(|partition| !windowed || partition.after_window) {
             partition.used = true;
             return partition.keys.clone();
         }
@@ -183,7 +183,7 @@ impl Chain<'_, '_> {
 
     fn add_aggregate(&mut self, word: &Ident, aggregate: Aggregate, key: Vec<Key>, columns: Vec<ColumnDef>) {
         let layout = self.graph.closed(columns);
-        let own_keys = self.partition.as_ref().is_some_and(|partition| partition.behind_window);
+        let own_keys = self.partition.as_ref().is_some_and(|partition| partition.after_window);
         let op = match &self.window {
             Some(window) if window.node == self.record.node && !own_keys && !reads_window(&aggregate) => {
                 let node = &mut self.graph.nodes[window.node as usize];
@@ -204,15 +204,15 @@ impl Chain<'_, '_> {
 }
 
 /// Returns the keys of an aggregate in terms of its results. A key that an item replaces gets a hidden column.
-fn keys_of_results(keys: &[(Key, Type)], columns: &mut Vec<(ColumnDef, Expr)>) -> Vec<(Key, Type)> {
-    let of_result = |((key, ty), part): (&(Key, Type), u32)| {
-        let place = columns.iter().position(|(_, item)| *item == Expr::Key(part)).unwrap_or_else(|| {
+fn output_keys(keys: &[(Key, Type)], columns: &mut Vec<(ColumnDef, Expr)>) -> Vec<(Key, Type)> {
+    let output_key = |((key, ty), part): (&(Key, Type), u32)| {
+        let index = columns.iter().position(|(_, item)| *item == Expr::Key(part)).unwrap_or_else(|| {
             columns.push((ColumnDef { hidden: true, ..column(hidden(&key.name).into(), ty.clone()) }, Expr::Key(part)));
             columns.len() - 1
         });
-        (Key { name: key.name.clone(), value: Expr::Column(count(place)) }, ty.clone())
+        (Key { name: key.name.clone(), value: Expr::Column(count(index)) }, ty.clone())
     };
-    keys.iter().zip(0..).map(of_result).collect()
+    keys.iter().zip(0..).map(output_key).collect()
 }
 
 /// Returns whether an argument reads the window's bounds or revision, which exist only after the window fires.
@@ -229,7 +229,7 @@ fn reads_window(aggregate: &Aggregate) -> bool {
 }
 
 /// Returns the implicit name `count` for `count()`.
-pub(super) fn counted(arg: &Arg) -> Option<Ident> {
+pub(super) fn implicit_count_name(arg: &Arg) -> Option<Ident> {
     match &arg.value.kind {
         ExprKind::Call(name, args) if &*name.name == "count" && super::aggregate_call::arity(args) == 0 => {
             Some(name.clone())

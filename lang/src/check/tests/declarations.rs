@@ -140,7 +140,7 @@ fn registered_connectors_are_validated() {
         ("amqp", &[], "connector kind amqp is not supported yet"),
         ("mqt", &[], "connector kind mqt is unknown"),
     ] {
-        let wrong = read(kind, params).expect_err(expected);
-        assert!(wrong.len() == 1 && wrong[0].starts_with(expected), "{wrong:?} for {expected}");
+        let errors = read(kind, params).expect_err(expected);
+        assert!(errors.len() == 1 && errors[0].starts_with(expected), "{errors:?} for {expected}");
     }
 }

@@ -30,7 +30,7 @@ fn errors_do_not_cascade() {
 #[test]
 fn functions_are_not_values() {
     let declarations = "fn twice(n: int) -> int: n * 2\nlet half = n => n / 2";
-    for (expr, place) in [
+    for (expr, span_text) in [
         ("twice > 1", "twice"),
         ("half", "half"),
         ("map(xs, twice)", "twice"),
@@ -39,7 +39,7 @@ fn functions_are_not_values() {
         ("len(v => v)", "v => v"),
     ] {
         let outcome = outcome(declarations, expr, &mut Record::closed());
-        assert_eq!(outcome.errors(), [("E0306", place)], "{expr}");
+        assert_eq!(outcome.errors(), [("E0306", span_text)], "{expr}");
     }
     let outcome = outcome(declarations, "twice(half(i)) + i.half()", &mut Record::closed());
     assert_eq!(outcome.errors(), []);
@@ -139,7 +139,7 @@ fn arguments_bind_to_parameters() {
         assert_eq!((outcome.errors(), &outcome.typed().expr), (vec![], &expected), "{expr}");
         assert_eq!(outcome.typed().ty, Type::Bool);
     }
-    for (expr, code, place) in [
+    for (expr, code, span_text) in [
         ("near(1.0, 2.0)", "E0303", "near"),
         ("near(1.0, 2.0, 3.0, 4.0)", "E0303", "near"),
         ("1.0.near(b: 2.0)", "E0303", "near"),
@@ -149,7 +149,7 @@ fn arguments_bind_to_parameters() {
         ("1.0.near(2.0, a: 1.0)", "E0217", "a"),
         ("near(1.0, 's', 1.0)", "E0301", "near"),
     ] {
-        assert_eq!(call(expr).errors(), [(code, place)], "{expr}");
+        assert_eq!(call(expr).errors(), [(code, span_text)], "{expr}");
     }
     assert_eq!(call("near(nope, 2.0, zip(nope2), more: s - 1)").errors().len(), 5);
 }

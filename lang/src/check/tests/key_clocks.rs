@@ -81,7 +81,7 @@ fn missing_key_is_reported() {
         (format!("{first}stream T = S .distinct(n, within: 1m) .emit(n)"), "W0505", "the distinct of T"),
     ] {
         let found = compiled(&text).diagnostics;
-        let is_meant = |code: &str| found.iter().any(|found| found.code == code && found.message.contains(message));
-        assert!(is_meant(code), "{text}: {found:?}");
+        let is_reported = |code: &str| found.iter().any(|found| found.code == code && found.message.contains(message));
+        assert!(is_reported(code), "{text}: {found:?}");
     }
 }

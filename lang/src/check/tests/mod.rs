@@ -58,9 +58,9 @@ impl Record {
 impl Scope for Record {
     fn name(&mut self, name: &Ident, _: &mut Expressions) -> Resolution {
         match self.fields.iter().position(|(field, _)| **field == *name.name) {
-            Some(place) => {
-                let expr = Expr::Column(u32::try_from(place).expect("few fields"));
-                Resolution::Value(TypedExpr { expr, ty: self.fields[place].1.clone() })
+            Some(position) => {
+                let expr = Expr::Column(u32::try_from(position).expect("few fields"));
+                Resolution::Value(TypedExpr { expr, ty: self.fields[position].1.clone() })
             }
             None => Resolution::Unknown,
         }
@@ -73,7 +73,7 @@ impl Scope for Record {
         }
     }
     fn object(&mut self, _: Object, _: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
-        expressions.refused()
+        expressions.error_expr()
     }
     fn member(&mut self, _: Object, _: &Ident, _: &mut Expressions) -> Resolution {
         Resolution::Unknown

@@ -17,12 +17,12 @@ fn program(connector: &str, output: &str) -> String {
 #[test]
 fn exactly_once_requires_checkpoints() {
     let once = "delivery: \"exactly_once\"";
-    let often = "delivery: \"at_least_once\"";
-    for (of_connector, of_output, expected) in
-        [("", "", false), ("", once, true), ("", often, false), (once, "", true), (once, often, false)]
+    let at_least_once = "delivery: \"at_least_once\"";
+    for (connector_param, output_param, expected) in
+        [("", "", false), ("", once, true), ("", at_least_once, false), (once, "", true), (once, at_least_once, false)]
     {
         let comma = |text: &str| if text.is_empty() { String::new() } else { format!(", {text}") };
-        let text = program(&format!("mqtt(host: \"h\"{})", comma(of_connector)), &comma(of_output));
+        let text = program(&format!("mqtt(host: \"h\"{})", comma(connector_param)), &comma(output_param));
         let compiled = compile(&text, &CompileOptions { connector_kinds: &kinds(), ..CompileOptions::default() });
         let plan = compiled.plan.unwrap_or_else(|| panic!("{text}\n{:?}", compiled.diagnostics));
         assert_eq!((plan.delivers_once(), plan.needs_checkpoints()), (expected, expected), "{text}");

@@ -12,7 +12,7 @@ use crate::plan::Expr;
 use crate::value::{Map, Type, Value};
 use std::sync::Arc;
 
-const ALIKE: usize = 3;
+const FIELDS_PER_KIND: usize = 3;
 
 /// A field with sample values.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl interpreter::RecordAccess for Row<'_> {
 }
 
 /// Returns whether `value` is null or has type `ty`.
-fn is_of(value: &Value, ty: &Type) -> bool {
+fn has_type(value: &Value, ty: &Type) -> bool {
     match (value, ty) {
         (Value::Null, _) | (_, Type::Any) => true,
         (Value::Bool(_), Type::Bool)
@@ -79,8 +79,8 @@ fn is_of(value: &Value, ty: &Type) -> bool {
         | (Value::Str(_), Type::Str)
         | (Value::Time(_), Type::Time)
         | (Value::Duration(_), Type::Duration) => true,
-        (Value::Array(items), Type::Array(element)) => items.iter().all(|item| is_of(item, element)),
-        (Value::Map(map), Type::Map(_, element)) => map.values().all(|item| is_of(item, element)),
+        (Value::Array(items), Type::Array(element)) => items.iter().all(|item| has_type(item, element)),
+        (Value::Map(map), Type::Map(_, element)) => map.values().all(|item| has_type(item, element)),
         _ => false,
     }
 }
@@ -96,7 +96,7 @@ fn values(expr: &Expr, fields: &[Field], used: &[usize]) -> Vec<Value> {
             row[*field] = &fields[*field].samples[*sample];
         }
         values.push(evaluator.eval(expr, &Row(&row)));
-        let Some(next) = (0..used.len()).find(|place| chosen[*place] + 1 < fields[used[*place]].samples.len()) else {
+        let Some(next) = (0..used.len()).find(|index| chosen[*index] + 1 < fields[used[*index]].samples.len()) else {
             return values;
         };
         chosen[next] += 1;
@@ -106,7 +106,7 @@ fn values(expr: &Expr, fields: &[Field], used: &[usize]) -> Vec<Value> {
 
 /// Compares an expression's static type with its values. If `reject_constant`, the checker must also reject an
 /// expression whose value never varies.
-fn hold(text: &str, fields: &[Field], used: &[usize], constant_is_wrong: bool, differences: &mut Vec<String>) {
+fn check_soundness(text: &str, fields: &[Field], used: &[usize], reject_constant: bool, differences: &mut Vec<String>) {
     let scope = |typed: bool| Record {
         fields: fields.iter().map(|field| (field.name, if typed { field.ty.clone() } else { Type::Any })).collect(),
         open: false,
@@ -115,12 +115,12 @@ fn hold(text: &str, fields: &[Field], used: &[usize], constant_is_wrong: bool, d
     assert_eq!(untyped.errors(), [], "{text}: untyped operands must be accepted");
     let values = values(&untyped.typed().expr, fields, used);
     let null = values.iter().all(|value| *value == Value::Null);
-    let pointless = null || constant_is_wrong && values.iter().all(|value| *value == values[0]);
+    let pointless = null || reject_constant && values.iter().all(|value| *value == values[0]);
     let typed = outcome("", text, &mut scope(true));
     match (typed.errors().as_slice(), pointless) {
         ([], false) => {
             let ty = &typed.typed().ty;
-            if let Some(value) = values.iter().find(|value| !is_of(value, ty)) {
+            if let Some(value) = values.iter().find(|value| !has_type(value, ty)) {
                 differences.push(format!("{text} is {ty:?}, but gives {value:?}"));
             }
         }
@@ -134,7 +134,7 @@ fn hold(text: &str, fields: &[Field], used: &[usize], constant_is_wrong: bool, d
 
 /// Returns all combinations of `count` kinds, with a distinct field for each position.
 fn choices(fields: usize, count: usize) -> Vec<Vec<usize>> {
-    let kinds = fields / ALIKE;
+    let kinds = fields / FIELDS_PER_KIND;
     let longer = |shorter: Vec<usize>| {
         (0..kinds).map(move |kind| [shorter.clone(), vec![shorter.len() * kinds + kind]].concat())
     };
@@ -150,15 +150,15 @@ fn operator_types_are_sound() {
     {
         for used in choices(fields.len(), 2) {
             let text = format!("{} {operator} {}", fields[used[0]].name, fields[used[1]].name);
-            hold(&text, &fields, &used, matches!(operator, "==" | "!=" | "in"), &mut differences);
+            check_soundness(&text, &fields, &used, matches!(operator, "==" | "!=" | "in"), &mut differences);
         }
     }
     for used in choices(fields.len(), 1) {
         for operator in ["-", "~", "not "] {
-            hold(&format!("{operator}{}", fields[used[0]].name), &fields, &used, false, &mut differences);
+            check_soundness(&format!("{operator}{}", fields[used[0]].name), &fields, &used, false, &mut differences);
         }
-        for behind in ["[0]", "[0:1]", "['a']", ".a"] {
-            hold(&format!("{}{behind}", fields[used[0]].name), &fields, &used, false, &mut differences);
+        for suffix in ["[0]", "[0:1]", "['a']", ".a"] {
+            check_soundness(&format!("{}{suffix}", fields[used[0]].name), &fields, &used, false, &mut differences);
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -172,7 +172,13 @@ fn function_types_are_sound() {
         for count in arguments {
             for used in choices(fields.len(), count) {
                 let args: Vec<&str> = used.iter().map(|field| fields[*field].name).collect();
-                hold(&format!("{name}({})", args.join(", ")), &fields, &used, name == "contains", &mut differences);
+                check_soundness(
+                    &format!("{name}({})", args.join(", ")),
+                    &fields,
+                    &used,
+                    name == "contains",
+                    &mut differences,
+                );
             }
         }
     }
@@ -186,14 +192,14 @@ fn static_conversions_match_runtime() {
     let map_of = |element: Type| Type::Map(Box::new(Type::Str), Box::new(element));
     let more = [array_of(Type::Float), array_of(Type::Time), map_of(Type::Int), map_of(Type::Str), Type::Any];
     // Skip empty collections, which match any element type.
-    let says = |value: &&Value| match value {
+    let is_informative = |value: &&Value| match value {
         Value::Array(items) => !items.is_empty(),
         Value::Map(map) => !map.is_empty(),
         _ => true,
     };
     for to in fields.iter().map(|field| field.ty.clone()).chain(more) {
         for from in fields {
-            let some = from.samples.iter().filter(says).any(|value| convert(&to, value.clone()).is_some());
+            let some = from.samples.iter().filter(is_informative).any(|value| convert(&to, value.clone()).is_some());
             assert_eq!(converts(&from.ty, &to), some, "{} to {}", name(&from.ty), name(&to));
         }
     }

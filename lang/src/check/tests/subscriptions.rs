@@ -62,8 +62,8 @@ fn topic_determines_untyped_event() {
     ] {
         let plan = plan(&format!("stream A = R .from(b, topic: \"{topic}\") .emit(x)\n"));
         let subscription = &plan.subscriptions[0];
-        let of_connector = subscription.params.iter().find(|(name, _)| &**name == "topic");
-        assert_eq!(of_connector.map(|(_, value)| to_text(value).to_string()).as_deref(), Some(filter));
+        let topic_param = subscription.params.iter().find(|(name, _)| &**name == "topic");
+        assert_eq!(topic_param.map(|(_, value)| to_text(value).to_string()).as_deref(), Some(filter));
         assert_eq!(subscription.untyped, untyped, "{topic}");
         assert_eq!(plan.untyped_event.as_deref(), Some("R"));
     }
@@ -71,7 +71,7 @@ fn topic_determines_untyped_event() {
 
 #[test]
 fn http_path_matches_literally() {
-    for (path, came, expected) in [
+    for (path, requested, expected) in [
         ("in", "/in", true),
         ("/in", "/in", true),
         ("/a/{b}", "/a/{b}", true),
@@ -80,7 +80,7 @@ fn http_path_matches_literally() {
     ] {
         let plan = plan(&format!("connector h = http(port: 80)\nstream A = R .from(h, path: \"{path}\") .emit(x)\n"));
         let topic = plan.subscriptions[0].topic.as_ref().expect("it has a path");
-        assert_eq!(topic.matches(came), expected, "{path} {came}");
+        assert_eq!(topic.matches(requested), expected, "{path} {requested}");
     }
 }
 
@@ -94,11 +94,11 @@ fn invalid_topics_and_formats_are_reported() {
         ("topic: \"a\", retained: 1", "E0305", "true or false"),
     ] {
         let found = compiled(&format!("stream A = R .from(b, {from}) .emit(x)\n")).diagnostics;
-        let is_meant = |code: &str| found.iter().any(|found| found.code == code && found.message.contains(message));
-        assert!(is_meant(code), "{from}: {found:?}");
+        let is_reported = |code: &str| found.iter().any(|found| found.code == code && found.message.contains(message));
+        assert!(is_reported(code), "{from}: {found:?}");
     }
-    let behind = "stream A = R .from(b, topic: \"a\") .emit(x) .where(topic() == \"a\")\n";
-    let found = compiled(behind).diagnostics;
+    let after_emit = "stream A = R .from(b, topic: \"a\") .emit(x) .where(topic() == \"a\")\n";
+    let found = compiled(after_emit).diagnostics;
     assert!(
         found.iter().any(|found| found.code == "E0207" && found.message.contains("unmodified input records")),
         "{found:?}"

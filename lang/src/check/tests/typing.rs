@@ -68,7 +68,7 @@ fn operator_result_types() {
 
 #[test]
 fn operator_type_errors() {
-    for (expr, place) in [
+    for (expr, span_text) in [
         ("i + s", "+"),
         ("s + i", "+"),
         ("s * 2", "*"),
@@ -110,7 +110,7 @@ fn operator_type_errors() {
         let errors = outcome.errors();
         assert_eq!(errors.len(), 1, "{expr} {errors:?}");
         assert_eq!(errors[0].0, "E0301", "{expr}");
-        assert!(errors[0].1.starts_with(place), "{expr} {errors:?}");
+        assert!(errors[0].1.starts_with(span_text), "{expr} {errors:?}");
     }
 }
 
@@ -176,7 +176,7 @@ fn function_return_types() {
 
 #[test]
 fn invalid_calls_are_rejected() {
-    for (expr, code, place) in [
+    for (expr, code, span_text) in [
         ("sqrt(s)", "E0301", "sqrt"),
         ("abs(t)", "E0301", "abs"),
         ("len(i)", "E0301", "len"),
@@ -215,6 +215,6 @@ fn invalid_calls_are_rejected() {
         ("max(f) > 1.0", "E0511", "max"),
         ("x is int", "E0902", "int"),
     ] {
-        expression_errors(expr, &[(code, place)]);
+        expression_errors(expr, &[(code, span_text)]);
     }
 }

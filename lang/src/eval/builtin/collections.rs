@@ -1,7 +1,7 @@
 //! Array and map functions.
 
 use crate::eval::access::{array, index, range, range_array, set, unique};
-use crate::eval::nesting::{VALUE_ITEMS, may_hold};
+use crate::eval::nesting::{VALUE_ITEMS, elements_fit};
 use crate::eval::ops::contains;
 use crate::eval::order::compare;
 use crate::eval::sum::Sum;
@@ -51,7 +51,7 @@ fn changed(items: &mut Arc<Vec<Value>>, change: impl FnOnce(&mut Vec<Value>)) ->
 }
 
 fn push(items: &mut Arc<Vec<Value>>, element: Value) -> Option<Value> {
-    let fits = items.len() < VALUE_ITEMS && may_hold([&element].into_iter());
+    let fits = items.len() < VALUE_ITEMS && elements_fit([&element].into_iter());
     fits.then(|| changed(items, |items| items.push(element)))
 }
 

@@ -22,7 +22,7 @@ pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
         (Builtin::Millis, [Value::Duration(ns) | Value::Time(ns)]) => Some(Value::Int(*ns / NS_PER_MS)),
         (Builtin::Coalesce | Builtin::IfNull, args) => args.iter_mut().find(|arg| **arg != Value::Null).map(take),
         (Builtin::TypeOf, [value]) => Some(Value::Str(type_of(value).into())),
-        (_, [value]) => is_of(function, value).map(Value::Bool),
+        (_, [value]) => type_test(function, value).map(Value::Bool),
         _ => None,
     }
 }
@@ -72,7 +72,7 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-fn is_of(function: Builtin, value: &Value) -> Option<bool> {
+fn type_test(function: Builtin, value: &Value) -> Option<bool> {
     Some(match function {
         Builtin::IsNull => *value == Value::Null,
         Builtin::IsInt => matches!(value, Value::Int(_)),

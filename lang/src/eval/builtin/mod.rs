@@ -17,7 +17,7 @@ use crate::plan::Builtin;
 use crate::value::Value;
 
 /// Returns whether the function handles null arguments itself. All others propagate null.
-pub fn sees_null(function: Builtin) -> bool {
+pub fn handles_null(function: Builtin) -> bool {
     use Builtin::*;
     matches!(
         function,
@@ -27,7 +27,7 @@ pub fn sees_null(function: Builtin) -> bool {
 
 /// Calls a function that takes no lambda. The arguments are consumed, so an unshared collection is modified in place.
 pub fn call(function: Builtin, args: &mut [Value]) -> Value {
-    if !sees_null(function) && args.contains(&Value::Null) {
+    if !handles_null(function) && args.contains(&Value::Null) {
         return Value::Null;
     }
     use Builtin::*;

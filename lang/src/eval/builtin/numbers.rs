@@ -26,7 +26,7 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         }
         (Builtin::Atan2, [y, x]) => Some(finite(float(y)?.atan2(float(x)?))),
         (Builtin::Clamp, [value, low, high]) => clamp(value, low, high),
-        (_, [number]) => of_real(function, float(number)?),
+        (_, [number]) => unary_float(function, float(number)?),
         _ => None,
     }
 }
@@ -39,7 +39,7 @@ pub(super) fn float(value: &Value) -> Option<f64> {
     }
 }
 
-fn of_real(function: Builtin, x: f64) -> Option<Value> {
+fn unary_float(function: Builtin, x: f64) -> Option<Value> {
     let result = match function {
         Builtin::Sqrt => x.sqrt(),
         Builtin::Ln => x.ln(),

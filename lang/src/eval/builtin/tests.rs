@@ -298,11 +298,11 @@ fn conversions() {
 fn type_tests_and_coalesce() {
     let values = [NULL, YES, int(1), float(1.0), text(""), Value::Time(0), Value::Duration(0), ints(&[]), map(&[])];
     let names = ["null", "bool", "int", "float", "string", "timestamp", "duration", "array", "map"];
-    let questions = [(IsNull, 0), (IsBool, 1), (IsInt, 2), (IsFloat, 3), (IsString, 4), (IsArray, 7), (IsMap, 8)];
+    let predicates = [(IsNull, 0), (IsBool, 1), (IsInt, 2), (IsFloat, 3), (IsString, 4), (IsArray, 7), (IsMap, 8)];
     for (at, (value, name)) in values.iter().zip(names).enumerate() {
         check(TypeOf, std::slice::from_ref(value), text(name));
-        for (question, kind) in questions {
-            check(question, std::slice::from_ref(value), Value::Bool(kind == at));
+        for (predicate, kind) in predicates {
+            check(predicate, std::slice::from_ref(value), Value::Bool(kind == at));
         }
     }
     check(Coalesce, &[NULL, NULL, int(1), int(2)], int(1));
@@ -320,7 +320,7 @@ const STRICT: &[(Builtin, usize)] = &[
     (StartsWith, 2), (EndsWith, 2), (Split, 2), (Replace, 3), (Substring, 3), (Join, 2), (Concat, 2), (ToString, 1), (ToInt, 1),
     (ToFloat, 1), (ToTimestamp, 1), (Seconds, 1), (Millis, 1), (MapFn, 2), (FilterFn, 2), (AnyFn, 2), (AllFn, 2),
 ];
-const SEEING: &[Builtin] =
+const NULL_AWARE: &[Builtin] =
     &[Push, Set, TypeOf, IsNull, IsInt, IsFloat, IsString, IsBool, IsArray, IsMap, Coalesce, IfNull];
 
 #[test]
@@ -350,7 +350,7 @@ fn arbitrary_arguments_do_not_panic() {
     let values = odd_values();
     let mut known = 0;
     let mut run = |function, args: &[Value]| known += usize::from(call(function, &mut args.to_vec()) != NULL);
-    for function in STRICT.iter().map(|(function, _)| *function).chain(SEEING.iter().copied()) {
+    for function in STRICT.iter().map(|(function, _)| *function).chain(NULL_AWARE.iter().copied()) {
         run(function, &[]);
         for a in &values {
             run(function, std::slice::from_ref(a));

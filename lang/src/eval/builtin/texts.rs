@@ -9,9 +9,9 @@ use crate::value::Value;
 /// Evaluates a string function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     match (function, args) {
-        (Builtin::Trim, [Value::Str(text)]) => Some(of(text.trim())),
-        (Builtin::Lower, [Value::Str(text)]) => Some(of(text.to_lowercase())),
-        (Builtin::Upper, [Value::Str(text)]) => Some(of(text.to_uppercase())),
+        (Builtin::Trim, [Value::Str(text)]) => Some(str_value(text.trim())),
+        (Builtin::Lower, [Value::Str(text)]) => Some(str_value(text.to_lowercase())),
+        (Builtin::Upper, [Value::Str(text)]) => Some(str_value(text.to_uppercase())),
         (Builtin::StartsWith, [Value::Str(text), Value::Str(part)]) => Some(Value::Bool(text.starts_with(&**part))),
         (Builtin::EndsWith, [Value::Str(text), Value::Str(part)]) => Some(Value::Bool(text.ends_with(&**part))),
         (Builtin::Split, [Value::Str(text), Value::Str(separator)]) => Some(split(text, separator)),
@@ -24,16 +24,16 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         }
         (Builtin::PadLeft | Builtin::PadRight, [Value::Str(text), Value::Int(width), fill @ ..]) => {
             let padding = padding(text, *width, fill)?;
-            Some(of(if function == Builtin::PadLeft { padding + text } else { format!("{text}{padding}") }))
+            Some(str_value(if function == Builtin::PadLeft { padding + text } else { format!("{text}{padding}") }))
         }
         (Builtin::Concat, parts) => join(parts, ""),
         (Builtin::ToString, [Value::Str(text)]) => Some(Value::Str(text.clone())),
-        (Builtin::ToString, [value]) => is_bounded(value).then(|| of(to_text(value))),
+        (Builtin::ToString, [value]) => is_bounded(value).then(|| str_value(to_text(value))),
         _ => None,
     }
 }
 
-fn of(text: impl AsRef<str>) -> Value {
+fn str_value(text: impl AsRef<str>) -> Value {
     Value::Str(text.as_ref().into())
 }
 
@@ -50,25 +50,25 @@ fn padding(text: &str, width: i64, fill: &[Value]) -> Option<String> {
 
 fn split(text: &str, separator: &str) -> Value {
     if separator.is_empty() {
-        return array(text.chars().map(|character| of(character.encode_utf8(&mut [0; 4]))).collect());
+        return array(text.chars().map(|character| str_value(character.encode_utf8(&mut [0; 4]))).collect());
     }
-    array(text.split(separator).map(of).collect())
+    array(text.split(separator).map(str_value).collect())
 }
 
 fn replace(text: &str, old: &str, new: &str) -> Option<Value> {
     if old.is_empty() {
-        return Some(of(text));
+        return Some(str_value(text));
     }
     let growth = new.len().saturating_sub(old.len());
     let fits =
         growth == 0 || text.matches(old).count().saturating_mul(growth) <= TEXT_BYTES - text.len().min(TEXT_BYTES);
-    fits.then(|| of(text.replace(old, new)))
+    fits.then(|| str_value(text.replace(old, new)))
 }
 
 /// Returns the characters `from..to`, with both bounds clamped to the string.
 fn substring(text: &str, from: i64, to: i64) -> Value {
     let at = |bound: i64| usize::try_from(bound.max(0)).unwrap_or(usize::MAX);
-    of(characters(text, at(from), at(to)))
+    str_value(characters(text, at(from), at(to)))
 }
 
 fn join(items: &[Value], separator: &str) -> Option<Value> {
@@ -85,5 +85,5 @@ fn join(items: &[Value], separator: &str) -> Option<Value> {
             return None;
         }
     }
-    Some(of(text))
+    Some(str_value(text))
 }

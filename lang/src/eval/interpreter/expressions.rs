@@ -63,7 +63,7 @@ impl<'p> EvalMachine<'p> {
             _ => None,
         };
         match result {
-            Some(result) => self.push_worth(result),
+            Some(result) => self.push_charged(result),
             None => self.tasks.extend([EvalTask::Right(op, right), EvalTask::Eval(left)]),
         }
     }

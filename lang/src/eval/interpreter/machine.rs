@@ -13,8 +13,8 @@
 
 use super::bulk;
 use super::each::ElementLoop;
-use super::statements::LoopTurns;
-use super::{EvalBudget, RecordAccess, STEPS_BETWEEN_LOOKS};
+use super::statements::LoopIter;
+use super::{CANCEL_CHECK_STEPS, EvalBudget, RecordAccess};
 use crate::ast::{BinOp, UnOp};
 use crate::eval::access::{array, index, map, member, range, range_array, range_contains, slice};
 use crate::eval::convert::convert;
@@ -90,7 +90,7 @@ pub(super) struct Stacks {
     values: Vec<Value>,
     locals: Vec<Value>,
     bases: Vec<usize>,
-    loops: Vec<LoopTurns>,
+    loops: Vec<LoopIter>,
     each: Vec<ElementLoop>,
 }
 
@@ -111,12 +111,12 @@ pub(super) struct EvalMachine<'p> {
     pub(super) base: usize,
     /// The bases of the callers' frames.
     pub(super) bases: Vec<usize>,
-    pub(super) loops: Vec<LoopTurns>,
+    pub(super) loops: Vec<LoopIter>,
     pub(super) each: Vec<ElementLoop>,
     /// The remaining step budget.
     pub(super) steps: u32,
     /// The work since the last step, in tasks.
-    pub(super) worked: usize,
+    pub(super) tasks_since_step: usize,
     halted: Option<&'p AtomicBool>,
     pub(super) emitted: Vec<(Arc<str>, Map)>,
     pub(super) limit_hit: bool,
@@ -176,7 +176,7 @@ impl<'p> EvalMachine<'p> {
             loops: take(&mut stacks.loops),
             each: take(&mut stacks.each),
             steps: budget.steps,
-            worked: 0,
+            tasks_since_step: 0,
             halted: budget.halted.as_deref(),
             emitted: Vec::new(),
             limit_hit: false,
@@ -219,7 +219,7 @@ impl<'p> EvalMachine<'p> {
         let mut effort = EffortMeter::new();
         while let Some(task) = self.tasks.pop() {
             self.step(task);
-            self.work_off(1 + effort.spent());
+            self.charge_tasks(1 + effort.spent());
             if self.limit_hit {
                 return Value::Null;
             }
@@ -251,10 +251,11 @@ impl<'p> EvalMachine<'p> {
     /// Charges one step for a call, loop iteration or lambda application. Returns `false` if the limit is exceeded or
     /// the evaluation is cancelled.
     pub(super) fn take_step(&mut self) -> bool {
-        let looks = self.steps.is_multiple_of(STEPS_BETWEEN_LOOKS);
-        self.limit_hit |= self.steps == 0 || looks && self.halted.is_some_and(|halted| halted.load(Ordering::Relaxed));
+        let check_cancel = self.steps.is_multiple_of(CANCEL_CHECK_STEPS);
+        self.limit_hit |=
+            self.steps == 0 || check_cancel && self.halted.is_some_and(|halted| halted.load(Ordering::Relaxed));
         self.steps = self.steps.saturating_sub(1);
-        self.worked = 0;
+        self.tasks_since_step = 0;
         !self.limit_hit
     }
 
@@ -262,7 +263,7 @@ impl<'p> EvalMachine<'p> {
     pub(super) fn take_steps(&mut self, steps: usize) -> bool {
         let left = u32::try_from(steps).ok().and_then(|steps| self.steps.checked_sub(steps));
         self.steps = left.unwrap_or(0);
-        self.worked = 0;
+        self.tasks_since_step = 0;
         self.limit_hit |= left.is_none() || self.halted.is_some_and(|halted| halted.load(Ordering::Relaxed));
         !self.limit_hit
     }
@@ -303,7 +304,7 @@ impl<'p> EvalMachine<'p> {
             EvalTask::Binary(op) => {
                 let right = self.pop();
                 let left = self.pop();
-                self.push_worth(bulk::binary(op, &left, &right));
+                self.push_charged(bulk::binary(op, &left, &right));
             }
             EvalTask::Right(op, right) => self.right(op, right),
             EvalTask::AndRight(right) => match self.values.last() {
@@ -325,7 +326,7 @@ impl<'p> EvalMachine<'p> {
             EvalTask::In => {
                 let all = self.pop();
                 let one = self.pop();
-                let size = if matches!(all, Value::Map(_)) { 0 } else { bulk::of_all(&all) };
+                let size = if matches!(all, Value::Map(_)) { 0 } else { bulk::shallow_size(&all) };
                 let found = self.charge(size).then(|| ops::contains(&one, &all));
                 self.push(found.unwrap_or_default());
             }
@@ -339,8 +340,8 @@ impl<'p> EvalMachine<'p> {
                 let to = self.pop();
                 let from = self.pop();
                 let array = range_array(range(&from, &to, included));
-                let size = bulk::of_all(&array);
-                self.push_worth((array, size));
+                let size = bulk::shallow_size(&array);
+                self.push_charged((array, size));
             }
             EvalTask::Choose(then, otherwise) => {
                 let chosen = if self.pop() == Value::Bool(true) { then } else { otherwise };
@@ -349,13 +350,13 @@ impl<'p> EvalMachine<'p> {
             EvalTask::Index => {
                 let at = self.pop();
                 let value = self.pop();
-                let found = self.charge(bulk::of_text(&value)).then(|| index(&value, &at));
+                let found = self.charge(bulk::string_size(&value)).then(|| index(&value, &at));
                 self.push(found.unwrap_or_default());
             }
             EvalTask::Member(key) => self.replace(|value| member(&value, key)),
             EvalTask::Convert(ty) => {
                 let value = self.pop();
-                let converted = self.charge(bulk::of_all(&value)).then(|| convert(ty, value));
+                let converted = self.charge(bulk::shallow_size(&value)).then(|| convert(ty, value));
                 self.push(converted.flatten().unwrap_or_default());
             }
             task => self.step_compound(task),
@@ -377,7 +378,7 @@ impl<'p> EvalMachine<'p> {
                 let to = if upper { Some(self.pop()) } else { None };
                 let from = if lower { Some(self.pop()) } else { None };
                 let value = self.pop();
-                let part = self.charge(bulk::of_all(&value)).then(|| slice(&value, from.as_ref(), to.as_ref()));
+                let part = self.charge(bulk::shallow_size(&value)).then(|| slice(&value, from.as_ref(), to.as_ref()));
                 self.push(part.unwrap_or_default());
             }
             EvalTask::Builtin(function, count) => {
@@ -412,7 +413,7 @@ impl<'p> EvalMachine<'p> {
         let left = self.pop();
         let result = self.leaf(right).map(|right| bulk::binary(op, &left, &right));
         match result {
-            Some(result) => self.push_worth(result),
+            Some(result) => self.push_charged(result),
             None => {
                 self.push(left);
                 self.tasks.extend([EvalTask::Binary(op), EvalTask::Eval(right)]);

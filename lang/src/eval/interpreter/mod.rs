@@ -38,7 +38,7 @@ pub fn eval_steps() -> u32 {
 }
 
 /// The number of steps between checks of the cancellation flag.
-const STEPS_BETWEEN_LOOKS: u32 = 4096;
+const CANCEL_CHECK_STEPS: u32 = 4096;
 
 /// The data that an expression can read besides its frame. Anything that a kind of record lacks is null.
 pub trait RecordAccess {
@@ -180,16 +180,16 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
 
     /// Calls a user function. Arguments are converted to the parameters' types.
     pub fn call(&mut self, function: u32, args: Vec<Value>) -> Value {
-        self.called(function, args).0
+        self.invoke(function, args).0
     }
 
     /// Calls a function for `.process` and returns the emitted records in order, as (event type, fields). Null items
     /// are omitted unless they are the literal `null`. Returns no records if a limit is exceeded.
     pub fn process(&mut self, function: u32, args: Vec<Value>) -> Vec<(Arc<str>, Map)> {
-        self.called(function, args).1
+        self.invoke(function, args).1
     }
 
-    fn called(&mut self, function: u32, args: Vec<Value>) -> (Value, Vec<(Arc<str>, Map)>) {
+    fn invoke(&mut self, function: u32, args: Vec<Value>) -> (Value, Vec<(Arc<str>, Map)>) {
         let mut machine = EvalMachine::new(self.functions.as_ref(), &EmptyRecord, &self.budget, &mut self.stacks);
         let value = machine.run_call(function, args);
         let end = machine.finish(&mut self.stacks);

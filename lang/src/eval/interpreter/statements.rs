@@ -10,35 +10,35 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The iterator of a `for` loop.
-pub(super) enum LoopTurns {
+pub(super) enum LoopIter {
     Range(RangeInclusive<i64>),
     Array(Arc<Vec<Value>>, usize),
     Map(Arc<Map>, usize),
 }
 
-impl LoopTurns {
+impl LoopIter {
     /// Iterates over an array, a map (as `[key, value]`) or an int (as `0..n`). Other values yield nothing.
-    fn over(value: Value) -> LoopTurns {
+    fn over(value: Value) -> LoopIter {
         match value {
-            Value::Array(items) => LoopTurns::Array(items, 0),
-            Value::Map(map) => LoopTurns::Map(map, 0),
-            int => LoopTurns::over_range(range(&Value::Int(0), &int, false)),
+            Value::Array(items) => LoopIter::Array(items, 0),
+            Value::Map(map) => LoopIter::Map(map, 0),
+            int => LoopIter::over_range(range(&Value::Int(0), &int, false)),
         }
     }
 
-    fn over_range(range: Option<RangeInclusive<i64>>) -> LoopTurns {
+    fn over_range(range: Option<RangeInclusive<i64>>) -> LoopIter {
         // Non-integer bounds make the range empty.
-        LoopTurns::Range(range.unwrap_or(RangeInclusive::new(1, 0)))
+        LoopIter::Range(range.unwrap_or(RangeInclusive::new(1, 0)))
     }
 
     fn next(&mut self) -> Option<Value> {
         match self {
-            LoopTurns::Range(range) => range.next().map(Value::Int),
-            LoopTurns::Array(items, at) => {
+            LoopIter::Range(range) => range.next().map(Value::Int),
+            LoopIter::Array(items, at) => {
                 *at += 1;
                 items.get(*at - 1).cloned()
             }
-            LoopTurns::Map(map, at) => {
+            LoopIter::Map(map, at) => {
                 *at += 1;
                 let (key, value) = map.get_index(*at - 1)?;
                 Some(Value::Array(Arc::new(vec![Value::Str(key.clone()), value.clone()])))
@@ -64,12 +64,12 @@ impl<'p> EvalMachine<'p> {
             EvalTask::Arms(arms, otherwise) => self.arms(arms, otherwise),
             EvalTask::StartFor(slot, body) => {
                 let value = self.pop();
-                self.start_for(slot, body, LoopTurns::over(value));
+                self.start_for(slot, body, LoopIter::over(value));
             }
             EvalTask::StartForRange(slot, body, included) => {
                 let to = self.pop();
                 let from = self.pop();
-                self.start_for(slot, body, LoopTurns::over_range(range(&from, &to, included)));
+                self.start_for(slot, body, LoopIter::over_range(range(&from, &to, included)));
             }
             EvalTask::NextFor(slot, body) => self.next_for(slot, body),
             EvalTask::While(condition, body) => {
@@ -167,8 +167,8 @@ impl<'p> EvalMachine<'p> {
         }
     }
 
-    fn start_for(&mut self, slot: u32, body: &'p [Stmt], turns: LoopTurns) {
-        self.loops.push(turns);
+    fn start_for(&mut self, slot: u32, body: &'p [Stmt], iter: LoopIter) {
+        self.loops.push(iter);
         self.next_for(slot, body);
     }
 

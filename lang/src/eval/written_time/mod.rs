@@ -102,7 +102,7 @@ impl TimeUnit {
     ];
 
     /// Infers a number's unit from its magnitude. Small numbers, as used in tests and simulations, are milliseconds.
-    fn of_size(number: i128) -> TimeUnit {
+    fn from_magnitude(number: i128) -> TimeUnit {
         match number.unsigned_abs() {
             100_000_000..100_000_000_000 => TimeUnit::Seconds,
             0..100_000_000_000_000 => TimeUnit::Milliseconds,
@@ -231,19 +231,19 @@ impl TimeReader {
         let text = text.trim();
         let plain = parse_rfc3339(text.as_bytes());
         if let Some(format) = &self.notation.format {
-            let next_day = || self.formatted(format, &before_midnight(text)?, 1);
+            let next_day = || self.formatted(format, &replace_hour_24(text)?, 1);
             return self.formatted(format, text, 0).or(plain).or_else(next_day).ok_or(TimeProblem::Format);
         }
         if let Some(ns) = plain {
             return Ok(ns);
         }
         match decimal(text) {
-            Some((mantissa, exponent)) => match other_meaning(text).filter(|_| self.notation.unit.is_none()) {
+            Some((mantissa, exponent)) => match numeric_ambiguity(text).filter(|_| self.notation.unit.is_none()) {
                 Some(problem) => Err(problem),
                 None => self.scaled(mantissa, exponent),
             },
-            None => match (self.near_rfc3339(text, 0), before_midnight(text)) {
-                (Err(_), Some(text)) => self.near_rfc3339(&text, 1),
+            None => match (self.lenient_rfc3339(text, 0), replace_hour_24(text)) {
+                (Err(_), Some(text)) => self.lenient_rfc3339(&text, 1),
                 (read, _) => read,
             },
         }
@@ -255,7 +255,7 @@ impl TimeReader {
             // Its magnitude would be mistaken for a valid time in a finer unit.
             return Err(TimeProblem::Range);
         }
-        let unit = self.notation.unit.unwrap_or_else(|| TimeUnit::of_size(number));
+        let unit = self.notation.unit.unwrap_or_else(|| TimeUnit::from_magnitude(number));
         let is_small = self.notation.unit.is_none() && unit == TimeUnit::Milliseconds;
         if is_small && number < 0 { Err(TimeProblem::Negative) } else { Ok(unit) }
     }
@@ -271,7 +271,7 @@ impl TimeReader {
     /// Parses RFC 3339 variants and adds `days`. Accepts an offset without a colon, missing seconds, a decimal comma,
     /// `UTC`, a space before the zone, and a bracketed zone name. If a zone is specified, also accepts a local time or
     /// a bare date.
-    fn near_rfc3339(&self, text: &str, days: i64) -> Result<i64, TimeProblem> {
+    fn lenient_rfc3339(&self, text: &str, days: i64) -> Result<i64, TimeProblem> {
         let at = text.len().saturating_sub(3);
         let (text, is_utc) = match text.split_at_checked(at) {
             Some((before, zone)) if ["UTC", "GMT"].iter().any(|utc| zone.eq_ignore_ascii_case(utc)) => {
@@ -293,7 +293,7 @@ impl TimeReader {
             // jiff clamps second 60 to 59. Valid leap seconds were already handled by the strict parser.
             return Err(TimeProblem::Form);
         }
-        let local = later(DateTime::from_parts(pieces.date(), time), days).ok_or(TimeProblem::Range)?;
+        let local = add_days(DateTime::from_parts(pieces.date(), time), days).ok_or(TimeProblem::Range)?;
         let offset = match (pieces.to_numeric_offset(), is_utc) {
             (Some(_), true) => return Err(TimeProblem::Form),
             (Some(offset), false) => Some(offset),
@@ -315,7 +315,7 @@ impl TimeReader {
             let zoned = parts.to_zoned_datetime_with(&TimeZoneDatabase::bundled()).ok()?;
             zoned.checked_add(days.days()).ok()?.timestamp()
         } else {
-            self.zone.as_ref()?.to_timestamp(later(parts.to_datetime().ok()?, days)?).ok()?
+            self.zone.as_ref()?.to_timestamp(add_days(parts.to_datetime().ok()?, days)?).ok()?
         };
         in_range(moment).ok()
     }
@@ -397,7 +397,7 @@ fn decimal(text: &str) -> Option<(i128, i32)> {
 }
 
 /// Returns the ambiguity, if any, of a numeric string that could mean something other than epoch time.
-pub fn other_meaning(number: &str) -> Option<TimeProblem> {
+pub fn numeric_ambiguity(number: &str) -> Option<TimeProblem> {
     let format = match number.len() {
         8 => "%Y%m%d",
         10 => "%Y%m%d%H",
@@ -428,18 +428,18 @@ fn is_serial(number: &str) -> bool {
 }
 
 /// Rewrites `24:00` to `00:00` on the same date. The caller adds a day.
-fn before_midnight(text: &str) -> Option<String> {
+fn replace_hour_24(text: &str) -> Option<String> {
     let at = text.match_indices("24:00").map(|(at, _)| at).find(|at| {
         let ends_word = |c: char| !c.is_ascii_digit() && c != ':';
         let seconds = &text[at + 5..];
-        let behind = seconds.strip_prefix(":00").unwrap_or(seconds);
+        let rest = seconds.strip_prefix(":00").unwrap_or(seconds);
         text[..*at].chars().next_back().is_some_and(ends_word)
-            && !behind.starts_with(|c: char| c.is_ascii_digit() || c == ':')
+            && !rest.starts_with(|c: char| c.is_ascii_digit() || c == ':')
     })?;
     Some(format!("{}00{}", &text[..at], &text[at + 2..]))
 }
 
-fn later(time: DateTime, days: i64) -> Option<DateTime> {
+fn add_days(time: DateTime, days: i64) -> Option<DateTime> {
     time.checked_add(days.days()).ok()
 }
 

@@ -179,8 +179,8 @@ fn invalid_notations_are_rejected() {
         (Some(BERLIN), Some(""), "date"),
     ] {
         let notation = TimeNotation { unit: None, zone: zone.map(Arc::from), format: format.map(Arc::from) };
-        let why = TimeReader::try_from(notation).expect_err("invalid notation");
-        assert!(why.contains(part), "{format:?}: {why}");
+        let reason = TimeReader::try_from(notation).expect_err("invalid notation");
+        assert!(reason.contains(part), "{format:?}: {reason}");
     }
 }
 

@@ -11,7 +11,7 @@
 mod scan;
 
 use super::{Element, SelectionStrategy, Sequence};
-use scan::{PlaceScan, RunPlace, StepMove, StepToken, StepTokens};
+use scan::{PositionScan, RunPosition, StepMove, StepToken, StepTokens};
 use std::collections::{HashMap, VecDeque};
 
 /// The maximum number of states and transitions that counts, groups and contiguity may add.
@@ -104,8 +104,8 @@ impl StepGraph {
             let (known, captured, unvisited) = Default::default();
             let mut builder = GraphBuilder { graph: &mut graph, tokens, alternative, base, known, captured, unvisited };
             builder.start();
-            while let Some((state, place)) = builder.unvisited.pop_front() {
-                let found = builder.state(&place);
+            while let Some((state, position)) = builder.unvisited.pop_front() {
+                let found = builder.state(&position);
                 if state as usize >= base + 2 * tokens.tokens.len() && !found.is_final {
                     size += 1 + found.candidates.len() + found.switches.len();
                 }
@@ -126,32 +126,36 @@ struct GraphBuilder<'b> {
     alternative: usize,
     /// The first of the alternative's fixed state numbers.
     base: usize,
-    known: HashMap<RunPlace, u32>,
+    known: HashMap<RunPosition, u32>,
     /// The results of [`GraphBuilder::after`].
-    captured: HashMap<RunPlace, (Option<u32>, bool)>,
-    unvisited: VecDeque<(u32, RunPlace)>,
+    captured: HashMap<RunPosition, (Option<u32>, bool)>,
+    unvisited: VecDeque<(u32, RunPosition)>,
 }
 
 impl GraphBuilder<'_> {
-    fn number(&mut self, place: RunPlace) -> u32 {
-        if let Some(state) = self.known.get(&place) {
+    fn number(&mut self, position: RunPosition) -> u32 {
+        if let Some(state) = self.known.get(&position) {
             return *state;
         }
-        let is_fixed = place.count <= 1 && place.iterations.is_empty() && place.closed.is_empty() && !place.has_skipped;
+        let is_fixed = position.count <= 1
+            && position.iterations.is_empty()
+            && position.closed.is_empty()
+            && !position.has_skipped;
         let state = if is_fixed {
-            self.base + 2 * place.token + place.count as usize
+            self.base + 2 * position.token + position.count as usize
         } else {
             self.graph.states.push(StepState::default());
             self.graph.states.len() - 1
         } as u32;
-        self.known.insert(place.clone(), state);
-        self.unvisited.push_back((state, place));
+        self.known.insert(position.clone(), state);
+        self.unvisited.push_back((state, position));
         state
     }
 
     fn start(&mut self) {
-        let place = RunPlace { token: self.tokens.sequence.leading_absences(self.alternative), ..RunPlace::default() };
-        let mut moves = self.tokens.scan(&place).moves;
+        let position =
+            RunPosition { token: self.tokens.sequence.leading_absences(self.alternative), ..RunPosition::default() };
+        let mut moves = self.tokens.scan(&position).moves;
         moves.sort_by_key(|step| step.token);
         let mut candidates = Vec::new();
         for mut step in moves {
@@ -161,22 +165,22 @@ impl GraphBuilder<'_> {
             }
             let loops = step.opens.iter().chain([&step.token]);
             let unless = loops.flat_map(|token| &self.tokens.bounds(*token).2.until).copied().collect();
-            candidates.push(StepCandidate { forks: false, unless, ..self.candidate(&place, step) });
+            candidates.push(StepCandidate { forks: false, unless, ..self.candidate(&position, step) });
         }
         self.graph.starts.push(self.base as u32);
         self.graph.states[self.base] = StepState { alternative: self.alternative, candidates, ..StepState::default() };
     }
 
-    fn state(&mut self, place: &RunPlace) -> StepState {
+    fn state(&mut self, position: &RunPosition) -> StepState {
         let tokens = self.tokens;
         let sequence = self.tokens.sequence;
-        let scan = tokens.scan(place);
-        let emits_at_once = sequence.each && sequence.trailing_loop(self.alternative).is_some()
+        let scan = tokens.scan(position);
+        let emits_immediately = sequence.each && sequence.trailing_loop(self.alternative).is_some()
             || sequence.mode == SelectionStrategy::Any && scan.only_forks();
         let state = StepState {
             alternative: self.alternative,
             is_final: scan.is_final(),
-            reports: scan.is_accepting && !place.is_reported && !emits_at_once,
+            reports: scan.is_accepting && !position.is_reported && !emits_immediately,
             drops: scan.drops.map(|open| tokens.index(open)),
             ..StepState::default()
         };
@@ -185,25 +189,25 @@ impl GraphBuilder<'_> {
         }
         let is_element = |token: &&StepToken| matches!(token, StepToken::Element(_));
         StepState {
-            element: Some(tokens.tokens[..place.token].iter().filter(is_element).count()),
-            switches: self.switches(place, &scan),
-            on_skip: scan.has_strict.then(|| self.number(RunPlace { has_skipped: true, ..place.clone() })),
-            candidates: scan.moves.into_iter().map(|step| self.candidate(place, step)).collect(),
+            element: Some(tokens.tokens[..position.token].iter().filter(is_element).count()),
+            switches: self.switches(position, &scan),
+            on_skip: scan.has_strict.then(|| self.number(RunPosition { has_skipped: true, ..position.clone() })),
+            candidates: scan.moves.into_iter().map(|step| self.candidate(position, step)).collect(),
             guards: scan.guards,
             ..state
         }
     }
 
-    fn switches(&mut self, place: &RunPlace, scan: &PlaceScan) -> Vec<(StateTrigger, u32)> {
+    fn switches(&mut self, position: &RunPosition, scan: &PositionScan) -> Vec<(StateTrigger, u32)> {
         let mut switches = Vec::new();
         for &token in &scan.loops {
-            let mut next = place.clone();
+            let mut next = position.clone();
             next.closed.insert(next.closed.partition_point(|closed| *closed < token), token);
             let state = self.number(next);
             switches.extend(self.tokens.bounds(token).2.until.iter().map(|until| (StateTrigger::Until(*until), state)));
         }
         for &(element, open) in &scan.commits {
-            let mut next = place.clone();
+            let mut next = position.clone();
             for iteration in &mut next.iterations {
                 iteration.is_optional &= iteration.open != open;
             }
@@ -212,7 +216,7 @@ impl GraphBuilder<'_> {
         switches
     }
 
-    fn candidate(&mut self, from: &RunPlace, step: StepMove) -> StepCandidate {
+    fn candidate(&mut self, from: &RunPosition, step: StepMove) -> StepCandidate {
         let tokens = self.tokens;
         let StepMove { token, count, mut iterations, opens, strategy, is_greedy, drops } = step;
         let element = tokens.index(token);
@@ -223,13 +227,13 @@ impl GraphBuilder<'_> {
         }
         let is_reopened = |closed: usize| opens.iter().any(|open| (*open..tokens.end(*open)).contains(&closed));
         let closed = from.closed.iter().copied().filter(|closed| *closed > token && !is_reopened(*closed)).collect();
-        let place = RunPlace { token, count: 1, iterations, closed, ..RunPlace::default() };
-        let unfinished = matches!(tokens.elements[element], Element::And(_)).then(|| self.number(place.clone()));
+        let position = RunPosition { token, count: 1, iterations, closed, ..RunPosition::default() };
+        let unfinished = matches!(tokens.elements[element], Element::And(_)).then(|| self.number(position.clone()));
         let (next, emits) = self.after(
             element,
             match tokens.bounds(token) {
-                (_, Some(max), _) if count + 1 >= max => RunPlace { token: token + 1, count: 0, ..place },
-                (min, max, _) => RunPlace { count: (count + 1).min(max.unwrap_or(min.max(1))), ..place },
+                (_, Some(max), _) if count + 1 >= max => RunPosition { token: token + 1, count: 0, ..position },
+                (min, max, _) => RunPosition { count: (count + 1).min(max.unwrap_or(min.max(1))), ..position },
             },
         );
         let opens = opens.iter().map(|open| tokens.index(*open)).collect();
@@ -237,12 +241,12 @@ impl GraphBuilder<'_> {
         StepCandidate { element, next, unfinished, forks, is_greedy, emits, opens, drops, unless: Vec::new() }
     }
 
-    /// Returns [`StepCandidate::next`] and [`StepCandidate::emits`] for a capture by `element` that leads to `place`.
-    fn after(&mut self, element: usize, place: RunPlace) -> (Option<u32>, bool) {
-        if let Some(known) = self.captured.get(&place) {
+    /// Returns [`StepCandidate::next`] and [`StepCandidate::emits`] for a capture by `element` that leads to `position`.
+    fn after(&mut self, element: usize, position: RunPosition) -> (Option<u32>, bool) {
+        if let Some(known) = self.captured.get(&position) {
             return *known;
         }
-        let scan = self.tokens.scan(&place);
+        let scan = self.tokens.scan(&position);
         let sequence = self.tokens.sequence;
         let is_match = scan.is_accepting && scan.drops.is_none();
         let found = if is_match && scan.is_final() {
@@ -250,9 +254,9 @@ impl GraphBuilder<'_> {
         } else {
             let is_trailing = sequence.trailing_loop(self.alternative).is_some_and(|first| element >= first);
             let is_reported = is_match && is_trailing && (sequence.each || scan.only_forks());
-            (Some(self.number(RunPlace { is_reported, ..place.clone() })), is_reported)
+            (Some(self.number(RunPosition { is_reported, ..position.clone() })), is_reported)
         };
-        self.captured.insert(place, found);
+        self.captured.insert(position, found);
         found
     }
 }

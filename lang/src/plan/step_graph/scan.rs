@@ -25,7 +25,7 @@ pub(super) struct Iteration {
 
 /// The part of a run's state that determines which steps it tries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct RunPlace {
+pub(super) struct RunPosition {
     pub token: usize,
     /// The number of events captured at `token`, capped where the bounds no longer distinguish counts. 1 for an
     /// unfinished AND.
@@ -55,7 +55,7 @@ pub(super) struct StepMove {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PlaceScan {
+pub(super) struct PositionScan {
     /// In priority order.
     pub moves: Vec<StepMove>,
     /// The absences that end the run.
@@ -71,7 +71,7 @@ pub(super) struct PlaceScan {
     pub drops: Option<usize>,
 }
 
-impl PlaceScan {
+impl PositionScan {
     /// Returns whether no further event can change the outcome.
     pub fn is_final(&self) -> bool {
         self.moves.is_empty() && (!self.is_accepting || self.guards.is_empty() && self.commits.is_empty())
@@ -162,12 +162,14 @@ impl<'s> StepTokens<'s> {
         self.bounds(token).2.follows.unwrap_or(self.sequence.mode) == SelectionStrategy::Strict
     }
 
-    pub fn scan(&self, place: &RunPlace) -> PlaceScan {
-        let mut walk = StepWalk { of: self, place, has_skipped: place.has_skipped, found: PlaceScan::default() };
-        for iteration in &place.iterations {
+    pub fn scan(&self, position: &RunPosition) -> PositionScan {
+        let mut walk =
+            StepWalk { of: self, position, has_skipped: position.has_skipped, found: PositionScan::default() };
+        for iteration in &position.iterations {
             walk.is_closed(iteration.open);
         }
-        let (moves, mut stop) = walk.walk(place.token, place.count, place.iterations.clone(), &GroupEntry::default());
+        let (moves, mut stop) =
+            walk.walk(position.token, position.count, position.iterations.clone(), &GroupEntry::default());
         walk.found.is_accepting = stop.is_none();
         if moves.is_empty() && stop.is_some() {
             walk.found.guards.clear();
@@ -188,9 +190,9 @@ impl<'s> StepTokens<'s> {
 
 struct StepWalk<'w, 's> {
     of: &'w StepTokens<'s>,
-    place: &'w RunPlace,
+    position: &'w RunPosition,
     has_skipped: bool,
-    found: PlaceScan,
+    found: PositionScan,
 }
 
 /// The iterations that are unfinished at a required step; `None` if the walk met none.
@@ -199,7 +201,7 @@ type WalkStop = Option<Vec<Iteration>>;
 impl StepWalk<'_, '_> {
     /// Returns whether a loop is closed, and otherwise records that it can be.
     fn is_closed(&mut self, token: usize) -> bool {
-        let is_closed = self.place.closed.contains(&token);
+        let is_closed = self.position.closed.contains(&token);
         if !is_closed && !self.of.bounds(token).2.until.is_empty() && !self.found.loops.contains(&token) {
             self.found.loops.push(token);
         }
@@ -223,7 +225,7 @@ impl StepWalk<'_, '_> {
         let mut lists = MoveLists::new();
         while token < self.of.tokens.len() {
             let (min, max, rules) = self.of.bounds(token);
-            let mut is_closed = iterations.iter().any(|iteration| self.place.closed.contains(&iteration.open));
+            let mut is_closed = iterations.iter().any(|iteration| self.position.closed.contains(&iteration.open));
             let is_required = match self.of.tokens[token] {
                 StepToken::Element(element) if self.of.is_absence(token) => {
                     if self.is_in_reach(self.of.is_strict(token)) {

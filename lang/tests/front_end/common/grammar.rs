@@ -11,7 +11,7 @@ pub struct Writer {
     operator_ends: bool,
     depth: usize,
     /// The output length after which only minimal constructs are generated.
-    enough: usize,
+    soft_limit: usize,
     /// The indentation of the current block.
     indent: String,
 }
@@ -36,7 +36,7 @@ impl Writer {
             free: true,
             operator_ends: false,
             depth: 0,
-            enough: 0,
+            soft_limit: 0,
             indent: String::new(),
         };
         for _ in 0..1 + writer.below(5) {
@@ -104,16 +104,16 @@ impl Writer {
         self.pick(&["A", "B", "C", "Temp", "Order"])
     }
 
-    fn is_enough(&self) -> bool {
-        self.out.len() > self.enough
+    fn is_over_limit(&self) -> bool {
+        self.out.len() > self.soft_limit
     }
 
     fn few(&mut self, limit: usize) -> usize {
-        if self.is_enough() { 0 } else { self.below(limit) }
+        if self.is_over_limit() { 0 } else { self.below(limit) }
     }
 
     fn declaration(&mut self) {
-        self.enough = self.out.len() + 400;
+        self.soft_limit = self.out.len() + 400;
         self.free = true;
         self.operator_ends = false;
         match self.below(14) {
@@ -586,7 +586,7 @@ impl Writer {
 
     fn pexpr(&mut self) {
         self.depth += 1;
-        let deep = self.depth > 4 || self.is_enough();
+        let deep = self.depth > 4 || self.is_over_limit();
         match self.below(if deep { 2 } else { 8 }) {
             0 | 1 => self.step(false, true),
             2 => {
@@ -664,7 +664,7 @@ impl Writer {
 
     fn expr(&mut self) {
         self.depth += 1;
-        if self.depth > 6 || self.is_enough() {
+        if self.depth > 6 || self.is_over_limit() {
             self.literal();
         } else {
             match self.below(14) {
@@ -807,7 +807,7 @@ impl Writer {
 
     fn literal(&mut self) {
         self.depth += 1;
-        match self.below(if self.depth > 6 || self.is_enough() { 7 } else { 11 }) {
+        match self.below(if self.depth > 6 || self.is_over_limit() { 7 } else { 11 }) {
             0..=2 => {
                 let name = self.name();
                 self.put(name);

@@ -46,10 +46,10 @@ pub fn shape(text: &str) -> String {
 /// Returns the parser's diagnostics, formatted as `E0110 2:7`.
 pub fn problems(text: &str) -> Vec<String> {
     let source = SourceText::new("t".into(), text.into());
-    let place = |offset| source.position(offset);
+    let locate = |offset| source.position(offset);
     let diagnostics = parse(text, 0).1;
     let shown = diagnostics.iter().map(|diagnostic| {
-        let at = place(diagnostic.span.start);
+        let at = locate(diagnostic.span.start);
         format!("{} {}:{}", diagnostic.code, at.line, at.column)
     });
     shown.collect()

@@ -9,7 +9,7 @@ use super::{Backup, BackupError, replica_list};
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{KeyRouting, ReplicaLayout};
 use crate::checkpoint::redistribution::{NewReplica, divide};
-use crate::checkpoint::resume::{StateFit, StatefulProgram, what};
+use crate::checkpoint::resume::{StateFit, StatefulProgram, describe_operator};
 use rarog_dataflow::snapshot::peer;
 use rarog_lang::plan::{Plan, ReplicaDivision, StateDivision};
 use rarog_lang::stable_id::StableId;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// If a copy has this many bins and one replica owns them all, it was routed by bins rather than by chance.
-const TELLING_BINS: usize = 16;
+const CONCLUSIVE_BINS: usize = 16;
 
 /// The replica that is restored.
 pub struct RestoreTarget<'t> {
@@ -51,7 +51,7 @@ impl Backup {
         for (node, heir) in program.heirs(&stored) {
             program.operators.entry(node).and_modify(|operator| operator.id = stored[heir.from].id);
         }
-        let mut warnings = Vec::from_iter(self.lack());
+        let mut warnings = Vec::from_iter(self.missing_keys_warning());
         let key = self.partition_key(target.layout)?;
         let before = ReplicaDivision { replicas: self.copies.len(), field: key.as_deref() };
         let divisions = divisions(&program, target, before);
@@ -62,7 +62,7 @@ impl Backup {
             self.copies.remove(&own)
         } else if target.layout.replicas == 1 && self.copies.len() == 1 {
             self.copies.into_values().next()
-        } else if self.is_for(target, &bins, is_alike)? {
+        } else if self.should_restore(target, &bins, is_alike)? {
             warnings.extend(self.undivided(&program, &divisions, target.layout));
             self.redistribute(target, key.as_deref())?
         } else {
@@ -72,20 +72,20 @@ impl Backup {
     }
 
     /// Returns a warning about keys that are or may be missing.
-    fn lack(&self) -> Option<String> {
+    fn missing_keys_warning(&self) -> Option<String> {
         let held = replica_list(&self.numbers());
         let missing = self.missing();
-        let way_out = "`rarog checkpoint` with the pipeline's name backs up all replicas";
+        let hint = "`rarog checkpoint` with the pipeline's name backs up all replicas";
         let Some(ReplicaLayout { replicas, partition_key, .. }) = &self.layout else {
             return Some(format!(
                 "the backup holds the keys of {held}, and lacks those of any other replica that the pipeline had; \
-                 {way_out}"
+                 {hint}"
             ));
         };
         let keys = partition_key.as_ref().map_or("state".into(), |key| format!("keys (values of {key})"));
         (!missing.is_empty()).then(|| {
             format!(
-                "the backup is a copy of {held} of {replicas}, and lacks the {keys} of {}; {way_out}",
+                "the backup is a copy of {held} of {replicas}, and lacks the {keys} of {}; {hint}",
                 replica_list(&missing)
             )
         })
@@ -128,11 +128,11 @@ impl Backup {
         // Workers of 0.2.0 do not record their routing. For a target that routes by bins, redistribution is right
         // whatever it was.
         let fits_bins = bins.iter().all(|(replica, bin)| peer(*bin, replicas) == *replica);
-        target.has_legacy_routing() && !(fits_bins && bins.len() >= TELLING_BINS)
+        target.has_legacy_routing() && !(fits_bins && bins.len() >= CONCLUSIVE_BINS)
     }
 
     /// Returns whether to restore a target that has no copy of its own. Fails if that would misroute or discard keys.
-    fn is_for(
+    fn should_restore(
         &self,
         target: &RestoreTarget<'_>,
         bins: &BTreeSet<(usize, u8)>,
@@ -180,7 +180,8 @@ impl Backup {
             matches!(divisions.get(id), Some(StateDivision::Replica { has_keys }) if *has_keys || drops_replicas)
                 && self.copies.values().any(is_stored)
         };
-        let operators: Vec<String> = program.operators.values().filter(|it| is_affected(&it.id)).map(what).collect();
+        let operators: Vec<String> =
+            program.operators.values().filter(|it| is_affected(&it.id)).map(describe_operator).collect();
         (!operators.is_empty()).then(|| {
             format!(
                 "state that is not keyed by the partition key cannot be redistributed, so each replica gets only that \

@@ -124,7 +124,7 @@ pub struct SimulatedPipeline {
     threads: Vec<VecDeque<ThreadStep>>,
     is_writing: bool,
     is_in_callback: bool,
-    was_told_of_loss: bool,
+    was_loss_reported: bool,
 }
 
 impl SimulatedPipeline {
@@ -161,7 +161,7 @@ impl SimulatedPipeline {
             threads: Vec::new(),
             is_writing: false,
             is_in_callback: false,
-            was_told_of_loss: false,
+            was_loss_reported: false,
             random,
         }
     }
@@ -179,7 +179,7 @@ impl SimulatedPipeline {
         if recovers {
             self.failure_chances = (0, 0);
             self.settle("delivery without new input", |it| {
-                it.was_told_of_loss || it.oracle.is_all_delivered() && it.are_copies_answered()
+                it.was_loss_reported || it.oracle.is_all_delivered() && it.are_copies_answered()
             })?;
         }
         self.apply(CheckpointInput::RequestFinal);
@@ -197,7 +197,7 @@ impl SimulatedPipeline {
         let is_stored = self.oracle.is_stored(last);
         require(self.machine.final_checkpoint().is_some() == is_stored, Violation::Stuck("the final checkpoint"))?;
         if self.oracle.has_lost_output {
-            return require(self.was_told_of_loss && self.machine.failure().is_some(), Violation::Stuck("the loss"));
+            return require(self.was_loss_reported && self.machine.failure().is_some(), Violation::Stuck("the loss"));
         }
         require(is_stored || !is_healthy, Violation::Stuck("the last barrier"))?;
         require(!is_stored || self.oracle.is_all_delivered(), Violation::Stuck("the last acknowledgements"))
@@ -466,7 +466,7 @@ impl SimulatedPipeline {
 
     fn callback(&mut self, notice: CheckpointNotice) -> Result<Vec<ThreadStep>, Violation> {
         require(!std::mem::replace(&mut self.is_in_callback, true), Violation::ConcurrentCallbacks)?;
-        self.was_told_of_loss |= matches!(notice, CheckpointNotice::OutputLost(_));
+        self.was_loss_reported |= matches!(notice, CheckpointNotice::OutputLost(_));
         let CheckpointNotice::Stored(chunk) = notice else { return Ok(vec![ThreadStep::LeaveCallback]) };
         let covered = self.hold.stored(chunk + u64::from(self.has(PlantedDefect::AcknowledgeOneChunkMore)));
         let sink = SimulatedSink::default();

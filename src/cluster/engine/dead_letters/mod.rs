@@ -14,7 +14,7 @@ use crate::inspection::letter;
 use parking_lot::Mutex;
 use rarog_control::model::ids::Uuid;
 use rarog_control::seams::private;
-use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
+use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use segment::Segment;
@@ -29,9 +29,9 @@ use std::time::Duration;
 /// The number of segments in a full directory.
 const SEGMENTS: u64 = 64;
 /// Maximum size of a listed or replayed page, unless a single dead letter exceeds it.
-const SHOWN_BYTES: usize = 4 << 20;
+const PAGE_LIMIT_BYTES: usize = 4 << 20;
 /// A pipeline's dead letters are deleted after this long without a new one.
-const FORGOTTEN: Duration = Duration::from_secs(30 * 86_400);
+const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// The file with the eviction counts.
 const DROPPED: &str = "dropped.json";
 
@@ -48,7 +48,7 @@ impl DeadLetterFolders {
     /// thirty days.
     pub fn new(folder: PathBuf, limit_bytes: u64) -> DeadLetterFolders {
         let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
-        for old in entries.map(|entry| entry.path()).filter(|path| path.is_dir() && is_forgotten(path)) {
+        for old in entries.map(|entry| entry.path()).filter(|path| path.is_dir() && is_expired(path)) {
             tracing::info!(folder = %old.display(), "removing dead letters: none was added for 30 days");
             if let Err(error) = fs::remove_dir_all(&old) {
                 tracing::warn!(folder = %old.display(), %error, "cannot remove old dead letters");
@@ -56,7 +56,7 @@ impl DeadLetterFolders {
         }
         // Earlier versions made it world-readable.
         if folder.is_dir()
-            && let Err(error) = private::close_folder(&folder)
+            && let Err(error) = private::restrict_folder(&folder)
         {
             tracing::warn!(folder = %folder.display(), %error, "other users may be able to read the dead letters");
         }
@@ -87,12 +87,12 @@ impl DeadLetterFolders {
     }
 }
 
-fn is_forgotten(folder: &Path) -> bool {
+fn is_expired(folder: &Path) -> bool {
     let written = fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| {
         let modified = entry.metadata().and_then(|metadata| metadata.modified());
         modified.ok()
     });
-    written.max().and_then(|last| last.elapsed().ok()).is_some_and(|silence| silence > FORGOTTEN)
+    written.max().and_then(|last| last.elapsed().ok()).is_some_and(|idle| idle > RETENTION)
 }
 
 /// The dead letters of one pipeline.
@@ -100,7 +100,7 @@ fn is_forgotten(folder: &Path) -> bool {
 pub struct DeadLetterFolder {
     folder: PathBuf,
     limit_bytes: u64,
-    inner: Mutex<LetterWriter>,
+    inner: Mutex<DeadLetterWriter>,
     leases: AtomicUsize,
 }
 
@@ -116,7 +116,7 @@ impl Drop for FolderLease {
 }
 
 #[derive(Debug, Default)]
-struct LetterWriter {
+struct DeadLetterWriter {
     /// The active segment, opened on the first write.
     segment: Option<Segment>,
     last_id: u64,
@@ -134,9 +134,9 @@ impl DeadLetterFolder {
         }
     }
 
-    fn write(&self, inner: &mut LetterWriter, letter: Letter) -> io::Result<()> {
+    fn write(&self, inner: &mut DeadLetterWriter, letter: Letter) -> io::Result<()> {
         if inner.segment.is_none() {
-            let (segment, last_id) = self.go_on()?;
+            let (segment, last_id) = self.reopen()?;
             (inner.segment, inner.last_id) = (segment, last_id.max(inner.last_id));
         }
         let letter = letter::numbered(letter, inner.last_id);
@@ -148,8 +148,8 @@ impl DeadLetterFolder {
             if let Some(full) = &mut inner.segment {
                 full.flush()?;
             }
-            self.make_room(line.len() as u64)?;
-            inner.segment = Some(Segment::begin(&self.folder, id)?);
+            self.evict(line.len() as u64)?;
+            inner.segment = Some(Segment::create(&self.folder, id)?);
         }
         if let Some(segment) = &mut inner.segment {
             segment.write(&line)?;
@@ -159,12 +159,12 @@ impl DeadLetterFolder {
     }
 
     /// Reopens the last segment on disk and returns it with its highest id.
-    fn go_on(&self) -> io::Result<(Option<Segment>, u64)> {
+    fn reopen(&self) -> io::Result<(Option<Segment>, u64)> {
         private::folder(&self.folder)?;
         let Some(last) = self.segments()?.pop() else { return Ok((None, 0)) };
         let mut last_id = 0;
         segment::each(&last, |letter, _| last_id = last_id.max(letter.id))?;
-        Ok((Some(Segment::go_on(&last)?), last_id))
+        Ok((Some(Segment::open(&last)?), last_id))
     }
 
     /// Returns the segment paths, oldest first.
@@ -174,13 +174,13 @@ impl DeadLetterFolder {
             entries => entries?,
         };
         let paths = entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
-        let mut segments: Vec<PathBuf> = paths.into_iter().filter(|path| segment::is_one(path)).collect();
+        let mut segments: Vec<PathBuf> = paths.into_iter().filter(|path| segment::is_segment(path)).collect();
         segments.sort();
         Ok(segments)
     }
 
     /// Evicts the oldest segments until a new one of at least `first_bytes` fits, and counts the evicted entries.
-    fn make_room(&self, first_bytes: u64) -> io::Result<()> {
+    fn evict(&self, first_bytes: u64) -> io::Result<()> {
         let needed = first_bytes.max(self.limit_bytes / SEGMENTS);
         let segments = self.segments()?;
         let sizes = segments.iter().map(|path| fs::metadata(path).map(|metadata| metadata.len()));
@@ -229,10 +229,10 @@ impl DeadLetterFolder {
     }
 
     /// Returns the totals and a page of the selected dead letters.
-    pub fn find(&self, selection: &Selection) -> io::Result<LetterPage> {
+    pub fn find(&self, selection: &Selection) -> io::Result<DeadLetterPage> {
         // Write errors are reported to the pipeline instead.
         _ = self.flush();
-        let mut found = LetterPage { dropped: self.dropped()?, ..LetterPage::default() };
+        let mut found = DeadLetterPage { dropped: self.dropped()?, ..DeadLetterPage::default() };
         let limit = selection.limit.unwrap_or(usize::MAX);
         let oldest_first = selection.after.is_some();
         // Each entry is paired with its encoded length.
@@ -243,10 +243,10 @@ impl DeadLetterFolder {
                 found.total += 1;
                 found.last_id = found.last_id.max(letter.id);
                 add(&mut found.reasons, &letter::sum(&letter));
-                if !selection.takes(letter.id, &letter.reason) {
+                if !selection.matches(letter.id, &letter.reason) {
                     return;
                 }
-                let is_full = |count: usize, bytes: usize| count > limit || count > 1 && bytes > SHOWN_BYTES;
+                let is_full = |count: usize, bytes: usize| count > limit || count > 1 && bytes > PAGE_LIMIT_BYTES;
                 if oldest_first && (found.has_more || is_full(letters.len() + 1, bytes + line.len())) {
                     found.has_more = true;
                     return;
@@ -275,7 +275,7 @@ impl DeadLetterFolder {
             let mut kept = Vec::new();
             let before = cleared;
             segment::each(&path, |letter, line| {
-                if selection.takes(letter.id, &letter.reason) {
+                if selection.matches(letter.id, &letter.reason) {
                     cleared += 1;
                 } else {
                     kept.extend_from_slice(line)
@@ -296,7 +296,7 @@ impl DeadLetterFolder {
 
 impl DeadLetterStore for DeadLetterFolder {
     fn add(&self, record: &DeadRecord, place: &RecordOrigin) {
-        DeadLetterFolder::add(self, letter::of(record, place));
+        DeadLetterFolder::add(self, letter::from_record(record, place));
     }
 
     fn flush(&self) -> Result<(), DeadLetterError> {

@@ -22,12 +22,12 @@ pub struct Segment {
 
 impl Segment {
     /// Creates a segment whose first dead letter has this id.
-    pub fn begin(folder: &Path, id: u64) -> io::Result<Segment> {
-        Segment::go_on(&folder.join(format!("{id:020}.{EXTENSION}")))
+    pub fn create(folder: &Path, id: u64) -> io::Result<Segment> {
+        Segment::open(&folder.join(format!("{id:020}.{EXTENSION}")))
     }
 
     /// Opens a segment for appending, creating it if needed.
-    pub fn go_on(path: &Path) -> io::Result<Segment> {
+    pub fn open(path: &Path) -> io::Result<Segment> {
         let is_cut = fs::read(path).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'));
         let file = private::options().append(true).create(true).open(path)?;
         let bytes = file.metadata()?.len();
@@ -51,12 +51,12 @@ impl Segment {
 }
 
 /// Returns whether `path` names a segment file.
-pub fn is_one(path: &Path) -> bool {
+pub fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == EXTENSION)
 }
 
 /// Calls `visit` with each dead letter and its line. A missing segment is treated as empty.
-pub fn each(path: &Path, mut see: impl FnMut(Letter, &[u8])) -> io::Result<()> {
+pub fn each(path: &Path, mut visit: impl FnMut(Letter, &[u8])) -> io::Result<()> {
     let text = match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         text => text?,
@@ -69,7 +69,7 @@ pub fn each(path: &Path, mut see: impl FnMut(Letter, &[u8])) -> io::Result<()> {
         if let Ok(letter) = serde_json::from_slice::<Letter>(line)
             && i64::try_from(letter.id).is_ok()
         {
-            see(letter, line);
+            visit(letter, line);
         }
     }
     Ok(())

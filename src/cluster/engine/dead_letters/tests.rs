@@ -7,9 +7,9 @@ const LIMIT_BYTES: u64 = 32 * 1024;
 const REASONS: [&str; 3] = ["late", "bad_json", "bad_field"];
 
 /// A linear congruential generator.
-struct Chance(u64);
+struct TestRng(u64);
 
-impl Chance {
+impl TestRng {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % limit
@@ -40,7 +40,7 @@ fn pages(letters: &DeadLetterFolder, selection: &Selection, limit: usize) -> Vec
 fn keeps_newest_and_counts_evicted() {
     let folder = std::env::temp_dir().join(format!("rarog-letters-{}", std::process::id()));
     for seed in 0..4 {
-        let mut chance = Chance(seed);
+        let mut rng = TestRng(seed);
         let id = Uuid::from_u128(7);
         let folder = folder.join(seed.to_string());
         let mut letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id);
@@ -48,10 +48,10 @@ fn keeps_newest_and_counts_evicted() {
         let mut model = Vec::<(u64, &str)>::new();
         let mut number = 0;
         for round in 0..40 {
-            match chance.below(12) {
+            match rng.below(12) {
                 0 => letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id),
                 1 => {
-                    let reason = REASONS[chance.below(3) as usize];
+                    let reason = REASONS[rng.below(3) as usize];
                     let selection = Selection { reason: Some(reason.into()), ..Selection::default() };
                     let kept = letters.find(&Selection::default()).expect("it can be read").total as usize;
                     let first = model.len() - kept;
@@ -62,9 +62,9 @@ fn keeps_newest_and_counts_evicted() {
                     assert_eq!(cleared as usize, before - model.len());
                 }
                 _ => {
-                    for _ in 0..chance.below(60) {
-                        let reason = REASONS[chance.below(3) as usize];
-                        let raw = format!("{number} {}", "x".repeat(chance.below(400) as usize));
+                    for _ in 0..rng.below(60) {
+                        let reason = REASONS[rng.below(3) as usize];
+                        let raw = format!("{number} {}", "x".repeat(rng.below(400) as usize));
                         letters.add(Letter { reason: reason.into(), raw, ..Letter::default() });
                         model.push((number, reason));
                         number += 1;
@@ -90,7 +90,7 @@ fn keeps_newest_and_counts_evicted() {
         }
         assert!(number > 300, "{number} letters do not fill it");
         letters.clear(&Selection::default()).expect("it can be cleared");
-        assert_eq!(letters.find(&Selection::default()).expect("it can be read"), LetterPage::default());
+        assert_eq!(letters.find(&Selection::default()).expect("it can be read"), DeadLetterPage::default());
     }
     fs::remove_dir_all(folder).expect("it is there");
 }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
 /// A link fails after this time without a byte from the other side.
-const SILENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const BUFFER_BYTES: usize = 64 << 10;
 /// The most that is allocated for a frame before its bytes arrive.
 const RESERVED_BYTES: u64 = 1 << 20;
@@ -83,13 +83,13 @@ impl WorkerLink {
     }
 
     /// Sends a message of the handshake.
-    pub async fn say(&self, message: &impl Serialize) -> Result<(), String> {
+    pub async fn send_message(&self, message: &impl Serialize) -> Result<(), String> {
         let frame = serde_json::to_vec(message).map_err(|error| error.to_string())?;
         self.write(&frame).await.map_err(|error| error.to_string())
     }
 
     /// Receives a message of the handshake.
-    pub async fn hear<M: DeserializeOwned>(&self) -> Result<M, String> {
+    pub async fn receive_message<M: DeserializeOwned>(&self) -> Result<M, String> {
         let frame = self.read().await.map_err(|error| error.to_string())?;
         serde_json::from_slice(&frame).map_err(|error| format!("invalid message: {error}"))
     }
@@ -98,8 +98,8 @@ impl WorkerLink {
 async fn read_bytes(reader: &mut BufReader<ReadHalf<BoxStream>>, length: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length.min(RESERVED_BYTES) as usize);
     while let left @ 1.. = length - bytes.len() as u64 {
-        let silent = |_| io::Error::new(ErrorKind::TimedOut, format!("no response for {} s", SILENCE.as_secs()));
-        let received = timeout(SILENCE, reader.fill_buf()).await.map_err(silent)??;
+        let silent = |_| io::Error::new(ErrorKind::TimedOut, format!("no response for {} s", READ_TIMEOUT.as_secs()));
+        let received = timeout(READ_TIMEOUT, reader.fill_buf()).await.map_err(silent)??;
         if received.is_empty() {
             return Err(closed());
         }
@@ -150,7 +150,7 @@ mod tests {
         let other = WorkerLink::new(Box::new(other));
         let frame = vec![7; 3 * BUFFER_BYTES];
         let send = async {
-            sleep(SILENCE * 5).await;
+            sleep(READ_TIMEOUT * 5).await;
             one.write(&frame).await.unwrap();
             one.close();
         };

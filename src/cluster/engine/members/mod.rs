@@ -72,8 +72,8 @@ async fn connect(
 ) -> Result<Arc<WorkerLink>, String> {
     let connecting = async {
         let link = WorkerLink::new(peers.connect(peer).await?);
-        link.say(&LinkHello { version: version(), attempt: attempt.clone(), data_from }).await?;
-        link.hear::<Result<(), String>>().await?.map(|()| link)
+        link.send_message(&LinkHello { version: version(), attempt: attempt.clone(), data_from }).await?;
+        link.receive_message::<Result<(), String>>().await?.map(|()| link)
     };
     timeout(CONNECT_LIMIT, connecting).await.unwrap_or_else(|_| Err("no response in time".into()))
 }

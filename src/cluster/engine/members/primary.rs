@@ -58,7 +58,7 @@ pub async fn gather(
     let (chosen, excluded) = choose(&peers, &order).await;
     // A link that fails now ends the computation like one that fails later.
     let run = RunRequest(order.clone());
-    join_all(chosen.iter().map(|candidate| candidate.control.say(&run))).await;
+    join_all(chosen.iter().map(|candidate| candidate.control.send_message(&run))).await;
     let secondaries: Vec<WorkerId> = chosen.iter().map(|candidate| candidate.peer.worker.clone()).collect();
     let links = (!chosen.is_empty()).then(|| MemberLinks {
         workers: [&peers.worker].into_iter().chain(&secondaries).map(WorkerId::to_string).collect(),
@@ -68,8 +68,8 @@ pub async fn gather(
     });
     let count = chosen.len() + 1;
     let wanted = usize::from(order.parallelism.workers);
-    let why = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
-    let shortage = (count < wanted).then(|| format!("it runs on {count} of {wanted}; {why}"));
+    let reason = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
+    let shortage = (count < wanted).then(|| format!("it runs on {count} of {wanted}; {reason}"));
     let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries).await) });
     (links, Membership { shortage, watcher: watcher.abort_handle() })
 }
@@ -108,8 +108,8 @@ async fn attempt(
     let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
     let attempt = &AttemptId { pipeline: order.pipeline.clone(), epoch: order.epoch, number };
     let secondaries = &secondaries;
-    let unreachable = |from: &WorkerId, to: &PeerWorker, why: &str| {
-        (to.worker.clone(), format!("{from} cannot connect to {}: {why}", to.worker))
+    let unreachable = |from: &WorkerId, to: &PeerWorker, reason: &str| {
+        (to.worker.clone(), format!("{from} cannot connect to {}: {reason}", to.worker))
     };
     let open = async |peer: &PeerWorker| {
         let control = connect(peers, peer, attempt, None).await?;
@@ -120,7 +120,7 @@ async fn attempt(
     for (peer, opened) in secondaries.iter().zip(join_all(secondaries.iter().map(open)).await) {
         match opened {
             Ok(candidate) => chosen.push(candidate),
-            Err(why) => failed.extend([unreachable(&peers.worker, peer, &why)]),
+            Err(reason) => failed.extend([unreachable(&peers.worker, peer, &reason)]),
         }
     }
     if !failed.is_empty() {
@@ -130,20 +130,20 @@ async fn attempt(
     for (member, candidate) in (1..).zip(&chosen) {
         let request = ConnectRequest { primary: peers.worker.clone(), secondaries: secondaries.clone(), member };
         meshing.push(async move {
-            candidate.control.say(&request).await?;
-            candidate.control.hear::<Vec<(usize, String)>>().await
+            candidate.control.send_message(&request).await?;
+            candidate.control.receive_message::<Vec<(usize, String)>>().await
         });
     }
     for (peer, answer) in secondaries.iter().zip(join_all(meshing).await) {
         match answer {
             Ok(_) if failed.contains_key(&peer.worker) => {}
             Ok(others) => {
-                let other = |(member, why): &(usize, String)| {
-                    Some(unreachable(&peer.worker, secondaries.get(member.checked_sub(1)?)?, why))
+                let other = |(member, reason): &(usize, String)| {
+                    Some(unreachable(&peer.worker, secondaries.get(member.checked_sub(1)?)?, reason))
                 };
                 failed.extend(others.iter().filter_map(other));
             }
-            Err(why) => failed.extend([unreachable(&peers.worker, peer, &why)]),
+            Err(reason) => failed.extend([unreachable(&peers.worker, peer, &reason)]),
         }
     }
     if failed.is_empty() { Ok(chosen) } else { Err(failed) }

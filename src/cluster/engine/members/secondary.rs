@@ -3,7 +3,9 @@
 use super::link::WorkerLink;
 use super::{AttemptId, CONNECT_LIMIT, ConnectRequest, LinkHello, RunRequest, connect, version};
 use crate::cluster::engine::open::{OpenPipeline, open_secondary};
-use crate::cluster::engine::supervisor::{self, GRACE, PipelineSupervisor, SupervisorCommand, aside, guarded};
+use crate::cluster::engine::supervisor::{
+    self, GRACE, PipelineSupervisor, SupervisorCommand, catch_panic, run_blocking,
+};
 use crate::cluster::engine::{EngineShared, phase};
 use futures_util::future::join_all;
 use rarog_control::agent::engine::StopMode;
@@ -55,18 +57,18 @@ impl Secondaries {
 /// Serves a connection from another worker.
 pub async fn accept(shared: Arc<EngineShared>, peers: PeerLinks, stream: BoxStream) {
     let link = WorkerLink::new(stream);
-    let Ok(Ok(hello)) = timeout(CONNECT_LIMIT, link.hear::<LinkHello>()).await else { return };
+    let Ok(Ok(hello)) = timeout(CONNECT_LIMIT, link.receive_message::<LinkHello>()).await else { return };
     let admitted = {
         let held = &mut *shared.held();
         held.secondaries.admit(&hello, &link, &held.newest)
     };
-    let answered = link.say(&admitted).await;
+    let answered = link.send_message(&admitted).await;
     if admitted.is_err() || hello.data_from.is_some() {
         return;
     }
     let joined = match answered {
         Ok(()) => join(&peers, &hello.attempt, &link).await,
-        Err(why) => Err(why),
+        Err(reason) => Err(reason),
     };
     let earlier = shared.held().secondaries.attempts.remove(&hello.attempt).unwrap_or_default();
     // The primary abandons attempts in which a worker is unreachable, and those that only probe.
@@ -93,12 +95,12 @@ async fn join(
     attempt: &AttemptId,
     primary: &WorkerLink,
 ) -> Result<(ConnectRequest, Vec<Arc<WorkerLink>>, Arc<InstallOrder>), String> {
-    let request: ConnectRequest = primary.hear().await?;
+    let request: ConnectRequest = primary.receive_message().await?;
     let later = request.secondaries.get(request.member..).ok_or("it is not among the members")?;
     let links = join_all(later.iter().map(|peer| connect(peers, peer, attempt, Some(request.member)))).await;
     let failed = (request.member + 1..).zip(&links).filter_map(|(member, link)| Some((member, link.as_ref().err()?)));
-    primary.say(&failed.collect::<Vec<_>>()).await?;
-    let RunRequest(order) = primary.hear().await?;
+    primary.send_message(&failed.collect::<Vec<_>>()).await?;
+    let RunRequest(order) = primary.receive_message().await?;
     Ok((request, links.into_iter().collect::<Result<_, _>>()?, order))
 }
 
@@ -113,7 +115,7 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
         }
         running.insert(order.pipeline.clone(), supervisor.clone())
     };
-    supervisor::begin_watching(async move {
+    supervisor::spawn_task(async move {
         if let Some(before) = before {
             before.order(SupervisorCommand::Stop(StopMode::Now));
             before.wait_until_gone().await;
@@ -122,16 +124,16 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
         let owner = supervisor.clone();
         let open = move || ThreadOwner::of(&*owner).run(|| open_secondary(&of_opening, &order, &peers, &owner, links));
         let run = async {
-            let open = Arc::new(aside(open).await?);
+            let open = Arc::new(run_blocking(open).await?);
             supervisor.set_open(open.clone());
             let ended = watch(&supervisor, &open).await;
-            supervisor::end(&open).await;
+            supervisor::abort(&open).await;
             if let Some(member) = open.pipeline.member() {
                 member.disconnect();
             }
             ended
         };
-        if let Some(Err(error)) = guarded(run).await {
+        if let Some(Err(error)) = catch_panic(run).await {
             tracing::warn!(pipeline = %supervisor.pipeline, %error, "this worker's part of a pipeline has ended");
         }
         supervisor.leave(&shared);
@@ -203,7 +205,7 @@ mod tests {
             (admit(&version(), 6, 2, Some(1)), "does not expect"),
             (admit(&version(), 6, 1, Some(0)), "does not expect"),
         ] {
-            assert!(refusal.as_ref().is_some_and(|why| why.contains(cause)), "{refusal:?}");
+            assert!(refusal.as_ref().is_some_and(|reason| reason.contains(cause)), "{refusal:?}");
         }
     }
 }

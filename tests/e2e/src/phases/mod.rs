@@ -7,12 +7,12 @@ mod raft;
 mod scaling;
 mod state;
 
-use crate::stage::{PATIENCE, Stage, Suite, pipeline};
+use crate::stage::{DockerCluster, Suite, TIMEOUT, pipeline};
 use crate::traffic::Traffic;
 
 /// State shared by all phases.
 pub struct Run {
-    pub stage: Stage,
+    pub cluster: DockerCluster,
     /// Readings and outputs.
     pub traffic: Traffic,
     /// The current phase.
@@ -58,30 +58,30 @@ type Entry = (&'static str, fn(&mut Run) -> String);
 impl Run {
     /// Registers a pipeline's connector and deploys it, even if both already exist, as a deployment script would.
     fn deploy(&self, input: usize) {
-        let coordinator = self.stage.suite.homes()[input - 1];
-        let answer = self.stage.calls.register_connector(coordinator, input);
-        assert!(matches!(answer.status, 200 | 201), "connector mqtt_{input}: {answer}");
-        self.stage.calls.deploy(coordinator, input);
-        self.stage.calls.wait_placed(coordinator, &pipeline(input), "", PATIENCE);
+        let coordinator = self.cluster.suite.homes()[input - 1];
+        let response = self.cluster.calls.register_connector(coordinator, input);
+        assert!(matches!(response.status, 200 | 201), "connector mqtt_{input}: {response}");
+        self.cluster.calls.deploy(coordinator, input);
+        self.cluster.calls.wait_placed(coordinator, &pipeline(input), "", TIMEOUT);
     }
 
     /// Publishes readings for all pipelines.
     fn burst(&mut self, count: usize) {
-        let inputs = self.stage.suite.inputs();
+        let inputs = self.cluster.suite.inputs();
         self.traffic.burst(count, &inputs);
     }
 
     /// Runs `act` while readings flow through all pipelines.
-    fn under_traffic<T>(&mut self, act: impl FnOnce(&mut Stage, usize) -> T) -> T {
-        let inputs = self.stage.suite.inputs();
+    fn under_traffic<T>(&mut self, act: impl FnOnce(&mut DockerCluster, usize) -> T) -> T {
+        let inputs = self.cluster.suite.inputs();
         let phase = self.phase;
-        let stage = &mut self.stage;
-        self.traffic.during(&inputs, || act(stage, phase))
+        let cluster = &mut self.cluster;
+        self.traffic.during(&inputs, || act(cluster, phase))
     }
 
     /// Summarizes the last fault for the report.
     fn last_fault(&self) -> String {
-        let Some(fault) = self.stage.faults.last() else { return String::new() };
+        let Some(fault) = self.cluster.faults.last() else { return String::new() };
         let ms = |of: Option<u64>| of.map_or("?".into(), |ms| format!("{ms} ms"));
         format!("{}: detected after {}, recovered after {}", fault.what, ms(fault.detected_ms), ms(fault.recovered_ms))
     }

@@ -44,7 +44,7 @@ type ByPhase = BTreeMap<u64, Vec<Value>>;
 
 /// The document for the results in these directories.
 pub fn document(directories: &[PathBuf], engine: &str) -> String {
-    let mut text = format!("{HEAD}\n{}, {engine}.\n", machine());
+    let mut text = format!("{HEAD}\n{}, {engine}.\n", host_description());
     for directory in directories {
         let (runs, lines) = read(directory);
         let suite = lines.first().and_then(|line| line["suite"].as_str()).unwrap_or_default().to_owned();
@@ -141,7 +141,7 @@ fn median(of: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// Describes the host's CPU, memory and kernel.
-fn machine() -> String {
+fn host_description() -> String {
     let file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = file("/proc/cpuinfo");
     let memory = file("/proc/meminfo");

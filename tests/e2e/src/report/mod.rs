@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// How a phase ended.
 #[derive(Debug, Clone, Serialize)]
-pub struct Ended {
+pub struct PhaseResult {
     /// The phase number.
     pub phase: usize,
     pub name: &'static str,
@@ -35,7 +35,7 @@ pub struct Ended {
 pub struct Report<'r> {
     /// The suite's name.
     pub suite: &'r str,
-    pub phases: &'r [Ended],
+    pub phases: &'r [PhaseResult],
     /// The injected faults.
     pub faults: &'r [Fault],
     /// Readings and outputs.
@@ -52,7 +52,7 @@ impl Report<'_> {
     /// Counts the phases in which all checks passed and every reading is accounted for.
     pub fn passed(&self) -> usize {
         let rows = self.ledger.rows();
-        let passed = |ended: &&Ended| ended.failure.is_none() && self.row(ended.phase, &rows).is_exact();
+        let passed = |ended: &&PhaseResult| ended.failure.is_none() && self.row(ended.phase, &rows).is_exact();
         self.phases.iter().filter(passed).count()
     }
 
@@ -75,9 +75,9 @@ fn seconds(of: Duration) -> f64 {
     (of.as_secs_f64() * 10.0).round() / 10.0
 }
 
-impl Ended {
+impl PhaseResult {
     /// Sets the start time and duration, rounded for display.
-    pub fn timed(mut self, began: Duration, took: Duration) -> Ended {
+    pub fn timed(mut self, began: Duration, took: Duration) -> PhaseResult {
         (self.began_s, self.took_s) = (seconds(began), seconds(took));
         self
     }

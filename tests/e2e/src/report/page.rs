@@ -25,7 +25,7 @@ pub fn page(report: &Report, began: Instant, title: &str) -> String {
     let passed = report.passed();
     let mut page =
         format!("{HEAD}<title>{title}</title><h1>{title}</h1><p>{passed}/{} phases passed.</p>", report.phases.len());
-    picture(&mut page, report, began);
+    chart(&mut page, report, began);
     table(&mut page, report);
     page
 }
@@ -43,7 +43,7 @@ fn counts(ledger: &Ledger, input: usize, began: Instant, spans: usize) -> Vec<us
     counts
 }
 
-fn picture(page: &mut String, report: &Report, began: Instant) {
+fn chart(page: &mut String, report: &Report, began: Instant) {
     let end = report.phases.iter().map(|ended| ended.began_s + ended.took_s).fold(1.0, f64::max);
     let inputs = report.ledger.readings.iter().map(|reading| reading.input).max().unwrap_or(1);
     let x = |s: f64| LEFT + s / end * (WIDTH - LEFT);
@@ -117,9 +117,9 @@ fn table(page: &mut String, report: &Report) {
     page.push_str("</table><table><tr><th>at, s<th>fault<th>detected, ms<th>recovered, ms</tr>");
     let ms = |of: Option<u64>| of.map_or("–".into(), |ms| ms.to_string());
     for fault in report.faults {
-        let noticed = ms(fault.detected_ms);
-        let healed = ms(fault.recovered_ms);
-        write!(page, "<tr><td>{:.1}<td>{}<td>{noticed}<td>{healed}</tr>", fault.at_s, fault.what)
+        let detected = ms(fault.detected_ms);
+        let recovered = ms(fault.recovered_ms);
+        write!(page, "<tr><td>{:.1}<td>{}<td>{detected}<td>{recovered}</tr>", fault.at_s, fault.what)
             .expect("writing to a String cannot fail");
     }
     page.push_str("</table>\n");

@@ -1,18 +1,18 @@
 //! The text report: the suite's customary table, plus the exact accounting.
 
-use super::{Ended, Report};
+use super::{PhaseResult, Report};
 use crate::ledger::Row;
 
 const WIDTH: usize = 40;
 
 /// Prints the result of a finished phase.
-pub fn print_phase(ended: &Ended, row: &Row) {
+pub fn print_phase(ended: &PhaseResult, row: &Row) {
     let passed = ended.failure.is_none() && row.is_exact();
     let name = format!("Phase {}: {} ", ended.phase, ended.name);
     println!("  {name:.<WIDTH$} {} ({:.1}s)", if passed { "PASS" } else { "FAIL" }, ended.took_s);
     let events = if row.expected > 0 { format!("{}/{} events", row.received, row.expected) } else { String::new() };
-    let said = [&*events, &ended.note].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
-    for line in [&*said, ended.failure.as_deref().unwrap_or_default()].into_iter().flat_map(str::lines) {
+    let summary = [&*events, &ended.note].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
+    for line in [&*summary, ended.failure.as_deref().unwrap_or_default()].into_iter().flat_map(str::lines) {
         println!("           {line}");
     }
 }

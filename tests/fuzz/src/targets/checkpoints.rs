@@ -42,7 +42,7 @@ pub static CHECKPOINTS: Target = Target {
     ],
     memory: MemoryLimit { base: 1 << 20, per_byte: 64 },
     run: |input| {
-        for bytes in [Some(input.to_vec()), sealed(input)].into_iter().flatten() {
+        for bytes in [Some(input.to_vec()), fix_checksums(input)].into_iter().flatten() {
             if let Ok(checkpoint) = Checkpoint::read(&bytes) {
                 assert_eq!(Checkpoint::read(&checkpoint.bytes()), Ok(checkpoint), "it is written as it was read");
             }
@@ -57,7 +57,7 @@ pub static STATES: Target = Target {
     words: CHECKPOINTS.words,
     memory: MemoryLimit { base: 16 << 20, per_byte: 64 },
     run: |input| {
-        let Some(bytes) = sealed(input) else { return };
+        let Some(bytes) = fix_checksums(input) else { return };
         // Success and an error are both fine; only a panic is a failure.
         _ = restored(&bytes);
     },
@@ -69,7 +69,7 @@ static PROGRAM: LazyLock<Arc<Plan>> = LazyLock::new(|| {
 });
 
 /// Rewrites checksums and lengths to match the content. Returns `None` if the manifest cannot be parsed.
-fn sealed(input: &[u8]) -> Option<Vec<u8>> {
+fn fix_checksums(input: &[u8]) -> Option<Vec<u8>> {
     let length = u32::from_le_bytes(input.get(8..12)?.try_into().ok()?) as usize;
     let rest = input.get(HEAD_BYTES..)?;
     let (manifest, mut rest) = rest.split_at(length.min(rest.len()));
@@ -98,7 +98,7 @@ fn restored(bytes: &[u8]) -> Result<(), String> {
     let start = resumed.map(|resumed| resumed.start).unwrap_or_default();
     let decoder = Arc::new(Decoder::new(&plan));
     let job = PipelineJob {
-        host: Arc::new(Nobody),
+        host: Arc::new(NullHost),
         counters: Arc::new(Counters::new(&plan)),
         intake: Arc::new(StoredRecords { decoder, first: start.chunk, next: AtomicUsize::new(0) }),
         clock_mode: ClockMode { sources: 1, replay: true },
@@ -143,9 +143,9 @@ impl Intake for StoredRecords {
 }
 
 /// A host that discards all results.
-struct Nobody;
+struct NullHost;
 
-impl Host for Nobody {
+impl Host for NullHost {
     fn completed(&self, _completed: CompletedChunk) {}
 
     fn dead(&self, _record: DeadRecord) {}

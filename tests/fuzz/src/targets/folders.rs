@@ -1,6 +1,6 @@
 //! Server state directories. An input is one file: its name on the first line, then its content.
 
-use crate::cluster::{COORDINATOR, Counting, MemoryNet, StillClock, coordinator, request, simulate, status};
+use crate::cluster::{COORDINATOR, FrozenClock, MemoryNet, SequentialEntropy, coordinator, request, simulate, status};
 use crate::{MemoryLimit, Target, file};
 use rarog_control::agent::assignment_store::AssignmentStore;
 use rarog_control::agent::copies::CopyStore;
@@ -10,7 +10,7 @@ use rarog_control::seams::memory::MemoryDisk;
 use rarog_control::worker::standalone::Standalone;
 use std::sync::Arc;
 
-const OF_COORDINATOR: [&str; 3] = ["raft.log", "raft.meta", "raft.snapshot"];
+const COORDINATOR_FILES: [&str; 3] = ["raft.log", "raft.meta", "raft.snapshot"];
 
 const WORDS: &[&str] = &[
     "RFRM",
@@ -31,12 +31,12 @@ const WORDS: &[&str] = &[
 /// A coordinator's directory. The other files come from the stored fixtures.
 pub static COORDINATOR_FOLDER: Target = Target {
     name: "coordinator-folder",
-    seeds: || OF_COORDINATOR.iter().map(|name| named(name, &stored(name))).collect(),
+    seeds: || COORDINATOR_FILES.iter().map(|name| named(name, &stored(name))).collect(),
     words: WORDS,
     memory: MemoryLimit { base: 64 << 20, per_byte: 64 },
     run: |input| {
         let disk = MemoryDisk::new();
-        for name in &OF_COORDINATOR {
+        for name in &COORDINATOR_FILES {
             put(&disk, name, &stored(name));
         }
         put_input(&disk, input);
@@ -55,13 +55,13 @@ pub static WORKER_FOLDER: Target = Target {
     name: "worker-folder",
     seeds: || {
         let disk = Arc::new(MemoryDisk::new());
-        let of_worker = file("tests/stored/cluster/worker/agent.json");
-        put(&disk, "agent.json", &of_worker);
+        let agent_json = file("tests/stored/cluster/worker/agent.json");
+        put(&disk, "agent.json", &agent_json);
         // Loading migrates the legacy file to the current layout.
         AssignmentStore::new(disk.clone()).load().expect("it can be read");
         let files = disk.list().expect("it is in memory").into_iter();
         let mut seeds: Vec<Vec<u8>> = files.map(|name| named(&name, &read(&disk, &name))).collect();
-        seeds.push(named("agent.json", &of_worker));
+        seeds.push(named("agent.json", &agent_json));
         seeds.push(named("standalone.json", &file("tests/stored/alone/standalone.json")));
         seeds.push(named("epochs.log", b"\n5f0d2a4e 1 00000000-0000-0000-0000-000000000001/p@1#0"));
         seeds
@@ -79,8 +79,8 @@ pub static WORKER_FOLDER: Target = Target {
             let open = Standalone::open(
                 Arc::new(FakeEngine::default()),
                 disk,
-                Arc::new(StillClock),
-                Arc::new(Counting::default()),
+                Arc::new(FrozenClock),
+                Arc::new(SequentialEntropy::default()),
                 4,
                 CopyStore::in_memory(),
                 rules,

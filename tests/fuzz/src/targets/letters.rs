@@ -39,14 +39,14 @@ fn run(input: &[u8]) {
     let of_pipeline = folder.join(pipeline.to_string());
     fs::create_dir_all(&of_pipeline).expect("the folder of temporary files can be written");
     fs::write(of_pipeline.join("00000000000000000001.jsonl"), input).expect("there is room");
-    let letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(pipeline);
+    let dead_letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(pipeline);
     let all = Selection::default();
-    let found = letters.find(&all).expect("invalid lines are skipped");
-    letters.add(Letter { reason: "late".into(), raw: "new".into(), ..Letter::default() });
-    letters.flush().expect("appending works after any content");
-    let more = letters.find(&all).expect("it can still be read");
+    let found = dead_letters.find(&all).expect("invalid lines are skipped");
+    dead_letters.add(Letter { reason: "late".into(), raw: "new".into(), ..Letter::default() });
+    dead_letters.flush().expect("appending works after any content");
+    let more = dead_letters.find(&all).expect("it can still be read");
     assert_eq!(more.total, found.total + 1);
     assert_eq!(more.entries.last().map(|letter| &*letter.raw), Some("new"));
-    assert_eq!(letters.clear(&all).expect("they can be cleared"), more.total);
+    assert_eq!(dead_letters.clear(&all).expect("they can be cleared"), more.total);
     fs::remove_dir_all(&folder).expect("it is there");
 }

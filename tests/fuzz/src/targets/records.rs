@@ -2,7 +2,7 @@
 
 use crate::{MemoryLimit, Target, file, files_of_cases};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, IncomingMessage, TimeCarryChain, batch_offset_behind};
+use rarog_dataflow::decode::{Decoder, IncomingMessage, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
@@ -45,7 +45,7 @@ pub static EVT: Target = Target {
         "true",
         "{\"type\":\"Reading\"}",
     ],
-    memory: OF_RECORDS,
+    memory: RECORD_MEMORY,
     run: |input| read(input, Some(TextFormat::Evt)),
 };
 
@@ -59,7 +59,7 @@ pub static JSON_LINES: Target = Target {
         seeds
     },
     words: JSON_WORDS,
-    memory: OF_RECORDS,
+    memory: RECORD_MEMORY,
     run: |input| read(input, Some(TextFormat::Json)),
 };
 
@@ -84,7 +84,7 @@ pub static CSV: Target = Target {
         "\u{feff}",
         "\u{e9}",
     ],
-    memory: OF_RECORDS,
+    memory: RECORD_MEMORY,
     run: |input| read(input, Some(TextFormat::Csv)),
 };
 
@@ -103,14 +103,14 @@ pub static ANY_TEXT: Target = Target {
         seeds
     },
     words: JSON_WORDS,
-    memory: OF_RECORDS,
+    memory: RECORD_MEMORY,
     run: |input| read(input, None),
 };
 
 /// A message: the topic on the first line, then the payload.
 pub static MESSAGES: Target = Target {
     name: "messages",
-    seeds: || MESSAGES_OF_DEVICES.map(Vec::from).into(),
+    seeds: || DEVICE_MESSAGES.map(Vec::from).into(),
     words: JSON_WORDS,
     // Each array element copies the envelope's fields, up to 64 times the message size in total.
     memory: MemoryLimit { base: 16 << 20, per_byte: 4096 },
@@ -118,7 +118,7 @@ pub static MESSAGES: Target = Target {
 };
 
 /// Every line of a few bytes may become a dead letter with its reason.
-const OF_RECORDS: MemoryLimit = MemoryLimit { base: 8 << 20, per_byte: 2048 };
+const RECORD_MEMORY: MemoryLimit = MemoryLimit { base: 8 << 20, per_byte: 2048 };
 
 const JSON: &str = "{\"type\":\"Reading\",\"at\":1767254400000,\"sensor\":\"s1\",\"celsius\":21.5}\n\
     {\"type\":\"Room\",\"place\":{\"room\":[1,{\"x\":2}]}}\n\
@@ -168,7 +168,7 @@ const TABLES: [&str; 6] = [
     "sensor\ns1\ns2\n",
 ];
 
-const MESSAGES_OF_DEVICES: [&str; 9] = [
+const DEVICE_MESSAGES: [&str; 9] = [
     "plant/7/state\n{\"celsius\":70,\"at\":1767254400000}",
     "plant/7/state\n[{\"celsius\":70},{\"celsius\":71}]",
     "batch/9\n{\"device\":\"d\",\"readings\":[{\"celsius\":70,\"at\":1},{\"celsius\":71}]}",
@@ -269,7 +269,7 @@ fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> R
         chunks += 1;
         assert!(chunks <= input.len() + 1, "chunking does not terminate");
         summary.add(&decoder.text(Chunk::default(), &part, batch, &carries.carry()));
-        batch = batch_offset_behind(&part.text, batch);
+        batch = batch_offset_after(&part.text, batch);
     }
     Ok(summary)
 }

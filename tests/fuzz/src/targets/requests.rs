@@ -1,6 +1,6 @@
 //! Requests to the REST interfaces: `METHOD PATH` on the first line, then the body. Several are sent one after the other.
 
-use crate::cluster::{Counting, MemoryNet, StillClock, new_cluster, request, simulate, status};
+use crate::cluster::{FrozenClock, MemoryNet, SequentialEntropy, new_cluster, request, simulate, status};
 use crate::{MemoryLimit, Target, cluster};
 use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::engine::Refused;
@@ -13,10 +13,10 @@ use rarog_control::api::server::serve;
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::seams::memory::MemoryDisk;
 use rarog_control::seams::{Net, Pending};
-use rarog_control::worker::letters::{LetterPage, Selection};
+use rarog_control::worker::letters::{DeadLetterPage, Selection};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{
-    FlowObserver, Letter, Letters, NoCluster, OutputLogs, OutputWatch, PipelineFlow, PipelineStates, Queues,
+    DeadLetterAccess, FlowObserver, Letter, NoCluster, OutputLogs, OutputWatch, PipelineFlow, PipelineStates, Queues,
     RecordFilter, RestoreOptions, RestoreOutcome, Transfers, WorkerApi,
 };
 use std::io;
@@ -25,10 +25,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Separates requests.
-const BORDER: &[u8] = b"\n---\n";
+const SEPARATOR: &[u8] = b"\n---\n";
 
 /// Maximum number of requests per input.
-const REQUESTS: usize = 8;
+const MAX_REQUESTS: usize = 8;
 
 /// Where the worker listens.
 const WORKER: &str = "worker:9000";
@@ -100,13 +100,13 @@ pub static WORKER_REQUESTS: Target = Target {
 /// Sends requests and asserts that each gets a response other than 500.
 async fn send(net: &MemoryNet, address: &str, input: &[u8]) {
     let mut rest = input;
-    for _ in 0..REQUESTS {
-        let end = rest.windows(BORDER.len()).position(|part| part == BORDER);
-        let (part, after) = end.map_or((rest, None), |end| (&rest[..end], Some(&rest[end + BORDER.len()..])));
+    for _ in 0..MAX_REQUESTS {
+        let end = rest.windows(SEPARATOR.len()).position(|part| part == SEPARATOR);
+        let (part, after) = end.map_or((rest, None), |end| (&rest[..end], Some(&rest[end + SEPARATOR.len()..])));
         let line = part.iter().position(|byte| *byte == b'\n').unwrap_or(part.len());
-        let answer = request(net, address, &part[..line], part.get(line + 1..).unwrap_or_default()).await;
-        let status = status(&answer);
-        assert!(status.is_some_and(|status| status != 500), "answered {:?}", String::from_utf8_lossy(&answer));
+        let response = request(net, address, &part[..line], part.get(line + 1..).unwrap_or_default()).await;
+        let status = status(&response);
+        assert!(status.is_some_and(|status| status != 500), "answered {:?}", String::from_utf8_lossy(&response));
         let Some(after) = after else { return };
         rest = after;
     }
@@ -203,15 +203,15 @@ fn worker() -> Arc<WorkerApi> {
         name: "w".into(),
         engine: engine.clone(),
         outputs: Arc::new(Idle),
-        insight: Arc::new(Idle),
-        letters: Arc::new(Idle),
+        observer: Arc::new(Idle),
+        dead_letters: Arc::new(Idle),
         states: Arc::new(Idle),
         transfers: Transfers::default(),
         standalone: Standalone::open(
             engine,
             Arc::new(MemoryDisk::new()),
-            Arc::new(StillClock),
-            Arc::new(Counting::default()),
+            Arc::new(FrozenClock),
+            Arc::new(SequentialEntropy::default()),
             4,
             CopyStore::in_memory(),
             rules,
@@ -222,7 +222,7 @@ fn worker() -> Arc<WorkerApi> {
         rate: Arc::new(RateLimit::new(0)),
         origins: PageOrigins::default(),
         queues: Queues::new(1000),
-        clock: Arc::new(StillClock),
+        clock: Arc::new(FrozenClock),
         started_ms: 0,
     })
 }
@@ -245,31 +245,36 @@ impl FlowObserver for Idle {
         None
     }
 
-    fn look(&self, _: &PipelineKey, _: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+    fn tap(&self, _: &PipelineKey, _: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
         None
     }
 }
 
 impl PipelineStates for Idle {
-    fn take(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
+    fn export(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
         Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
     }
 
-    fn put(&self, _: &PipelineKey, _: Vec<u8>, _: RestoreOptions) -> Pending<'static, Result<RestoreOutcome, Refused>> {
+    fn restore(
+        &self,
+        _: &PipelineKey,
+        _: Vec<u8>,
+        _: RestoreOptions,
+    ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
         Box::pin(std::future::ready(Ok(RestoreOutcome::default())))
     }
 }
 
-impl Letters for Idle {
-    fn find(&self, _: Uuid, _: &Selection) -> io::Result<LetterPage> {
-        Ok(LetterPage::default())
+impl DeadLetterAccess for Idle {
+    fn find(&self, _: Uuid, _: &Selection) -> io::Result<DeadLetterPage> {
+        Ok(DeadLetterPage::default())
     }
 
     fn clear(&self, _: Uuid, _: &Selection) -> io::Result<u64> {
         Ok(0)
     }
 
-    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
+    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
         for letter in &letters {
             drop(letter.bytes());
         }

@@ -22,10 +22,10 @@ use tokio_tungstenite::tungstenite::Message;
 const HEARTBEAT_PATH: &str = "/api/v1/cluster/ws";
 
 /// Stop reading after this long without a frame.
-const SILENCE: Duration = Duration::from_millis(100);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Limits reading, because some frames keep coming while the socket is open.
-const ANSWERS: usize = 100;
+const MAX_REPLIES: usize = 100;
 
 const WORDS: &[&str] = &[
     "\n",
@@ -72,9 +72,9 @@ pub static FRAMES_TO_COORDINATOR: Target = Target {
         simulate(async {
             let net = MemoryNet::default();
             let _coordinator = new_cluster(&net).await;
-            let stream = net.call(COORDINATOR).expect("it listens");
+            let stream = net.dial(COORDINATOR).expect("it listens");
             let opened = tokio_tungstenite::client_async(format!("ws://{COORDINATOR}{path}"), stream).await;
-            converse(opened.expect("no key is required").0, frames).await;
+            exchange_frames(opened.expect("no key is required").0, frames).await;
             let answer = request(&net, COORDINATOR, b"GET /health/live", b"").await;
             assert_eq!(status(&answer), Some(200), "others are still served");
         });
@@ -91,7 +91,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
         let frames = String::from_utf8_lossy(input);
         simulate(async {
             let net = MemoryNet::default();
-            let mut calls = net.calls(COORDINATOR);
+            let mut calls = net.bind(COORDINATOR);
             let config = AgentConfig {
                 worker: WorkerId::new("w"),
                 instance: Uuid::from_u128(1),
@@ -117,23 +117,23 @@ pub static FRAMES_TO_WORKER: Target = Target {
             };
             let welcome = serde_json::to_string(&welcome).expect("it can be written");
             socket.send(Message::text(welcome)).await.expect("it listens");
-            converse(socket, &frames).await;
-            sleep(SILENCE).await;
-            agent.shutdown(tokio::time::Instant::now() + SILENCE).await;
+            exchange_frames(socket, &frames).await;
+            sleep(IDLE_TIMEOUT).await;
+            agent.shutdown(tokio::time::Instant::now() + IDLE_TIMEOUT).await;
         });
     },
 };
 
 /// Sends frames, then reads until the socket is idle or closed.
-async fn converse(mut socket: WebSocketStream<DuplexStream>, frames: &str) {
+async fn exchange_frames(mut socket: WebSocketStream<DuplexStream>, frames: &str) {
     for frame in frames.lines() {
         // The other end may have hung up.
         if socket.send(Message::text(frame)).await.is_err() {
             return;
         }
     }
-    for _ in 0..ANSWERS {
-        if !matches!(timeout(SILENCE, socket.next()).await, Ok(Some(Ok(_)))) {
+    for _ in 0..MAX_REPLIES {
+        if !matches!(timeout(IDLE_TIMEOUT, socket.next()).await, Ok(Some(Ok(_)))) {
             return;
         }
     }

@@ -1,10 +1,10 @@
 //! Faults in a pipeline on several workers. `RAROG_KILLS` sets the number of faults (default: 6),
 //! `RAROG_PIPELINE_WORKERS` the number of workers (default: 3).
 
-use super::scene::Scene;
+use super::scene::ParallelFixture;
 use crate::live::cluster::commands::rarog;
 use crate::live::cluster::scene::{name, running, under_load};
-use crate::live::cluster::{PATIENCE, assert_exact};
+use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
 use std::time::Duration;
 
@@ -16,49 +16,49 @@ fn setting(variable: &str, default: usize) -> usize {
 fn results_are_exact_after_consecutive_faults() {
     let faults = setting("RAROG_KILLS", 6);
     let count = setting("RAROG_PIPELINE_WORKERS", 3);
-    let mut scene = Scene::start(&Layout { secure: true, ..Layout::raft(1, &vec![0; count]) }, count, 1);
+    let mut fixture = ParallelFixture::start(&Layout { secure: true, ..Layout::raft(1, &vec![0; count]) }, count, 1);
     for fault in 0..faults {
-        let workers = scene.wait_for_workers(count, "");
+        let workers = fixture.wait_for_workers(count, "");
         let victim = &workers[[1, 0, count - 1][fault % 3]];
-        let index = scene.cluster.worker(victim);
+        let index = fixture.cluster.worker(victim);
         let hangs = fault % 2 == 1;
         if hangs {
-            scene.cluster.workers[index].pause()
+            fixture.cluster.workers[index].pause()
         } else {
-            scene.cluster.workers[index].kill()
+            fixture.cluster.workers[index].kill()
         }
         // In the other cases, the victim rejoins while the remaining workers restart.
         if hangs || fault % 4 == 0 {
-            scene.wait_for_workers(count - 1, victim);
+            fixture.wait_for_workers(count - 1, victim);
         }
         if hangs {
-            scene.cluster.workers[index].resume()
+            fixture.cluster.workers[index].resume()
         } else {
-            scene.cluster.workers[index].launch()
+            fixture.cluster.workers[index].launch()
         }
-        scene.wait_for_progress();
+        fixture.wait_for_progress();
     }
-    scene.wait_for_workers(count, "");
-    println!("{faults} faults on {count} workers repeated {} at-least-once results", scene.judge());
-    assert!(!scene.cluster.logs().contains("panicked"), "{}", scene.cluster.logs());
+    fixture.wait_for_workers(count, "");
+    println!("{faults} faults on {count} workers repeated {} at-least-once results", fixture.verify());
+    assert!(!fixture.cluster.logs().contains("panicked"), "{}", fixture.cluster.logs());
 }
 
 #[test]
 fn runs_without_coordinators() {
-    let mut scene = Scene::start(&Layout::raft(1, &[0, 0, 0]).patient(), 3, 1);
-    scene.wait_for_workers(3, "");
-    scene.cluster.coordinators[0].kill();
+    let mut fixture = ParallelFixture::start(&Layout::raft(1, &[0, 0, 0]).long_ping_deadline(), 3, 1);
+    fixture.wait_for_workers(3, "");
+    fixture.cluster.coordinators[0].kill();
     for _ in 0..3 {
-        scene.wait_for_progress();
+        fixture.wait_for_progress();
     }
-    assert_eq!(scene.judge(), 0);
+    assert_eq!(fixture.verify(), 0);
 }
 
 #[test]
 fn stateless_pipeline_survives_secondary_death() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &[1]);
     rarog(&cluster, &["rescale", &name(1), "--workers", "2", "--wait"]);
-    let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", PATIENCE).0);
+    let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", TIMEOUT).0);
     let kill = |of: &mut Cluster| of.workers[secondary].kill();
     let launch = |of: &mut Cluster| of.workers[secondary].launch();
     under_load(&mut load, &[1], Duration::from_secs(6), &mut cluster, kill, launch);

@@ -1,8 +1,8 @@
 //! Globs, injected and untimed events, backups and skewed keys on several workers.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -10,8 +10,8 @@ use std::io::Write;
 const EVENT: &str = "event R { k: str, v: int, ts: timestamp }\n";
 
 fn deployed(program: impl FnOnce(&str) -> String) -> Cluster {
-    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).long_ping_deadline());
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     let file = cluster.directory().join("p.vpl");
     std::fs::write(&file, EVENT.to_owned() + &program(&cluster.directory().to_string_lossy())).expect("it is writable");
     rarog(&cluster, &["deploy", &file.to_string_lossy(), "--workers", "3", "--wait"]);
@@ -51,11 +51,11 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
             (sum("n"), sum("total"))
         };
         let is_right = || (sums() == (count, count * (count - 1) / 2)).then_some(());
-        wait_until_or_tell(PATIENCE, is_right, || format!("{:?} for {count}\n{}", sums(), cluster.logs()));
+        wait_until_with(TIMEOUT, is_right, || format!("{:?} for {count}\n{}", sums(), cluster.logs()));
     };
     assert_sums(&cluster, 9000);
     let status = || rarog(&cluster, &["status"]);
-    wait_until_or_tell(PATIENCE, || status().contains(r#"key "busy" has "#).then_some(()), status);
+    wait_until_with(TIMEOUT, || status().contains(r#"key "busy" has "#).then_some(()), status);
     let workers = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0]["spread"]["workers"].take();
     assert!((0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(2500)), "{workers}");
 
@@ -71,9 +71,12 @@ fn injected_events_get_all_outputs_and_backups_restore() {
         deployed(|_| "stream Sums = R.partition_by(k).window(2).aggregate(total: sum(v)).emit(k, total)".into());
     let inject = |v: u64| {
         let events: String = (0..20).map(|key| format!("R {{ k: \"k{key}\", v: {v}, ts: 1 }}\n")).collect();
-        let answer =
-            cluster.post_decided(0, "/api/v1/cluster/pipeline-groups/p/inject-batch", &json!({"events_text": events}));
-        let outputs = answer.json()["output_events"].as_array().cloned().unwrap_or_else(|| panic!("{answer}"));
+        let response = cluster.post_with_retry(
+            0,
+            "/api/v1/cluster/pipeline-groups/p/inject-batch",
+            &json!({"events_text": events}),
+        );
+        let outputs = response.json()["output_events"].as_array().cloned().unwrap_or_else(|| panic!("{response}"));
         outputs.iter().map(|of| of.get("fields").unwrap_or(of)["total"].as_u64()).collect::<Vec<_>>()
     };
     assert_eq!(inject(1), []);
@@ -96,14 +99,14 @@ stream Beats = timer(200ms).emit(tick).to(mqtt_1, topic: "out/beats")
 
 #[test]
 fn untimed_events_use_wall_clock_and_memory_state_rescales() {
-    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
-    cluster.wait_for_workers(0, 3, PATIENCE);
+    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).long_ping_deadline());
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out/#", 1);
     let group = json!({"name": "p", "pipelines": [{"name": "p", "source": UNTIMED, "workers": 3, "state": "memory"}]});
-    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
-    assert_eq!(answer.status, 201, "{answer}");
-    cluster.wait_placed(0, "p", "", PATIENCE);
+    let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups", &group);
+    assert_eq!(response.status, 201, "{response}");
+    cluster.wait_placed(0, "p", "", TIMEOUT);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "doors");
     let mut publish = |topic: &str, keys: std::ops::Range<u64>| {
         for k in keys {
@@ -117,7 +120,7 @@ fn untimed_events_use_wall_clock_and_memory_state_rescales() {
             keys.sort_unstable();
             keys
         };
-        observer.wait_until(PATIENCE, |seen| of_topic(seen).len() >= keys.clone().count());
+        observer.wait_until(TIMEOUT, |seen| of_topic(seen).len() >= keys.clone().count());
         assert_eq!(of_topic(&observer.seen()), Vec::from_iter(keys), "{topic}\n{}", cluster.logs());
     };
     publish("open", 0..20);

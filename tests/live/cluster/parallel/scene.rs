@@ -1,8 +1,8 @@
 //! A pipeline with several keys and four input units under load, whose results are compared with those of one thread.
 
-use crate::live::cluster::PATIENCE;
+use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
 use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ fn result(output: &Value) -> String {
     json!(["of", "id", "n", "total"].map(|name| &fields[name])).to_string()
 }
 
-pub struct Scene {
+pub struct ParallelFixture {
     pub cluster: Cluster,
     pub observer: Observer,
     stop: Arc<AtomicBool>,
@@ -54,20 +54,23 @@ pub struct Scene {
     load: Option<JoinHandle<u64>>,
 }
 
-impl Scene {
-    pub fn start(layout: &Layout, workers: usize, threads: usize) -> Scene {
+impl ParallelFixture {
+    pub fn start(layout: &Layout, workers: usize, threads: usize) -> ParallelFixture {
         let cluster = Cluster::start(layout);
-        cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
+        cluster.wait_until_writable();
+        cluster.wait_for_workers(0, layout.homes.len() as u64, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let uri = cluster.broker.uri();
         let stop = Arc::new(AtomicBool::new(false));
         let observer = Observer::subscribe(&uri, "judge", "out/#", 1);
         let pipeline = json!({"name": "p", "source": program(), "workers": workers, "threads": threads});
-        let answer =
-            cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &json!({"name": "p", "pipelines": [pipeline]}));
-        assert_eq!(answer.status, 201, "{answer}");
-        cluster.wait_placed(0, "p", "", PATIENCE);
+        let response = cluster.post_with_retry(
+            0,
+            "/api/v1/cluster/pipeline-groups",
+            &json!({"name": "p", "pipelines": [pipeline]}),
+        );
+        assert_eq!(response.status, 201, "{response}");
+        cluster.wait_placed(0, "p", "", TIMEOUT);
         let is_stopped = stop.clone();
         let load = thread::spawn(move || {
             let mut publisher = Publisher::connect(&uri, "load");
@@ -82,7 +85,7 @@ impl Scene {
             assert_eq!(publisher.finish(), 0, "no reading is published twice");
             count
         });
-        Scene { cluster, observer, stop, load: Some(load) }
+        ParallelFixture { cluster, observer, stop, load: Some(load) }
     }
 
     pub fn rarog(&self, command: &str) -> String {
@@ -94,7 +97,7 @@ impl Scene {
         self.cluster
             .coordinator(coordinator)
             .get("/api/v1/cluster/pipeline-groups/p")
-            .map_or(Value::Null, |answer| answer.json())
+            .map_or(Value::Null, |response| response.json())
     }
 
     /// Waits until the pipeline runs on `count` workers, excluding `without`, and has made progress. Returns the
@@ -109,9 +112,9 @@ impl Scene {
             (placement["status"] == "running" && workers.len() == count && !workers.iter().any(|of| of == without))
                 .then_some(workers)
         };
-        let tell =
+        let describe =
             || format!("{count} workers without {without}: {}\n{}", self.group()["placements"], self.cluster.logs());
-        let workers = wait_until_or_tell(PATIENCE, workers, tell).0;
+        let workers = wait_until_with(TIMEOUT, workers, describe).0;
         self.wait_for_progress();
         workers
     }
@@ -122,7 +125,7 @@ impl Scene {
         let once = |seen: &[Seen]| seen.iter().filter(|of| &*of.topic == "out/once").count();
         let before = once(&self.observer.seen());
         assert!(
-            self.observer.wait_until(PATIENCE, |seen| once(seen) > before + 50),
+            self.observer.wait_until(TIMEOUT, |seen| once(seen) > before + 50),
             "no progress\n{}",
             self.cluster.logs()
         );
@@ -130,12 +133,12 @@ impl Scene {
 
     /// Asserts that the results match a single-threaded run and that duplicates keep their id. Returns the number of
     /// duplicates.
-    pub fn judge(&mut self) -> usize {
+    pub fn verify(&mut self) -> usize {
         self.stop.store(true, Ordering::Release);
         let count = self.load.take().expect("called only once").join().expect("the load is published");
-        let expected = self.of_one_thread(count);
+        let expected = self.single_threaded_results(count);
         let results = |seen: &[Seen]| seen.iter().map(|of| result(&of.json())).collect::<BTreeSet<_>>();
-        self.observer.wait_until(PATIENCE, |seen| seen.len() >= expected.len() && results(seen).is_superset(&expected));
+        self.observer.wait_until(TIMEOUT, |seen| seen.len() >= expected.len() && results(seen).is_superset(&expected));
         let seen = self.observer.seen();
         let wrong: Vec<_> = expected
             .symmetric_difference(&results(&seen))
@@ -156,7 +159,7 @@ impl Scene {
         seen.len() - ids.len()
     }
 
-    fn of_one_thread(&self, count: u64) -> BTreeSet<String> {
+    fn single_threaded_results(&self, count: u64) -> BTreeSet<String> {
         let file = |name: &str, text: String| {
             let path = self.cluster.directory().join(name);
             std::fs::write(&path, text).expect("it is writable");
@@ -165,7 +168,7 @@ impl Scene {
         let program = file("p.vpl", format!("connector mqtt_1 = mqtt(host: \"127.0.0.1\")\n{}", program()));
         let input = file("input.jsonl", (0..count).map(|step| reading(step as i64, step) + "\n").collect());
         let mut run = Process::rarog(self.cluster.directory(), "reference", &["run", &program, "--input", &input]);
-        assert!(run.wait(PATIENCE).success(), "{}", run.stderr());
+        assert!(run.wait(TIMEOUT).success(), "{}", run.stderr());
         let results: BTreeSet<String> =
             run.stdout().lines().map(|line| result(&line.parse().expect("it is JSON"))).collect();
         assert!(results.len() as u64 > count / 2, "{results:?}");
@@ -173,7 +176,7 @@ impl Scene {
     }
 }
 
-impl Drop for Scene {
+impl Drop for ParallelFixture {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
     }

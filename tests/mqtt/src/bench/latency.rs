@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long the outputs may take to arrive when the load has ended.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The publisher reads confirmations with a lag of this many readings, so it never blocks on one.
 const UNCONFIRMED: usize = 2000;
 
@@ -44,7 +44,7 @@ impl RawClient {
     fn connect(broker: &Broker, client_id: &str) -> io::Result<RawClient> {
         let stream = TcpStream::connect(("127.0.0.1", broker.port()))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let mut client = RawClient(BufReader::new(stream));
         client.write(CONNECT, &[&text("MQTT"), &[4, 2, 0, 0], &text(client_id)])?;
         client.read().map(|_| client)
@@ -98,10 +98,11 @@ pub fn measure(contestant: Contestant, seconds: usize, rate: usize) -> io::Resul
     let broker = Broker::start();
     let count = seconds * rate;
     let _running = Running::start(contestant, &broker, &create_session(&broker));
-    let mut judge = RawClient::connect(&broker, "judge")?;
-    judge.write(SUBSCRIBE, &[&[0, 1], &text(TOPIC_OUT), &[0]])?;
-    judge.read()?;
-    let receive = move || (0..count / 2).map(|_| Ok((judge.read()?, Instant::now()))).collect::<io::Result<Vec<_>>>();
+    let mut subscriber = RawClient::connect(&broker, "judge")?;
+    subscriber.write(SUBSCRIBE, &[&[0, 1], &text(TOPIC_OUT), &[0]])?;
+    subscriber.read()?;
+    let receive =
+        move || (0..count / 2).map(|_| Ok((subscriber.read()?, Instant::now()))).collect::<io::Result<Vec<_>>>();
     let receiving = thread::spawn(receive);
     let published = publish(&broker, count, rate)?;
     let since = |(body, at): (Vec<u8>, Instant)| {

@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// How long one contestant may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The measurements of one run.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,7 @@ fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
     let counter = Counter::subscribe(&broker.uri(), "judge", TOPIC_OUT);
     let before = processor_seconds(broker.pid());
     let running = Running::start(contestant, &broker, source_id);
-    let (first, last) = counter.wait_for(events / 2, PATIENCE);
+    let (first, last) = counter.wait_for(events / 2, TIMEOUT);
     let broker_seconds = processor_seconds(broker.pid()) - before;
     let seconds = running.processor_seconds();
     drop(running);

@@ -1,11 +1,11 @@
 //! Queries and waits over the coordinators' REST API, for both local and containerized clusters.
 
-use crate::rest::{Answer, Rest};
+use crate::rest::{Response, Rest};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The suites' program for topic `n`: forwards hot readings from `e2e/input/<n>` to `e2e/output`.
 fn program(n: usize) -> String {
@@ -24,11 +24,11 @@ pub fn group_of(n: usize) -> Value {
 
 /// Polls until `done` returns `Some`, and returns the value and the elapsed time. Panics with `what` on timeout.
 pub fn wait_until<T>(what: &str, timeout: Duration, done: impl FnMut() -> Option<T>) -> (T, Duration) {
-    wait_until_or_tell(timeout, done, || what.to_owned())
+    wait_until_with(timeout, done, || what.to_owned())
 }
 
 /// Like `wait_until`, with a lazily built panic message.
-pub fn wait_until_or_tell<T>(
+pub fn wait_until_with<T>(
     timeout: Duration,
     mut done: impl FnMut() -> Option<T>,
     what: impl Fn() -> String,
@@ -39,23 +39,23 @@ pub fn wait_until_or_tell<T>(
             return (found, began.elapsed());
         }
         assert!(began.elapsed() < timeout, "not within {timeout:?}: {}", what());
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// A client for a cluster's coordinators, with the address of the broker that its pipelines use.
 #[derive(Debug, Clone)]
-pub struct Calls {
+pub struct ClusterClient {
     /// Coordinator `i` has node id `i + 1`.
     coordinators: Vec<Rest>,
     /// Host and port, as workers reach it.
     broker: (String, u16),
 }
 
-impl Calls {
+impl ClusterClient {
     /// Coordinators in the order of their node ids, and the broker's host and port as workers reach it.
-    pub fn new(coordinators: Vec<Rest>, broker_host: &str, broker_port: u16) -> Calls {
-        Calls { coordinators, broker: (broker_host.into(), broker_port) }
+    pub fn new(coordinators: Vec<Rest>, broker_host: &str, broker_port: u16) -> ClusterClient {
+        ClusterClient { coordinators, broker: (broker_host.into(), broker_port) }
     }
 
     /// The REST interface of a coordinator.
@@ -77,8 +77,8 @@ impl Calls {
 
     /// Returns a coordinator's health document, or `None` if it does not respond.
     pub fn health(&self, coordinator: usize) -> Option<Value> {
-        let answer = self.coordinator(coordinator).get("/health").ok()?;
-        (answer.status == 200).then(|| answer.json())
+        let response = self.coordinator(coordinator).get("/health").ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     /// Returns the index of the leader if a majority of coordinators, including the leader itself, agree on it.
@@ -97,7 +97,7 @@ impl Calls {
     }
 
     /// Waits until coordinator 1 can serve writes.
-    pub fn wait_for_leader_or_alone(&self) {
+    pub fn wait_until_writable(&self) {
         let ready = || (self.coordinator(0).get("/ready").ok()?.status == 200).then_some(());
         wait_until("coordinator 1 is ready", Duration::from_secs(60), ready);
     }
@@ -110,34 +110,34 @@ impl Calls {
     }
 
     /// Posts an idempotent request, and retries if a leader change interrupts it.
-    pub fn post_decided(&self, coordinator: usize, path: &str, body: &Value) -> Answer {
-        let mut was_cut_off = false;
+    pub fn post_with_retry(&self, coordinator: usize, path: &str, body: &Value) -> Response {
+        let mut was_interrupted = false;
         let post = || {
-            let answer = self.coordinator(coordinator).post(path, body).expect("the coordinator answers");
-            was_cut_off |= answer.status == 503;
-            (answer.status != 503).then_some(answer)
+            let response = self.coordinator(coordinator).post(path, body).expect("the coordinator answers");
+            was_interrupted |= response.status == 503;
+            (response.status != 503).then_some(response)
         };
-        let mut answer = wait_until("the request is committed", Duration::from_secs(60), post).0;
-        if was_cut_off && answer.status == 200 {
+        let mut response = wait_until("the request is committed", Duration::from_secs(60), post).0;
+        if was_interrupted && response.status == 200 {
             // The interrupted attempt created the resource.
-            answer.status = 201;
+            response.status = 201;
         }
-        answer
+        response
     }
 
     /// Registers the broker as `mqtt_<n>` with a coordinator.
-    pub fn register_connector(&self, coordinator: usize, n: usize) -> Answer {
+    pub fn register_connector(&self, coordinator: usize, n: usize) -> Response {
         let (host, port) = &self.broker;
         let params = json!({"host": host, "port": port.to_string()});
         let body = json!({"name": format!("mqtt_{n}"), "connector_type": "mqtt", "params": params});
-        self.post_decided(coordinator, "/api/v1/cluster/connectors", &body)
+        self.post_with_retry(coordinator, "/api/v1/cluster/connectors", &body)
     }
 
     /// Deploys `sensor_filter_<n>` through a coordinator and returns the group id.
     pub fn deploy(&self, coordinator: usize, n: usize) -> String {
-        let answer = self.post_decided(coordinator, "/api/v1/cluster/pipeline-groups", &group_of(n));
-        assert!(matches!(answer.status, 200 | 201), "deploy {n}: {answer}");
-        answer.json()["id"].as_str().unwrap_or_else(|| panic!("no id: {answer}")).to_owned()
+        let response = self.post_with_retry(coordinator, "/api/v1/cluster/pipeline-groups", &group_of(n));
+        assert!(matches!(response.status, 200 | 201), "deploy {n}: {response}");
+        response.json()["id"].as_str().unwrap_or_else(|| panic!("no id: {response}")).to_owned()
     }
 
     /// A pipeline in a coordinator's topology.
@@ -148,7 +148,7 @@ impl Calls {
     }
 
     /// The worker and the status of a pipeline in a coordinator's topology.
-    pub fn place(&self, coordinator: usize, pipeline: &str) -> Option<(String, String)> {
+    pub fn placement(&self, coordinator: usize, pipeline: &str) -> Option<(String, String)> {
         let entry = self.entry(coordinator, pipeline)?;
         Some((entry["worker_id"].as_str()?.to_owned(), entry["status"].as_str().unwrap_or("running").to_owned()))
     }
@@ -163,7 +163,7 @@ impl Calls {
     pub fn wait_placed(&self, coordinator: usize, pipeline: &str, not: &str, timeout: Duration) -> (String, Duration) {
         let what = format!("{pipeline} running on a worker other than {not:?}");
         wait_until(&what, timeout, || {
-            let (worker, status) = self.place(coordinator, pipeline)?;
+            let (worker, status) = self.placement(coordinator, pipeline)?;
             (worker != not && status == "running").then_some(worker)
         })
     }

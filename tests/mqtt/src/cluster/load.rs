@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// Timeout for expected outputs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Delivery counts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Tally {
     /// Duplicates that lack the original's id.
     pub repeated_without_id: usize,
     /// Outputs that no published reading explains.
-    pub invented: usize,
+    pub spurious: usize,
 }
 
 pub struct Load {
@@ -46,7 +46,7 @@ impl Load {
     pub fn publish(&mut self, count: u64, inputs: &[usize]) -> Range<u64> {
         let numbers = self.next..self.next + count;
         for seq in numbers.clone() {
-            self.one(seq, inputs);
+            self.publish_one(seq, inputs);
         }
         self.publisher.finish();
         numbers
@@ -76,13 +76,13 @@ impl Load {
             if let Some(ahead) = due.checked_duration_since(Instant::now()) {
                 std::thread::sleep(ahead);
             }
-            self.one(self.next, inputs);
+            self.publish_one(self.next, inputs);
         }
         self.publisher.finish();
         first..self.next
     }
 
-    fn one(&mut self, seq: u64, inputs: &[usize]) {
+    fn publish_one(&mut self, seq: u64, inputs: &[usize]) {
         let input = inputs[(seq % inputs.len() as u64) as usize];
         self.publisher.publish(&format!("e2e/input/{input}"), 1, reading(seq));
         if is_hot(seq) {
@@ -95,7 +95,7 @@ impl Load {
     pub fn account(&self) -> Tally {
         let expected = self.hot.len();
         let mut distinct = judge::Distinct::default();
-        self.observer.wait_until(PATIENCE, |seen| distinct.count(seen) >= expected);
+        self.observer.wait_until(TIMEOUT, |seen| distinct.count(seen) >= expected);
         self.tally()
     }
 
@@ -107,7 +107,7 @@ impl Load {
         for output in &seen {
             let seq = judge::seq(output);
             if !self.hot.contains(&seq) {
-                tally.invented += 1;
+                tally.spurious += 1;
                 continue;
             }
             let id = output.id.clone().unwrap_or_default();

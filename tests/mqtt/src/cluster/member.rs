@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Timeout for a graceful stop.
-const STOP: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Member {
     pub name: String,
@@ -92,16 +92,16 @@ impl Member {
     /// SIGKILL.
     pub fn kill(&mut self) {
         self.with(Process::kill);
-        self.gone();
+        self.mark_exited();
     }
 
     /// Sends SIGTERM, waits for the process to exit and returns its exit code.
     pub fn stop(&mut self) -> Option<i32> {
         let status = self.with(|process| {
             process.signal("TERM");
-            process.wait(STOP)
+            process.wait(STOP_TIMEOUT)
         });
-        self.gone();
+        self.mark_exited();
         status.code()
     }
 
@@ -124,7 +124,7 @@ impl Member {
     /// Waits for the process to exit on its own and returns its exit code.
     pub fn wait(&mut self, timeout: Duration) -> Option<i32> {
         let status = self.with(|process| process.wait(timeout));
-        self.gone();
+        self.mark_exited();
         status.code()
     }
 
@@ -138,7 +138,7 @@ impl Member {
         act(self.process.as_mut().unwrap_or_else(|| panic!("{} is not running", self.name)))
     }
 
-    fn gone(&mut self) {
+    fn mark_exited(&mut self) {
         self.earlier = self.log();
         self.process = None;
     }

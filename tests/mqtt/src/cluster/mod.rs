@@ -12,7 +12,7 @@ mod calls;
 mod load;
 mod member;
 
-pub use calls::{Calls, group_of, wait_until, wait_until_or_tell};
+pub use calls::{ClusterClient, group_of, wait_until, wait_until_with};
 pub use load::{Load, Tally};
 pub use member::Member;
 
@@ -23,10 +23,10 @@ use crate::{Broker, Settings};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// A running cluster. Dereferences to [`Calls`] for queries.
+/// A running cluster. Dereferences to [`ClusterClient`] for queries.
 pub struct Cluster {
     directory: PathBuf,
-    calls: Calls,
+    calls: ClusterClient,
     /// The broker that pipelines use.
     pub broker: Broker,
     /// Coordinator `i` has node id `i + 1`.
@@ -83,16 +83,16 @@ impl Layout {
 
     /// Raises the ping deadline. On a busy host, a slow worker could otherwise be declared dead, which would repeat its
     /// outputs.
-    pub fn patient(self) -> Layout {
+    pub fn long_ping_deadline(self) -> Layout {
         let options = ["--ping-deadline", "10m"].map(String::from);
         Layout { coordinator_options: [&options[..], &self.coordinator_options].concat(), ..self }
     }
 }
 
 impl Deref for Cluster {
-    type Target = Calls;
+    type Target = ClusterClient;
 
-    fn deref(&self) -> &Calls {
+    fn deref(&self) -> &ClusterClient {
         &self.calls
     }
 }
@@ -135,7 +135,7 @@ impl Cluster {
         };
         let workers = layout.homes.iter().enumerate().map(worker).collect();
         let coordinator = |port: &u16| Rest { secure: layout.secure, ..Rest::at(*port) };
-        let calls = Calls::new(ports.iter().map(coordinator).collect(), "127.0.0.1", broker.port());
+        let calls = ClusterClient::new(ports.iter().map(coordinator).collect(), "127.0.0.1", broker.port());
         Cluster { directory, calls, broker, coordinators, workers }
     }
 

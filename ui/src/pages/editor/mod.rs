@@ -120,11 +120,15 @@ pub async fn submit(
             ];
             return Ok((headers, form.source).into_response());
         }
-        EditorAction::Capture => notices.events = live::shown(capture::capture(&visit.rest, &mut form).await),
-        EditorAction::Review => notices.deployment = live::shown(deployment::review(&visit.rest, &form).await),
+        EditorAction::Capture => {
+            notices.events = live::content_or_error(capture::capture(&visit.rest, &mut form).await)
+        }
+        EditorAction::Review => {
+            notices.deployment = live::content_or_error(deployment::review(&visit.rest, &form).await)
+        }
         EditorAction::Deploy => match deployment::deploy(&visit.rest, &form).await {
             Ok(redirect) => return Ok(redirect.into_response()),
-            Err(error) => notices.deployment = live::shown(Err(error)),
+            Err(error) => notices.deployment = live::content_or_error(Err(error)),
         },
     }
     show(&visit, &form, notices).await
@@ -155,7 +159,7 @@ pub async fn trial(
     RawBody(body): RawBody<BATCH_BODY_BYTES>,
 ) -> Result<Html<String>, PageError> {
     let form = EditorForm::read(&visit, &headers, &body)?;
-    Ok(Html(live::shown(outcome::of_trial(&visit, &form).await).0))
+    Ok(Html(live::content_or_error(outcome::of_trial(&visit, &form).await).0))
 }
 
 async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) -> ([Markup; 3], Vec<String>) {
@@ -167,7 +171,11 @@ async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) 
     };
     let numbers = outcome::line_numbers(source, problems);
     (
-        [coloured(source), numbers, live::shown(analysis.map(|analysis| outcome::diagnostics(&analysis.diagnostics)))],
+        [
+            coloured(source),
+            numbers,
+            live::content_or_error(analysis.map(|analysis| outcome::diagnostics(&analysis.diagnostics))),
+        ],
         completions,
     )
 }
@@ -179,7 +187,7 @@ async fn is_coordinator(visit: &Visit) -> Result<bool, PageError> {
 async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Result<Response, PageError> {
     let ([highlighted, numbers, diagnostics], _) = analyse(visit, form).await;
     let draft = &visit.ui.settings.draft;
-    let outcome = live::shown(outcome::of_trial(visit, form).await);
+    let outcome = live::content_or_error(outcome::of_trial(visit, form).await);
     // Ignore server errors here, so that the user's edits are not lost.
     let pipelines = visit.rest.overview::<PipelineList>(&format!("/pipelines?sort=name&limit={PIPELINES}")).await;
     let pipelines = pipelines.map(|list| list.pipelines).unwrap_or_default();

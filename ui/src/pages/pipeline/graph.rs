@@ -21,13 +21,13 @@ use std::time::Duration;
 const READINGS: usize = 5;
 
 /// Delay between the first two samples, kept short so that rates appear quickly.
-const SOON: Duration = Duration::from_millis(250);
+const FIRST_SAMPLE_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum number of boxes drawn.
 const BOXES: usize = 200;
 
 /// The width of the gap between two columns of boxes.
-const ROOM: f64 = 76.0;
+const COLUMN_GAP: f64 = 76.0;
 
 /// In percent.
 const ZOOMS: [u16; 3] = [60, 100, 150];
@@ -64,7 +64,7 @@ pub fn region(of: &PipelineVisit, view: GraphView) -> Region {
         live::pause_for(pause).await;
         let mut content = read(&of, &mut readings).await;
         if pause.is_zero() && content.is_ok() {
-            live::pause_for(SOON).await;
+            live::pause_for(FIRST_SAMPLE_DELAY).await;
             content = read(&of, &mut readings).await;
         }
         let is_unread = readings.len() == READINGS && readings[READINGS - 1].has_read_nothing(&readings[0]);
@@ -82,7 +82,7 @@ pub fn region(of: &PipelineVisit, view: GraphView) -> Region {
         });
         Some((content, (of, view, readings, FAST)))
     };
-    Region::of("graph", stream::unfold((of.clone(), view, VecDeque::new(), Duration::ZERO), next).boxed())
+    Region::from_stream("graph", stream::unfold((of.clone(), view, VecDeque::new(), Duration::ZERO), next).boxed())
 }
 
 /// Appends a sample, discarding any from an earlier placement, and returns the current time.
@@ -120,7 +120,7 @@ fn picture(scene: &GraphScene) -> Markup {
     let edges = inputs.filter_map(|(input, to)| Some(((*box_of.get(input).filter(|from| **from != to)?, to), *input)));
     let edges: BTreeMap<(usize, usize), usize> = edges.collect();
     let sizes: Vec<_> = boxes.iter().map(|of| (WIDTH, of.height)).collect();
-    let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), ROOM);
+    let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), COLUMN_GAP);
     let end = |of: fn(&Rectangle) -> f64| (places.iter().map(of).fold(0.0, f64::max) + EDGE).ceil();
     let width = end(|of| of.x + of.width);
     let height = end(|of| of.y + of.height);
@@ -153,10 +153,10 @@ fn edge(from: &Rectangle, to: &Rectangle, per_second: Option<f64>) -> Markup {
     let y = (from.y + from.height / 2.0).round();
     let to_x = to.x;
     let to_y = y.min(to.y + to.height - 20.0).max(to.y + 20.0).round();
-    let bend = to_x - ROOM / 2.0;
+    let bend = to_x - COLUMN_GAP / 2.0;
     html! {
         path.edge.idle[per_second.is_none_or(|rate| rate == 0.0)] marker-end="url(#tip)"
-            d={ "M" (x) " " (y) "H" (to_x - ROOM) "C" (bend) " " (y) " " (bend) " " (to_y) " " (to_x) " " (to_y) } {}
+            d={ "M" (x) " " (y) "H" (to_x - COLUMN_GAP) "C" (bend) " " (y) " " (bend) " " (to_y) " " (to_x) " " (to_y) } {}
         @if let Some(rate) = per_second { text.rate x=(x + 5.0) y=(y - 7.0) { (short(rate)) "/s" } }
     }
 }

@@ -9,11 +9,11 @@ use maud::{Markup, html};
 use rarog_control::api::types::{GraphOperator, PipelineGraph};
 use rarog_control::overview::Moment;
 use rarog_control::units::{percent, short, size, span};
-use rarog_lang::graph::layout::{EDGE, folded};
+use rarog_lang::graph::layout::{EDGE, wrap};
 
 /// Box width, characters per line, and maximum lines of operator text.
 pub const WIDTH: f64 = 300.0;
-const LETTERS: usize = 38;
+const LINE_CHARS: usize = 38;
 const LINES: usize = 4;
 
 /// The heights of a title, of a line, and of the row with the load.
@@ -121,7 +121,7 @@ impl GraphScene<'_> {
     fn card(&self, title: &str, corner: String, text: &str, ids: &[usize]) -> GraphBox {
         let last = &self.now.operators[ids[ids.len() - 1]];
         let load = self.load(ids);
-        let lines = folded(&shortened(text, LINES * (LETTERS - 6)), LETTERS);
+        let lines = wrap(&shortened(text, LINES * (LINE_CHARS - 6)), LINE_CHARS);
         let figures = self.figures(last, &load);
         let y = |line: usize| TITLE + 11.0 + line as f64 * LINE;
         let pills = y(lines.len() + figures.len()) - 6.0;

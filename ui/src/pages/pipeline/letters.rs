@@ -16,7 +16,7 @@ use rarog_control::api::auth::Role;
 use rarog_control::api::types::{Letter, LetterList, ReasonCount};
 use rarog_control::overview::Moment;
 use rarog_control::units::counted;
-use rarog_control::worker::letters::can_come_again;
+use rarog_control::worker::letters::is_replayable;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,10 +28,10 @@ const SHOWN: usize = 20;
 const RAW_CHARS: usize = 2000;
 
 /// Each query scans all of a pipeline's dead letters, so the poll interval is this multiple of the query time.
-const SHARE: u32 = 20;
+const POLL_INTERVAL_FACTOR: u32 = 20;
 
 /// The refresh interval when there are no new dead letters, since another user may have cleared some.
-const QUIET: Duration = Duration::from_secs(15);
+const IDLE_REFRESH: Duration = Duration::from_secs(15);
 
 /// An explanation and a suggested fix for each reason.
 const REASONS: [(&str, &str); 17] = [
@@ -66,7 +66,7 @@ struct ReasonFilter {
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let asked: ReasonFilter = visit.query()?;
+    let filter: ReasonFilter = visit.query()?;
     let outcome: ResendOutcome = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
     let layout = |[head, letters]: [Markup; 2]| {
@@ -83,31 +83,32 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             }
         }
     };
-    Ok(live::page(&of.visit, of.heading(), [of.head(), region(&of, asked)], layout).await)
+    Ok(live::page(&of.visit, of.heading(), [of.head(), region(&of, filter)], layout).await)
 }
 
 /// Reloads the dead letters when the pipeline's dead-letter count changes.
-fn region(of: &PipelineVisit, asked: ReasonFilter) -> Region {
-    let next = |(of, asked, last): (PipelineVisit, ReasonFilter, Option<(Duration, u64)>)| async move {
+fn region(of: &PipelineVisit, filter: ReasonFilter) -> Region {
+    let next = |(of, filter, last): (PipelineVisit, ReasonFilter, Option<(Duration, u64)>)| async move {
         let count = async || of.now().await.map_or(0, |detail| detail.dead_letters);
         if let Some((pause, counted)) = last {
             let began = Instant::now();
             live::pause_for(pause).await;
-            while began.elapsed() < QUIET && count().await == counted {
+            while began.elapsed() < IDLE_REFRESH && count().await == counted {
                 live::pause_for(FAST).await;
             }
         }
         let counted = count().await;
         let began = Instant::now();
-        let found = of.visit.rest.get(&urls::with_query(&of.path(&format!("/dlq?limit={SHOWN}")), &asked)).await;
-        let pause = if found.is_ok() { FAST.max(began.elapsed() * SHARE).min(4 * QUIET) } else { FAST };
-        let content = found.map(|found| list(&of, &asked, &found));
-        Some((content, (of, asked, Some((pause, counted)))))
+        let found = of.visit.rest.get(&urls::with_query(&of.path(&format!("/dlq?limit={SHOWN}")), &filter)).await;
+        let pause =
+            if found.is_ok() { FAST.max(began.elapsed() * POLL_INTERVAL_FACTOR).min(4 * IDLE_REFRESH) } else { FAST };
+        let content = found.map(|found| list(&of, &filter, &found));
+        Some((content, (of, filter, Some((pause, counted)))))
     };
-    Region::of("letters", stream::unfold((of.clone(), asked, None), next).boxed())
+    Region::from_stream("letters", stream::unfold((of.clone(), filter, None), next).boxed())
 }
 
-fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LetterList) -> Markup {
+fn list(of: &PipelineVisit, filter: &ReasonFilter, found: &LetterList) -> Markup {
     let dropped: u64 = found.dropped.iter().map(|sum| sum.count).sum();
     html! {
         @for worker in found.silent_workers.iter().flatten() { p.error { "Worker " (worker.worker_id) " is not responding: its dead letters are not listed." } }
@@ -121,7 +122,7 @@ fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LetterList) -> Markup 
             }
             h3 #newest {
                 @if found.has_more { "The newest " (found.entries.len()) } @else { (counted(found.entries.len(), "dead letter")) }
-                @if let Some(reason) = &asked.reason { " with the reason " (reason) " (" a href=(urls::dead_letters(of.id())) { "show all" } ")" }
+                @if let Some(reason) = &filter.reason { " with the reason " (reason) " (" a href=(urls::dead_letters(of.id())) { "show all" } ")" }
             }
             ol #entries.letters { @for entry in found.entries.iter().rev() { (letter(of, entry)) } }
         }
@@ -145,7 +146,7 @@ fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Markup {
             td data-label="First" { (time(&sum.first)) }
             td data-label="Last" { (time(&sum.last)) }
             td.wide {
-                @if !can_come_again(&sum.reason) { span.faint { "cannot be replayed" } }
+                @if !is_replayable(&sum.reason) { span.faint { "cannot be replayed" } }
                 @else if of.visit.role < Role::Operator { span.faint { "replay requires the operator role" } }
                 @else { (button(of, "Replay all", html! { input type="hidden" name="reason" value=(sum.reason); })) }
             }
@@ -172,7 +173,7 @@ fn letter(of: &PipelineVisit, letter: &Letter) -> Markup {
                 }
                 pre { (shortened(&letter.raw, RAW_CHARS)) }
             }
-            @if can_come_again(&letter.reason) && of.visit.role >= Role::Operator { (button(of, "Replay", which)) }
+            @if is_replayable(&letter.reason) && of.visit.role >= Role::Operator { (button(of, "Replay", which)) }
         }
     }
 }

@@ -110,7 +110,7 @@ async fn head(of: PipelineVisit) -> RegionContent {
                 @if let Some(since) = pipeline.since { " since " (parts::time(since)) }
             }
         }
-        p #about.lead { @if !pipeline.about.is_empty() { span.about { (pipeline.about) } } (pipelines::ends(pipeline)) }
+        p #about.lead { @if !pipeline.about.is_empty() { span.about { (pipeline.about) } } (pipelines::sources_and_sinks(pipeline)) }
         @if let Some(problem) = &detail.problem {
             div #problem.banner.bad data-title=(pipeline.status.name()) {
                 (parts::problem(problem, detail.at))
@@ -144,14 +144,14 @@ fn checkpoint(detail: &PipelineDetail) -> Markup {
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let asked: TapRequest = visit.query()?;
+    let tap_request: TapRequest = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
     let view: graph::GraphView = of.visit.query()?;
     let [charts, timeline] = last_hour::regions(&of.visit, Some(of.id()));
     let regions = [
         of.head(),
         graph::region(&of, view.clone()),
-        tap::region(&of, &asked),
+        tap::region(&of, &tap_request),
         Region::polled("results", SLOW, &of, results),
         Region::polled("ends", SLOW, &of, ends),
         charts,
@@ -165,7 +165,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
                 p.lead { "One box per stream. Select a stream to see its operators, and an operator to see its output." }
                 (graph)
             }
-            (tap::section(&of, &asked, records))
+            (tap::section(&of, &tap_request, records))
             section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
             (last_hour::section(&of.visit, charts, timeline))
             (ends)

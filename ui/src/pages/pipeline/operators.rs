@@ -34,13 +34,13 @@ pub trait GraphReading {
 impl GraphReading for PipelineGraph {
     fn follows(&self, before: &PipelineGraph) -> bool {
         let batches = |of: &GraphOperator| of.metrics.map(|metrics| metrics.batches);
-        let goes_on = |(now, before): (&GraphOperator, &GraphOperator)| {
+        let continues = |(now, before): (&GraphOperator, &GraphOperator)| {
             now.operation == before.operation && batches(now) >= batches(before)
         };
         self.at_ns > before.at_ns
             && before.at_ns.is_some()
             && self.operators.len() == before.operators.len()
-            && self.operators.iter().zip(&before.operators).all(goes_on)
+            && self.operators.iter().zip(&before.operators).all(continues)
     }
 
     fn has_read_nothing(&self, before: &PipelineGraph) -> bool {
@@ -60,14 +60,14 @@ impl GraphReading for PipelineGraph {
         let both = before
             .and_then(|before| Some((self.at_ns? - before.at_ns?, operator.metrics?, before.operators[id].metrics?)));
         let Some((passed_ns, now, before)) = both else { return load };
-        let grown = |counter: fn(OperatorFlow) -> u64| counter(now).saturating_sub(counter(before)) as f64;
-        let batches = grown(|of| of.batches);
+        let delta = |counter: fn(OperatorFlow) -> u64| counter(now).saturating_sub(counter(before)) as f64;
+        let batches = delta(|of| of.batches);
         OperatorLoad {
-            per_second: Some(grown(|of| of.events_emitted) * 1e9 / passed_ns as f64)
+            per_second: Some(delta(|of| of.events_emitted) * 1e9 / passed_ns as f64)
                 .filter(|rate| *rate > 0.0 || passed_ns >= QUIET_NS),
-            busy: Some(grown(|of| of.processing_time_ns) / passed_ns as f64),
+            busy: Some(delta(|of| of.processing_time_ns) / passed_ns as f64),
             queued_ms: (batches > 0.0 && operator.stream.is_some())
-                .then(|| grown(|of| of.queue_time_ns) / batches / 1e6),
+                .then(|| delta(|of| of.queue_time_ns) / batches / 1e6),
             ..load
         }
     }

@@ -15,7 +15,7 @@ use rarog_lang::embedded::abbreviated;
 use std::time::Duration;
 
 /// How often to check for a redeployed program.
-const EVERY: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
     let of = PipelineVisit::of(visit, &id).await?;
@@ -32,7 +32,13 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             }
         }
     };
-    Ok(live::page(&of.visit, of.heading(), [of.head(), Region::polled("source", EVERY, &of, program)], layout).await)
+    Ok(live::page(
+        &of.visit,
+        of.heading(),
+        [of.head(), Region::polled("source", REFRESH_INTERVAL, &of, program)],
+        layout,
+    )
+    .await)
 }
 
 async fn program(of: PipelineVisit) -> RegionContent {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Time budget for one replay request, so that the browser does not time out.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REPLAY_TIME_LIMIT: Duration = Duration::from_secs(15);
 
 /// The dead letters selected by a replay button.
 #[derive(Deserialize)]
@@ -42,10 +42,10 @@ pub struct ResendOutcome {
 impl ResendOutcome {
     /// Renders the outcome, or nothing if there was no replay.
     pub fn banner(&self) -> Markup {
-        let is_well = self.dead_again == 0 && !self.has_more && self.sent > Some(0) && self.silent.is_none();
+        let is_success = self.dead_again == 0 && !self.has_more && self.sent > Some(0) && self.silent.is_none();
         html! {
             @if let Some(sent) = self.sent {
-                div #outcome.banner.good[is_well].notice[!is_well] role="status" { p {
+                div #outcome.banner.good[is_success].notice[!is_success] role="status" { p {
                     @if sent == 0 { "Nothing was replayed" @if self.silent.is_none() { ": those dead letters are no longer stored" } "." } @else {
                         @if self.dead_again > 0 {
                             strong { (counted(self.dead_again as usize, "dead letter")) " failed again" } " of the " (sent) " replayed. "
@@ -60,7 +60,7 @@ impl ResendOutcome {
     }
 }
 
-pub async fn send_again(
+pub async fn replay(
     visit: Visit,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -71,7 +71,7 @@ pub async fn send_again(
     let url = urls::dead_letters(of.id());
     // Spawn a task, so that a browser disconnect cannot cancel the work between replaying and clearing.
     let sending = tokio::spawn(async move {
-        let (calls, silent) = calls(&of, form).await?;
+        let (calls, silent) = replay_requests(&of, form).await?;
         send(&of, calls).await.map(|outcome| ResendOutcome { silent: (silent > 0).then_some(silent), ..outcome })
     });
     let outcome = sending.await.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
@@ -80,7 +80,7 @@ pub async fn send_again(
 
 /// Returns one request per worker with dead letters, and the number of unresponsive workers. Records that fail again
 /// get higher ids and are excluded.
-async fn calls(
+async fn replay_requests(
     of: &PipelineVisit,
     ResendForm { id, worker, reason }: ResendForm,
 ) -> Result<(Vec<ReplayRequest>, usize), PageError> {
@@ -108,7 +108,7 @@ async fn send(of: &PipelineVisit, calls: Vec<ReplayRequest>) -> Result<ResendOut
     let mut dead_again = 0;
     for mut call in calls {
         loop {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > REPLAY_TIME_LIMIT {
                 return Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: true, silent: None });
             }
             let replayed: Replayed =

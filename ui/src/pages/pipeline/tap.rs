@@ -36,16 +36,16 @@ fn is_blank(text: &str) -> bool {
 }
 
 /// Renders the filter form and the records, or nothing if no operator is selected.
-pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Markup {
+pub fn section(of: &PipelineVisit, request: &TapRequest, records: Markup) -> Markup {
     let url = urls::pipeline(of.id());
     html! {
-        @if let Some(operator) = asked.operator {
+        @if let Some(operator) = request.operator {
             section #passing.card aria-labelledby="passing-title" {
                 div.title { h2 #passing-title { "Live records" } a href=(urls::with_parameter(&of.visit.url, "operator", None)) { "Close" } }
                 form.search action={ (url) "#passing" } {
                     input type="hidden" name="operator" value=(operator);
                     label for="where" { "Condition" }
-                    input #where name="where" value=(asked.condition) placeholder="sensor == \"s1\" and celsius > 60" autocapitalize="off" spellcheck="false";
+                    input #where name="where" value=(request.condition) placeholder="sensor == \"s1\" and celsius > 60" autocapitalize="off" spellcheck="false";
                     button { "Filter" }
                     (parts::freeze())
                 }
@@ -56,13 +56,13 @@ pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Marku
 }
 
 /// Returns the live records region, which reconnects if the pipeline moves to another worker.
-pub fn region(of: &PipelineVisit, asked: &TapRequest) -> Region {
-    if asked.operator.is_none() {
-        return Region::of("records", stream::iter([Ok(Markup::default())]).boxed());
+pub fn region(of: &PipelineVisit, request: &TapRequest) -> Region {
+    if request.operator.is_none() {
+        return Region::from_stream("records", stream::iter([Ok(Markup::default())]).boxed());
     }
     let reader = TapReader {
         of: of.clone(),
-        asked: asked.clone(),
+        request: request.clone(),
         open: None,
         operator: String::new(),
         seen: SeenRecords::default(),
@@ -73,12 +73,12 @@ pub fn region(of: &PipelineVisit, asked: &TapRequest) -> Region {
         let pause = if reader.open.is_some() { Duration::ZERO } else { FAST };
         Some((content, (reader, pause)))
     };
-    Region::of("records", stream::unfold((reader, Duration::ZERO), next).boxed())
+    Region::from_stream("records", stream::unfold((reader, Duration::ZERO), next).boxed())
 }
 
 struct TapReader {
     of: PipelineVisit,
-    asked: TapRequest,
+    request: TapRequest,
     open: Option<Body>,
     /// The operator's description.
     operator: String,
@@ -98,10 +98,10 @@ struct SeenRecords {
 }
 
 impl SeenRecords {
-    fn take(&mut self, bytes: &[u8]) {
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.rest.extend_from_slice(piece);
-            if !piece.ends_with(b"\n") {
+    fn feed(&mut self, bytes: &[u8]) {
+        for fragment in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.rest.extend_from_slice(fragment);
+            if !fragment.ends_with(b"\n") {
                 return;
             }
             let line = std::mem::take(&mut self.rest);
@@ -123,7 +123,7 @@ impl TapReader {
         let rest = &self.of.visit.rest;
         let path = self.of.path(&format!("/tap?per_second={SHOWN}"));
         let graph: PipelineGraph = rest.get(&self.of.path("/topology")).await?;
-        let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
+        let operator = self.request.operator.and_then(|id| graph.operators.get(id));
         if operator.is_some_and(|operator| operator.kind.is_none()) {
             let message =
                 "this pipeline's worker runs an older version of rarog that cannot tap operators: upgrade the worker";
@@ -133,7 +133,7 @@ impl TapReader {
         // Keep the records after a migration, but not if a new program gives the id to a different operator.
         let records = if operator == self.operator { std::mem::take(&mut self.seen.records) } else { VecDeque::new() };
         (self.operator, self.seen) = (operator, SeenRecords { records, ..SeenRecords::default() });
-        rest.follow(&urls::with_query(&path, &self.asked)).await
+        rest.follow(&urls::with_query(&path, &self.request)).await
     }
 
     /// Reads for one second, or less right after connecting.
@@ -142,12 +142,12 @@ impl TapReader {
             Some(body) => (body, FAST),
             None => (self.connect().await?, FAST / 4),
         };
-        let deadline = live::end_of(time);
+        let deadline = live::aligned_deadline(time);
         self.open = loop {
             match timeout_at(deadline, body.frame()).await {
                 Ok(Some(Ok(frame))) => {
                     if let Some(bytes) = &frame.data_ref() {
-                        self.seen.take(bytes);
+                        self.seen.feed(bytes);
                     }
                 }
                 Ok(_) => break None,
@@ -158,7 +158,7 @@ impl TapReader {
                 break Some(body);
             }
         };
-        let waiting = if is_blank(&self.asked.condition) {
+        let waiting = if is_blank(&self.request.condition) {
             "Waiting for the next record…"
         } else {
             "No record has matched the filter yet."
@@ -184,7 +184,7 @@ mod tests {
         for length in [1, 7, 1000] {
             let mut seen = SeenRecords::default();
             for bytes in text.as_bytes().chunks(length) {
-                seen.take(bytes);
+                seen.feed(bytes);
             }
             let numbers: Vec<_> = seen.records.iter().map(|record| record.data["ä"].as_u64()).collect();
             assert_eq!((numbers, seen.has_missed), ((3..=12).rev().map(Some).collect(), true), "{length}");

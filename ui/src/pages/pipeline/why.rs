@@ -46,7 +46,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
                     button { "Follow the key" }
                 }
                 form.search action=(urls::why(of.id())) { (field("result", "Result", &query.result, "last")) button { "Explain the result" } }
-                @if let Some(answer) = answer { div #explanation { (live::shown(answer)) } }
+                @if let Some(answer) = answer { div #explanation { (live::content_or_error(answer)) } }
             }
         }
     };

@@ -6,7 +6,7 @@
 
 use super::super::checkpoint_copy::{CheckpointCopy, SegmentId};
 use super::names::{self, SegmentUpload};
-use super::{KEPT, SEGMENT_WAITS};
+use super::{KEPT, SEGMENT_GRACE};
 use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::model::state::CheckpointId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ struct PlacementObjects {
     /// Whether older placements are known to be fenced.
     is_fenced: bool,
     /// The segments referenced by each stored or in-progress checkpoint.
-    named: BTreeMap<CheckpointId, Vec<SegmentId>>,
+    referenced: BTreeMap<CheckpointId, Vec<SegmentId>>,
     stored: BTreeSet<CheckpointId>,
     segments: BTreeMap<SegmentId, KnownSegment>,
     /// Whether the leftovers of earlier placements have been deleted.
@@ -90,8 +90,8 @@ impl ObjectIndex {
 
     /// Returns whether a checkpoint is known to have segments.
     pub fn has_segments(&self, pipeline: &PipelineKey, id: CheckpointId) -> bool {
-        let named = self.0.get(pipeline).and_then(|known| known.named.get(&id));
-        named.is_some_and(|segments| !segments.is_empty())
+        let referenced = self.0.get(pipeline).and_then(|known| known.referenced.get(&id));
+        referenced.is_some_and(|segments| !segments.is_empty())
     }
 
     /// Records a segment upload. Returns the object's name if it is redundant and must be deleted.
@@ -109,7 +109,7 @@ impl ObjectIndex {
     /// Starts a checkpoint write, and protects its segments from deletion.
     pub fn begin(&mut self, copy: &CheckpointCopy) -> NextWrite {
         let Some(known) = self.placement(&copy.pipeline, copy.id.epoch) else { return NextWrite::Overruled };
-        known.named.insert(copy.id, copy.segments.clone());
+        known.referenced.insert(copy.id, copy.segments.clone());
         let missing = copy.segments.iter().filter(|id| !known.segments.contains_key(id));
         let missing: Vec<SegmentId> = missing.copied().collect();
         if !missing.is_empty() {
@@ -135,12 +135,12 @@ impl ObjectIndex {
         let known = self.placement(pipeline, id.epoch)?;
         known.stored.insert(id);
         let Some(oldest) = known.oldest_kept() else { return Some(Vec::new()) };
-        let kept = known.named.split_off(&oldest);
-        let dropped = std::mem::replace(&mut known.named, kept);
+        let kept = known.referenced.split_off(&oldest);
+        let dropped = std::mem::replace(&mut known.referenced, kept);
         known.stored = known.stored.split_off(&oldest);
-        let named: BTreeSet<SegmentId> = known.named.values().flatten().copied().collect();
+        let referenced: BTreeSet<SegmentId> = known.referenced.values().flatten().copied().collect();
         let is_needed = |id: &SegmentId, segment: &KnownSegment| {
-            named.contains(id) || segment.waits_since.is_some_and(|since| since.elapsed() < SEGMENT_WAITS)
+            referenced.contains(id) || segment.waits_since.is_some_and(|since| since.elapsed() < SEGMENT_GRACE)
         };
         let mut garbage: Vec<String> = dropped.into_keys().map(|id| names::checkpoint(pipeline, id)).collect();
         known.segments.retain(|id, segment| {
@@ -167,7 +167,7 @@ impl ObjectIndex {
     }
 
     /// Returns the unreferenced `objects` that earlier placements have left.
-    pub fn left(&mut self, pipeline: &PipelineKey, epoch: EpochNumber, objects: Vec<String>) -> Vec<String> {
+    pub fn leftovers(&mut self, pipeline: &PipelineKey, epoch: EpochNumber, objects: Vec<String>) -> Vec<String> {
         let Some(known) = self.placement(pipeline, epoch) else { return Vec::new() };
         let Some(oldest) = known.oldest_kept() else { return Vec::new() };
         let segments = known.segments.iter().map(|(id, segment)| names::segment(pipeline, *id, segment.upload));

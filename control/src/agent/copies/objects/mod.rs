@@ -19,7 +19,7 @@ mod tests;
 
 use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId, opened, sealed};
 use super::copy_client::ReadFailure;
-use super::copy_store::{CopyVerdict, KEPT, SEGMENT_WAITS};
+use super::copy_store::{CopyVerdict, KEPT, SEGMENT_GRACE};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::state::CheckpointId;
 use crate::seams::{Entropy, ObjectStore};
@@ -35,13 +35,13 @@ use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"RAROGCO1";
 
-const WRITES_AT_ONCE: usize = 8;
+const CONCURRENT_WRITES: usize = 8;
 
 /// The maximum number of objects queued for deletion. The next placement sweeps the rest.
-const GARBAGE: usize = 100_000;
+const MAX_GARBAGE: usize = 100_000;
 
 /// The number of objects per delete call. Some stores delete them one by one.
-const REMOVED_AT_ONCE: usize = 200;
+const DELETE_BATCH_SIZE: usize = 200;
 
 /// Clones share state.
 #[derive(Clone)]
@@ -95,7 +95,7 @@ impl ObjectCopies {
     }
 
     /// Returns the full path of an object or folder in the store.
-    fn place(&self, name: &str) -> io::Result<String> {
+    fn full_path(&self, name: &str) -> io::Result<String> {
         let cluster = self.0.state.lock().cluster;
         let cluster = cluster.ok_or_else(|| io::Error::other("this worker has not joined a cluster yet"))?;
         Ok(format!("{cluster}/{name}"))
@@ -103,7 +103,7 @@ impl ObjectCopies {
 
     /// The names of the objects in a folder.
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let place = self.place(folder)?;
+        let place = self.full_path(folder)?;
         let root = place.len() - folder.len();
         let found = self.0.store.list(place).await?;
         Ok(found.into_iter().filter_map(|name| name.get(root..).map(str::to_owned)).collect())
@@ -122,14 +122,14 @@ impl ObjectCopies {
         for (at, ((copy, encoded), next)) in decoded.iter().zip(copies).zip(&next).enumerate() {
             if let NextWrite::Write(uploads) = next {
                 let object = sealed(MAGIC, &StoredObject { uploads: uploads.clone(), copy: encoded });
-                let write = self.0.store.put(self.place(&names::checkpoint(&copy.pipeline, copy.id))?, object);
+                let write = self.0.store.put(self.full_path(&names::checkpoint(&copy.pipeline, copy.id))?, object);
                 writes.push(async move { (at, write.await) });
                 written.push(&copy.pipeline);
             }
         }
         // A failed write does not fail the rest of the batch.
         let mut outcomes: BTreeMap<usize, io::Result<()>> =
-            stream::iter(writes).buffer_unordered(WRITES_AT_ONCE).collect().await;
+            stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).collect().await;
         if outcomes.values().all(Result::is_err)
             && let Some((_, Err(error))) = outcomes.pop_first()
         {
@@ -140,7 +140,7 @@ impl ObjectCopies {
             (NextWrite::Lacks(missing), _) => CopyVerdict::Lacks(missing),
             (NextWrite::Overruled, _) => CopyVerdict::Overruled,
             (NextWrite::Write(_), Some(Err(error))) => CopyVerdict::Failed(error.to_string()),
-            (NextWrite::Write(_), _) => self.judge(copy, fences.get(&copy.pipeline).copied()),
+            (NextWrite::Write(_), _) => self.check_fence(copy, fences.get(&copy.pipeline).copied()),
         };
         let verdicts = decoded.iter().zip(next).enumerate().map(verdict).collect();
         self.clean();
@@ -166,7 +166,7 @@ impl ObjectCopies {
     }
 
     /// Checks a written checkpoint against the newest fence.
-    fn judge(&self, copy: &CheckpointCopy, fence: Option<EpochNumber>) -> CopyVerdict {
+    fn check_fence(&self, copy: &CheckpointCopy, fence: Option<EpochNumber>) -> CopyVerdict {
         let pipeline = &copy.pipeline;
         let id = copy.id;
         let mut state = self.0.state.lock();
@@ -191,7 +191,7 @@ impl ObjectCopies {
             return Ok(());
         }
         let upload = SegmentUpload { epoch, number: self.0.entropy.next_u64() };
-        self.0.store.put(self.place(&names::segment(pipeline, id, upload))?, bytes).await?;
+        self.0.store.put(self.full_path(&names::segment(pipeline, id, upload))?, bytes).await?;
         let mut state = self.0.state.lock();
         let garbage = state.index.uploaded(pipeline, id, upload);
         state.discard(garbage);
@@ -202,7 +202,7 @@ impl ObjectCopies {
     pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
         let needs_fence = self.0.state.lock().index.needs_fence(pipeline, epoch);
         if needs_fence {
-            self.0.store.put(self.place(&names::fence(pipeline, epoch))?, Bytes::new()).await?;
+            self.0.store.put(self.full_path(&names::fence(pipeline, epoch))?, Bytes::new()).await?;
             self.0.state.lock().index.fenced(pipeline, epoch);
         }
         let found = self.list(&names::folder_of(names::CHECKPOINTS, pipeline)).await?;
@@ -231,8 +231,8 @@ impl ObjectCopies {
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, ReadFailure> {
-        let away = |error: io::Error| ReadFailure::Unreachable(error.to_string());
-        self.0.store.get(self.place(name).map_err(away)?).await.map_err(away)
+        let unreachable = |error: io::Error| ReadFailure::Unreachable(error.to_string());
+        self.0.store.get(self.full_path(name).map_err(unreachable)?).await.map_err(unreachable)
     }
 
     /// Returns whether this worker has stored the checkpoint and it is large enough to have segments.
@@ -263,8 +263,8 @@ impl ObjectCopies {
     }
 
     async fn remove(&self, objects: &[String]) -> io::Result<()> {
-        for objects in objects.chunks(REMOVED_AT_ONCE) {
-            let places = objects.iter().map(|object| self.place(object)).collect::<io::Result<Vec<String>>>()?;
+        for objects in objects.chunks(DELETE_BATCH_SIZE) {
+            let places = objects.iter().map(|object| self.full_path(object)).collect::<io::Result<Vec<String>>>()?;
             self.0.store.remove(places).await?;
         }
         Ok(())
@@ -285,7 +285,7 @@ impl ObjectCopies {
         tokio::spawn(async move {
             let mut left = &garbage[..];
             let cleaned = loop {
-                let Some(next) = left.chunks(REMOVED_AT_ONCE).next() else { break copies.sweep(unswept).await };
+                let Some(next) = left.chunks(DELETE_BATCH_SIZE).next() else { break copies.sweep(unswept).await };
                 match copies.remove(next).await {
                     Ok(()) => left = &left[next.len()..],
                     Err(error) => break Err(error),
@@ -309,7 +309,7 @@ impl ObjectCopies {
             for kind in [names::SEGMENTS, names::CHECKPOINTS, names::FENCES] {
                 objects.extend(self.list(&names::folder_of(kind, &pipeline)).await?);
             }
-            let left = self.0.state.lock().index.left(&pipeline, epoch, objects);
+            let left = self.0.state.lock().index.leftovers(&pipeline, epoch, objects);
             self.remove(&left).await?;
             self.0.state.lock().index.swept(&pipeline, epoch);
         }
@@ -320,7 +320,7 @@ impl ObjectCopies {
 impl ObjectsState {
     /// Queues objects for deletion.
     fn discard(&mut self, objects: impl IntoIterator<Item = String>) {
-        let room = GARBAGE.saturating_sub(self.garbage.len());
+        let room = MAX_GARBAGE.saturating_sub(self.garbage.len());
         self.garbage.extend(objects.into_iter().take(room));
     }
 }

@@ -73,7 +73,7 @@ async fn racing_checkpoint_is_found_or_fenced() {
         let shared = Arc::new(MemoryObjects::default());
         let old = worker(&shared, 1);
         let new = worker(&shared, 1);
-        shared.set_condition(StoreCondition::Well, HALF);
+        shared.set_condition(StoreCondition::Healthy, HALF);
         let looks = async {
             sleep(Duration::from_millis(head_start_ms)).await;
             find(&new, 2).await
@@ -161,12 +161,12 @@ async fn recovers_after_store_outage() {
     let shared = Arc::new(MemoryObjects::default());
     let copies = worker(&shared, 1);
     let segment = segment(b"segment");
-    for (condition, chunk) in [(StoreCondition::Away, 1), (StoreCondition::Mute, 2)] {
+    for (condition, chunk) in [(StoreCondition::Unreachable, 1), (StoreCondition::DropsResponses, 2)] {
         shared.set_condition(condition, Duration::ZERO);
         assert!(copies.store_segment(&key(), 1, segment.clone()).await.is_err());
         assert!(copies.store(vec![copy(1, chunk, &[])]).await.is_err());
         assert!(copies.find(&key(), 1).await.is_err());
-        shared.set_condition(StoreCondition::Well, Duration::ZERO);
+        shared.set_condition(StoreCondition::Healthy, Duration::ZERO);
         assert_eq!(store(&copies, 1, chunk, &[]).await, CopyVerdict::Stored);
     }
     assert_eq!(find(&copies, 1).await, [(1, 2), (1, 1)]);

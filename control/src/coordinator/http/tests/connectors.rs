@@ -77,7 +77,7 @@ async fn program_secrets_require_operator_role() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
     let keys = ApiKeys::none().with_json(keys).expect("the input is valid");
     let cluster = Cluster::new(1, |rest| rest.keys = keys);
-    let ask = async |method: &str, path: &str, key: &str, body: Option<Value>| {
+    let send = async |method: &str, path: &str, key: &str, body: Option<Value>| {
         let mut request = request(method, path, body);
         request.headers_mut().insert("x-api-key", key.parse().expect("a valid header value"));
         cluster.send(request).await
@@ -85,11 +85,11 @@ async fn program_secrets_require_operator_role() {
     let source =
         format!("connector own = mqtt(host: \"h\", password: \"hush-hush\")\n{}", PROGRAM.replace("mqtt_1", "own"));
     let group = json!({"name": "g", "pipelines": [{"name": "p", "source": source}]});
-    let deployed = ask("POST", "/pipeline-groups", "o", Some(group)).await;
+    let deployed = send("POST", "/pipeline-groups", "o", Some(group)).await;
     assert_eq!(deployed.status, 201, "{deployed:?}");
     for path in ["/pipeline-groups", "/pipeline-groups/g"] {
         for (key, sees) in [("v", false), ("o", true), ("a", true)] {
-            let shown = ask("GET", path, key, None).await;
+            let shown = send("GET", path, key, None).await;
             assert_eq!((shown.status, shown.text.contains("hush-hush")), (200, sees), "{path} with {key}");
             assert!(shown.text.contains("password: "), "the rest of the program is there: {}", shown.text);
         }

@@ -72,9 +72,9 @@ async fn deploy_reports_all_compile_errors() {
     let unknown = PROGRAM.replace("mqtt_1", "mqtt_9");
     let pipelines = [("a", wrong.as_str()), ("b", PROGRAM), ("c", unknown.as_str())];
     let pipelines = pipelines.map(|(name, source)| json!({"name": name, "source": source}));
-    let answer = cluster.post("/pipeline-groups", json!({"name": "g", "pipelines": pipelines})).await;
-    assert_eq!((answer.status, &answer.body["code"]), (400, &json!("compile_error")));
-    let diagnostics = answer.body["diagnostics"].as_array().expect("the list is not empty");
+    let response = cluster.post("/pipeline-groups", json!({"name": "g", "pipelines": pipelines})).await;
+    assert_eq!((response.status, &response.body["code"]), (400, &json!("compile_error")));
+    let diagnostics = response.body["diagnostics"].as_array().expect("the list is not empty");
     let errors = diagnostics.iter().filter(|it| it["severity"] == "error");
     let found: Vec<_> = errors.map(|it| (it["pipeline"].as_str(), it["line"].as_u64(), it["code"].as_str())).collect();
     let expected =
@@ -82,7 +82,7 @@ async fn deploy_reports_all_compile_errors() {
     assert_eq!(found, expected);
     assert!(diagnostics.iter().all(|it| it["column"].is_u64() && it["message"].is_string()));
     assert!(diagnostics[0]["hint"].as_str().is_some_and(|hint| hint.contains("temperature")), "{}", diagnostics[0]);
-    assert!(answer.body["error"].as_str().is_some_and(|it| it.starts_with("3 errors in the programs: a:7:")));
+    assert!(response.body["error"].as_str().is_some_and(|it| it.starts_with("3 errors in the programs: a:7:")));
     assert!(cluster.state().groups.is_empty());
 }
 
@@ -107,7 +107,7 @@ async fn stateful_replicas_require_partition_key() {
 async fn deploy_waits_for_placements() {
     let cluster = Cluster::with_workers(1);
     cluster.post("/connectors", broker()).await;
-    cluster.stubborn();
+    cluster.disable_auto_run();
     let fake = cluster.fake.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -140,9 +140,9 @@ async fn invalid_specs_are_rejected() {
         (spec(|it| it["routes"] = json!([{"from_pipeline": "p", "to_pipeline": "q"}])), 400, "pipeline q"),
         (spec(|it| it["pipelines"][0]["source"] = json!("x".repeat(2 << 20))), 413, "1048576 bytes"),
     ] {
-        let answer = cluster.post("/pipeline-groups", body).await;
-        assert_eq!(answer.status, status, "{answer:?}");
-        assert!(answer.text.contains(expected), "{} lacks {expected}", answer.text);
+        let response = cluster.post("/pipeline-groups", body).await;
+        assert_eq!(response.status, status, "{response:?}");
+        assert!(response.text.contains(expected), "{} lacks {expected}", response.text);
     }
     assert!(cluster.state().groups.is_empty());
 }
@@ -171,8 +171,8 @@ async fn list_is_paginated_in_deploy_order() {
     assert_eq!(names, ["a", "b"]);
     assert_eq!(page["pagination"], json!({"total": 3, "limit": 2, "offset": 1, "has_more": false}));
     for wrong in ["limit=1001", "limit=0", "limit=x", "offset=-1"] {
-        let answer = cluster.get(&format!("/pipeline-groups?{wrong}")).await;
-        assert_eq!((answer.status, &answer.body["code"]), (400, &json!("bad_request")), "{wrong}");
+        let response = cluster.get(&format!("/pipeline-groups?{wrong}")).await;
+        assert_eq!((response.status, &response.body["code"]), (400, &json!("bad_request")), "{wrong}");
     }
 }
 
@@ -185,8 +185,8 @@ async fn rescales_one_pipeline() {
     let more = async |pipeline: &str, body: Value| {
         cluster.call("PUT", &format!("/pipelines/g/{pipeline}/replicas"), Some(body)).await
     };
-    let answer = more("b", json!({"replicas": 3, "partition_key": "sensor_id"})).await;
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let response = more("b", json!({"replicas": 3, "partition_key": "sensor_id"})).await;
+    assert_eq!(response.status, 200, "{response:?}");
     let wanted = |name: &str, replicas: u64, key: Value| {
         json!({
             "name": name, "replicas": replicas, "partition_key": key, "worker_affinity": "worker-2", "stateful": false,
@@ -194,7 +194,7 @@ async fn rescales_one_pipeline() {
             "workers": 1, "threads": 1,
         })
     };
-    assert_eq!(answer.body["pipelines"], json!([wanted("a", 1, json!(null)), wanted("b", 3, json!("sensor_id"))]));
+    assert_eq!(response.body["pipelines"], json!([wanted("a", 1, json!(null)), wanted("b", 3, json!("sensor_id"))]));
     let fewer = more("b", json!({"replicas": 2})).await;
     assert_eq!(fewer.body["pipelines"][1], wanted("b", 2, json!("sensor_id")), "the key stays");
     for (pipeline, replicas, status) in [("c", 2, 404), ("a", 0, 400), ("a", 65, 400)] {

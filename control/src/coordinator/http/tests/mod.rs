@@ -1,9 +1,9 @@
 //! Tests the REST API against the real state machine, without consensus or sockets.
 
 mod connectors;
-mod doors;
 mod groups;
 mod proxied;
+mod request_checks;
 mod settings;
 mod views;
 mod workers;
@@ -41,8 +41,8 @@ pub(super) const PROGRAM: &str = "event SensorReading:\n    sensor_id: str\n    
 
 /// The simulated outcome of writes and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Weather {
-    Fair,
+pub(super) enum FakeConsensusMode {
+    Healthy,
     NoLeader,
     OutcomeUnknown,
 }
@@ -50,9 +50,9 @@ pub(super) enum Weather {
 /// A single-node, in-memory consensus.
 pub(super) struct Fake {
     state: watch::Sender<Arc<ClusterState>>,
-    weather: Mutex<Weather>,
+    mode: Mutex<FakeConsensusMode>,
     /// Whether placements immediately report that they are running.
-    obedient: Mutex<bool>,
+    auto_run: Mutex<bool>,
     leading: watch::Sender<Leadership>,
     beats: Mutex<Vec<WorkerId>>,
     /// The worker instances with an open socket.
@@ -129,20 +129,20 @@ impl ReplicatedState for Fake {
     }
 
     fn submit(&self, change: Change, _: Duration) -> Pending<'static, Result<CommandOutcome, SubmitError>> {
-        let answer = match *self.weather.lock() {
-            Weather::Fair => Ok(self.apply(change)),
-            Weather::NoLeader => Err(SubmitError::NoLeader),
-            Weather::OutcomeUnknown => Err(SubmitError::OutcomeUnknown),
+        let answer = match *self.mode.lock() {
+            FakeConsensusMode::Healthy => Ok(self.apply(change)),
+            FakeConsensusMode::NoLeader => Err(SubmitError::NoLeader),
+            FakeConsensusMode::OutcomeUnknown => Err(SubmitError::OutcomeUnknown),
         };
-        if *self.obedient.lock() {
+        if *self.auto_run.lock() {
             self.run_all();
         }
         Box::pin(async move { answer })
     }
 
     fn read(&self, _: Duration) -> Pending<'static, Option<Arc<ClusterState>>> {
-        let is_fair = *self.weather.lock() == Weather::Fair;
-        let state = is_fair.then(|| self.state.borrow().clone());
+        let is_healthy = *self.mode.lock() == FakeConsensusMode::Healthy;
+        let state = is_healthy.then(|| self.state.borrow().clone());
         Box::pin(async move { state })
     }
 
@@ -151,7 +151,7 @@ impl ReplicatedState for Fake {
     }
 
     fn has_quorum_within(&self, _: Duration) -> bool {
-        *self.weather.lock() == Weather::Fair
+        *self.mode.lock() == FakeConsensusMode::Healthy
     }
 }
 
@@ -201,7 +201,7 @@ pub(super) struct Cluster {
 }
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Value,
@@ -217,8 +217,8 @@ impl Cluster {
     pub fn new(count: u32, change: impl FnOnce(&mut RestContext)) -> Cluster {
         let fake = Arc::new(Fake {
             state: watch::Sender::new(Arc::default()),
-            weather: Mutex::new(Weather::Fair),
-            obedient: Mutex::new(true),
+            mode: Mutex::new(FakeConsensusMode::Healthy),
+            auto_run: Mutex::new(true),
             leading: watch::Sender::new(Leadership { is_self: true, ..Leadership::default() }),
             beats: Mutex::default(),
             connected: Mutex::default(),
@@ -261,13 +261,13 @@ impl Cluster {
         });
     }
 
-    pub fn weather(&self, weather: Weather) {
-        *self.fake.weather.lock() = weather;
+    pub fn set_mode(&self, mode: FakeConsensusMode) {
+        *self.fake.mode.lock() = mode;
     }
 
     /// Workers do nothing until [`Fake::run_all`].
-    pub fn stubborn(&self) {
-        *self.fake.obedient.lock() = false;
+    pub fn disable_auto_run(&self) {
+        *self.fake.auto_run.lock() = false;
     }
 
     pub fn state(&self) -> Arc<ClusterState> {
@@ -275,7 +275,7 @@ impl Cluster {
     }
 
     /// Sends a request, and validates the response against the OpenAPI document.
-    pub async fn send(&self, request: Request<Body>) -> Answer {
+    pub async fn send(&self, request: Request<Body>) -> TestResponse {
         static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi);
         let method = request.method().to_string();
         let path = request.uri().path().to_owned();
@@ -286,19 +286,19 @@ impl Cluster {
         let status = head.status.as_u16();
         let body = serde_json::from_str(&text).unwrap_or(Value::Null);
         conformance::check(&DOCUMENT, &method, &path, status, &body);
-        Answer { status, headers: head.headers, body, text }
+        TestResponse { status, headers: head.headers, body, text }
     }
 
     /// A request below the base path, or from the root if the path begins with `//`.
-    pub async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Answer {
+    pub async fn call(&self, method: &str, path: &str, body: Option<Value>) -> TestResponse {
         self.send(request(method, path, body)).await
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> TestResponse {
         self.call("GET", path, None).await
     }
 
-    pub async fn post(&self, path: &str, body: Value) -> Answer {
+    pub async fn post(&self, path: &str, body: Value) -> TestResponse {
         self.call("POST", path, Some(body)).await
     }
 

@@ -18,12 +18,12 @@ async fn worker(seen: SeenRequests) -> String {
         let is_bad = body["event_type"] == "Bad";
         seen.lock().push((uri.path().to_owned(), headers, body));
         if is_bad {
-            return answer(
+            return json_response(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 json!({"error": "no such event", "code": "engine_error"}),
             );
         }
-        answer(StatusCode::OK, json!({"accepted": true, "output_events": []}))
+        json_response(StatusCode::OK, json!({"accepted": true, "output_events": []}))
     }
     async fn batch(Extension(seen): Extension<SeenRequests>, uri: http::Uri, Json(body): Json<Value>) -> Json<Value> {
         let events = body["events"].as_array().map_or(0, Vec::len);
@@ -187,14 +187,14 @@ async fn logs_are_streamed_unbuffered() {
         let seen = seen.clone();
         // The second chunk is sent only after the client has read the first.
         move || {
-            let pieces = futures_util::stream::unfold((0, seen.clone()), |(number, seen)| async move {
+            let chunks = futures_util::stream::unfold((0, seen.clone()), |(number, seen)| async move {
                 if number == 1 {
                     seen.notified().await;
                 }
                 (number < 2)
                     .then(|| (Ok::<_, std::convert::Infallible>(format!("data: {number}\n\n")), (number + 1, seen)))
             });
-            async { Body::from_stream(pieces) }
+            async { Body::from_stream(chunks) }
         }
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -210,10 +210,10 @@ async fn logs_are_streamed_unbuffered() {
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     assert_eq!(response.headers()["x-accel-buffering"], "no");
     let mut body = response.into_body();
-    let mut piece =
+    let mut next_chunk =
         async || body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
-    assert_eq!(piece().await, "data: 0\n\n");
+    assert_eq!(next_chunk().await, "data: 0\n\n");
     seen.notify_one();
-    assert_eq!(piece().await, "data: 1\n\n");
+    assert_eq!(next_chunk().await, "data: 1\n\n");
     assert_eq!(cluster.get("/pipelines/g/nobody/logs").await.status, 404);
 }

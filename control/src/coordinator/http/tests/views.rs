@@ -9,11 +9,11 @@ use serde_json::json;
 async fn health_is_served_without_leader() {
     let cluster = Cluster::with_workers(2);
     cluster.deploy("g").await;
-    for weather in [Weather::Fair, Weather::NoLeader] {
-        cluster.weather(weather);
-        let answer = cluster.get("//health").await;
-        assert_eq!(answer.status, 200);
-        let body = &answer.body;
+    for mode in [FakeConsensusMode::Healthy, FakeConsensusMode::NoLeader] {
+        cluster.set_mode(mode);
+        let response = cluster.get("//health").await;
+        assert_eq!(response.status, 200);
+        let body = &response.body;
         assert_eq!((&body["status"], &body["role"]), (&json!("healthy"), &json!("coordinator")));
         assert_eq!(body["workers"], json!({"total": 2, "healthy": 2, "unhealthy": 0, "draining": 0}));
         assert_eq!((&body["ws_connections"], &body["pipeline_groups"]), (&json!(3), &json!(1)));
@@ -31,12 +31,12 @@ async fn readiness_requires_leader() {
     for (path, without) in
         [("//ready", 503), ("//health/ready", 503), ("//health/live", 200), ("//health/started", 200)]
     {
-        cluster.weather(Weather::Fair);
+        cluster.set_mode(FakeConsensusMode::Healthy);
         assert_eq!(cluster.get(path).await.status, 200, "{path}");
-        cluster.weather(Weather::NoLeader);
-        let answer = cluster.get(path).await;
-        assert_eq!(answer.status, without, "{path}");
-        assert_eq!(answer.body["error"].is_string(), without == 503, "{path}");
+        cluster.set_mode(FakeConsensusMode::NoLeader);
+        let response = cluster.get(path).await;
+        assert_eq!(response.status, without, "{path}");
+        assert_eq!(response.body["error"].is_string(), without == 503, "{path}");
     }
 }
 
@@ -46,7 +46,7 @@ async fn no_leader_serves_stale_reads_and_rejects_writes() {
     let group = cluster.deploy("g").await;
     let fresh = cluster.get("/topology").await;
     assert!(!fresh.headers.contains_key(STALE_HEADER));
-    cluster.weather(Weather::NoLeader);
+    cluster.set_mode(FakeConsensusMode::NoLeader);
     for path in [
         "/topology",
         "/workers",
@@ -60,14 +60,16 @@ async fn no_leader_serves_stale_reads_and_rejects_writes() {
         "/metrics",
         "/scaling",
     ] {
-        let answer = cluster.get(path).await;
-        assert_eq!(answer.status, 200, "{path}");
-        let age = answer.headers.get(STALE_HEADER).and_then(|age| age.to_str().ok()?.parse::<u64>().ok());
+        let response = cluster.get(path).await;
+        assert_eq!(response.status, 200, "{path}");
+        let age = response.headers.get(STALE_HEADER).and_then(|age| age.to_str().ok()?.parse::<u64>().ok());
         assert!(age.is_some(), "{path} is marked");
     }
     assert_eq!(cluster.get("/topology").await.body, fresh.body);
-    for (weather, code) in [(Weather::NoLeader, "no_leader"), (Weather::OutcomeUnknown, "outcome_unknown")] {
-        cluster.weather(weather);
+    for (mode, code) in
+        [(FakeConsensusMode::NoLeader, "no_leader"), (FakeConsensusMode::OutcomeUnknown, "outcome_unknown")]
+    {
+        cluster.set_mode(mode);
         let pipeline = json!({"name": "other", "pipelines": [{"name": "p", "source": PROGRAM}]});
         for (method, path, body) in [
             ("POST", "/pipeline-groups".to_owned(), Some(pipeline)),
@@ -77,9 +79,9 @@ async fn no_leader_serves_stale_reads_and_rejects_writes() {
             ("DELETE", "/workers/worker-1".into(), None),
             ("POST", "/workers/worker-1/drain".into(), None),
         ] {
-            let answer = cluster.call(method, &path, body).await;
-            assert_eq!((answer.status, &answer.body["code"]), (503, &json!(code)), "{method} {path}");
-            assert!(answer.headers.contains_key("retry-after"), "{method} {path}");
+            let response = cluster.call(method, &path, body).await;
+            assert_eq!((response.status, &response.body["code"]), (503, &json!(code)), "{method} {path}");
+            assert!(response.headers.contains_key("retry-after"), "{method} {path}");
         }
     }
 }
@@ -95,7 +97,7 @@ async fn moving_pipeline_shows_old_worker() {
     cluster.deploy("g").await;
     let on = |worker: &str, status: &str| json!({"name": "p", "worker_id": worker, "worker_address": format!("http://{worker}:9000"), "status": status});
     assert_eq!(entry(&cluster).await, on("worker-1", "running"));
-    cluster.stubborn();
+    cluster.disable_auto_run();
     let key = only_key(&cluster);
     let to = WorkerId::new("worker-2");
     let migration = Some((Uuid::from_u128(5), MigrationReason::Failover));
@@ -154,11 +156,11 @@ async fn manual_migration_moves_pipeline() {
     let group = cluster.deploy("g").await;
     let path = format!("/pipelines/{group}/p/migrate");
     let to = |worker: &str| json!({"target_worker_id": worker});
-    let answer = cluster.post(&path, to("worker-2")).await;
-    assert_eq!((answer.status, &answer.body["status"]), (202, &json!("started")), "{answer:?}");
-    assert_eq!((&answer.body["pipeline"], &answer.body["group_id"]), (&json!("p"), &json!(group)));
+    let response = cluster.post(&path, to("worker-2")).await;
+    assert_eq!((response.status, &response.body["status"]), (202, &json!("started")), "{response:?}");
+    assert_eq!((&response.body["pipeline"], &response.body["group_id"]), (&json!("p"), &json!(group)));
     assert_eq!(cluster.worker_of(&group), "worker-2");
-    let id = answer.body["migration_id"].as_str().expect("it has an id");
+    let id = response.body["migration_id"].as_str().expect("it has an id");
     let shown = cluster.get(&format!("/migrations/{id}")).await.body;
     assert_eq!((&shown["status"], &shown["reason"]), (&json!("completed"), &json!("manual")));
     for (path, target, status, code) in [
@@ -167,8 +169,8 @@ async fn manual_migration_moves_pipeline() {
         ("/pipelines/nobody/p/migrate", "worker-1", 404, "group_not_found"),
         ("/pipelines/g/q/migrate", "worker-1", 404, "pipeline_not_found"),
     ] {
-        let answer = cluster.post(path, to(target)).await;
-        assert_eq!((answer.status, &answer.body["code"]), (status, &json!(code)), "{path} {target}");
+        let response = cluster.post(path, to(target)).await;
+        assert_eq!((response.status, &response.body["code"]), (status, &json!(code)), "{path} {target}");
     }
     assert_eq!(cluster.get("/migrations/none").await.body["code"], "migration_not_found");
 }
@@ -243,8 +245,8 @@ async fn rebalance_spreads_pipelines() {
         cluster.deploy(name).await;
     }
     cluster.worker("worker-2", "http://worker-2:9000", 2);
-    let answer = cluster.call("POST", "/rebalance", None).await;
-    assert_eq!((answer.status, &answer.body["migrations_started"]), (200, &json!(2)), "{answer:?}");
+    let response = cluster.call("POST", "/rebalance", None).await;
+    assert_eq!((response.status, &response.body["migrations_started"]), (200, &json!(2)), "{response:?}");
     let state = cluster.state();
     for (worker, count) in [("worker-1", 2), ("worker-2", 2)] {
         assert_eq!(state.placed_on(&WorkerId::new(worker)).len(), count, "{worker}");

@@ -14,13 +14,16 @@ fn registration(name: &str) -> Value {
 #[tokio::test]
 async fn worker_registers_and_sends_heartbeats() {
     let cluster = Cluster::with_workers(1);
-    let answer = cluster.post("/workers/register", registration("w")).await;
-    assert_eq!(answer.status, 201);
-    assert_eq!(answer.body["worker_id"], "w");
-    assert_eq!((&answer.body["status"], &answer.body["heartbeat_interval_secs"]), (&json!("registered"), &json!(5)));
+    let response = cluster.post("/workers/register", registration("w")).await;
+    assert_eq!(response.status, 201);
+    assert_eq!(response.body["worker_id"], "w");
+    assert_eq!(
+        (&response.body["status"], &response.body["heartbeat_interval_secs"]),
+        (&json!("registered"), &json!(5))
+    );
     let beat = json!({"events_processed": 7, "pipelines_running": 1, "pipeline_metrics": []});
-    let answer = cluster.post("/workers/w/heartbeat", beat.clone()).await;
-    assert_eq!((answer.status, answer.body), (200, json!({"acknowledged": true})));
+    let response = cluster.post("/workers/w/heartbeat", beat.clone()).await;
+    assert_eq!((response.status, response.body), (200, json!({"acknowledged": true})));
     assert_eq!(cluster.fake.beats.lock().len(), 2);
     let unknown = cluster.post("/workers/x/heartbeat", beat).await;
     assert_eq!((unknown.status, &unknown.body["code"]), (404, &json!("worker_not_found")));
@@ -58,10 +61,10 @@ async fn invalid_registrations_are_rejected() {
     ] {
         let mut body = registration("w");
         body[key] = value;
-        let answer = cluster.post("/workers/register", body).await;
-        assert_eq!((answer.status, &answer.body["code"]), (400, &json!("bad_request")), "{key}: {answer:?}");
-        let says = |word| answer.body["error"].as_str().is_some_and(|error| error.contains(word));
-        assert!(key != "address" || says("address"), "{answer:?}");
+        let response = cluster.post("/workers/register", body).await;
+        assert_eq!((response.status, &response.body["code"]), (400, &json!("bad_request")), "{key}: {response:?}");
+        let mentions = |word| response.body["error"].as_str().is_some_and(|error| error.contains(word));
+        assert!(key != "address" || mentions("address"), "{response:?}");
     }
     assert!(cluster.state().workers.is_empty());
     for address in ["https://w.example", "http://[::1]:9000/", "worker_1:9000"] {
@@ -90,8 +93,8 @@ async fn rest_registration_cannot_replace_connected_worker() {
         for instance in [json!(null), json!(Uuid::from_u128(1)), json!(Uuid::from_u128(9))] {
             let mut body = registration("worker-1");
             body["instance"] = instance;
-            let answer = cluster.post("/workers/register", body).await;
-            assert_eq!((answer.status, &answer.body["code"]), (409, &json!("worker_connected")), "{answer:?}");
+            let response = cluster.post("/workers/register", body).await;
+            assert_eq!((response.status, &response.body["code"]), (409, &json!("worker_connected")), "{response:?}");
         }
         assert_eq!(cluster.state(), before);
     }
@@ -134,14 +137,14 @@ async fn drains_worker() {
         fake.apply(Change::Deregister { worker: WorkerId::new("worker-1") });
     });
     let start = Instant::now();
-    let answer = cluster.post(&format!("/workers/{source}/drain"), json!({"timeout_secs": 30})).await;
-    assert_eq!(answer.body, json!({"worker_id": source, "pipelines_migrated": 1, "status": "drained"}));
+    let response = cluster.post(&format!("/workers/{source}/drain"), json!({"timeout_secs": 30})).await;
+    assert_eq!(response.body, json!({"worker_id": source, "pipelines_migrated": 1, "status": "drained"}));
     assert_eq!(start.elapsed().as_secs(), 2, "until the successor takes records");
     assert!(!cluster.state().workers.contains_key(&WorkerId::new(&source)), "the worker is deregistered");
     assert_eq!(cluster.get(&format!("/workers/{source}")).await.status, 404);
     // No body is needed.
-    let answer = cluster.call("POST", "/workers/worker-2/drain", None).await;
-    assert_eq!(answer.body["status"], "draining", "no other worker can take over");
+    let response = cluster.call("POST", "/workers/worker-2/drain", None).await;
+    assert_eq!(response.body["status"], "draining", "no other worker can take over");
     assert_eq!(start.elapsed().as_secs(), 62, "the default drain timeout");
     let again = cluster.call("POST", "/workers/worker-2/drain", None).await;
     assert_eq!((again.status, &again.body["pipelines_migrated"]), (200, &json!(0)));

@@ -98,8 +98,8 @@ fn followers_match_independent_runs() {
         let records: Vec<Record> = (0..count as i64).map(record).collect();
         let size = 1 + random(&mut seed, 12) as usize;
         let checkpoint = random(&mut seed, 12) as usize;
-        let (expected, own) = found(alone.clone(), &records, size, 0);
-        let (lines, context) = found_over_checkpoint(pattern.clone(), &records, size, 0, checkpoint);
+        let (expected, own) = run_pattern(alone.clone(), &records, size, 0);
+        let (lines, context) = run_with_checkpoint(pattern.clone(), &records, size, 0, checkpoint);
         assert_eq!(lines, expected, "round {round}: {pattern:?}\n{records:?}");
         let dropped =
             |context: &crate::operators::OperatorContext| context.shared.counters.run_dropped.load(Ordering::Relaxed);
@@ -118,7 +118,7 @@ fn shared_captures_are_stored_once() {
     let context = context(sequence("A+ B C"), 0);
     let rarog_lang::plan::Op::Sequence(plan) = &context.node().op else { panic!("the node is a sequence") };
     let mut operator = Operation::new(&plan.clone(), &context).unwrap();
-    let mut give = |seq: u64, letter: char| {
+    let mut feed = |seq: u64, letter: char| {
         let records: Vec<Record> = (0..1000).map(|number| Record(letter, number, 0, seq as i64)).collect();
         let chunk = Chunk { seq, clocks: vec![seq as i64 * SECOND; 1000], ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
@@ -128,9 +128,9 @@ fn shared_captures_are_stored_once() {
         let of = runs.partition(partition);
         (of.runs, of.captured, runs.of_partition(partition).count())
     };
-    assert_eq!(give(1, 'A'), (1000, 1000, 1));
-    assert_eq!(give(2, 'A'), (2000, 2000, 1));
-    assert_eq!(give(3, 'B'), (2000, 2001, 1));
+    assert_eq!(feed(1, 'A'), (1000, 1000, 1));
+    assert_eq!(feed(2, 'A'), (2000, 2000, 1));
+    assert_eq!(feed(3, 'B'), (2000, 2001, 1));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn capture_limit_drops_oldest_runs() {
     event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Gt, Box::new(column(0)), Box::new(Expr::Of(0, 0))));
     let mut records: Vec<Record> = (0..1500).map(|number| Record('A', number, 0, 1)).collect();
     records.push(Record('B', 0, 0, 2));
-    let (lines, context) = found(pattern, &records, 500, 0);
+    let (lines, context) = run_pattern(pattern, &records, 500, 0);
     let dropped = context.shared.counters.run_dropped.load(Ordering::Relaxed);
     // Together they would have 1500 * 1501 / 2 records; each of the oldest has nearly 1500 of them.
     assert!((80..100).contains(&dropped), "{dropped}");

@@ -109,9 +109,9 @@ pub fn column(column: u32) -> Expr {
     Expr::Column(column)
 }
 
-struct Quiet(Mutex<Vec<String>>);
+struct RecordingHost(Mutex<Vec<String>>);
 
-impl Host for Quiet {
+impl Host for RecordingHost {
     fn completed(&self, _: CompletedChunk) {}
     fn dead(&self, record: DeadRecord) {
         self.0.lock().push(record.reason.to_string());
@@ -125,9 +125,9 @@ impl Host for Quiet {
 }
 
 /// An empty intake, because the tests pass rows to the operator directly.
-struct Nothing;
+struct EmptyIntake;
 
-impl Intake for Nothing {
+impl Intake for EmptyIntake {
     fn pull(&self) -> PullResult {
         PullResult::End
     }
@@ -170,9 +170,9 @@ pub fn context(mut sequence: Sequence, out_of_order: i64) -> OperatorContext {
     let clock_mode = ClockMode { sources: 1, replay: true };
     let job = PipelineJob {
         plan: Arc::new(plan),
-        host: Arc::new(Quiet(Mutex::default())),
+        host: Arc::new(RecordingHost(Mutex::default())),
         counters,
-        intake: Arc::new(Nothing),
+        intake: Arc::new(EmptyIntake),
         clock_mode,
         start: StartPoint::default(),
     };
@@ -196,8 +196,13 @@ pub fn rows(records: &[Record], name: char) -> Option<Rows> {
 }
 
 /// Runs a sequence. Returns its matches, such as `(1,[2,3])@4` with times in s, and the context with its counters.
-pub fn found(sequence: Sequence, records: &[Record], size: usize, out_of_order: i64) -> (Vec<String>, OperatorContext) {
-    found_over_checkpoint(sequence, records, size, out_of_order, usize::MAX)
+pub fn run_pattern(
+    sequence: Sequence,
+    records: &[Record],
+    size: usize,
+    out_of_order: i64,
+) -> (Vec<String>, OperatorContext) {
+    run_with_checkpoint(sequence, records, size, out_of_order, usize::MAX)
 }
 
 fn operator(context: &OperatorContext) -> Operation {
@@ -206,7 +211,7 @@ fn operator(context: &OperatorContext) -> Operation {
 }
 
 /// Like [`run_pattern`], but snapshots and restores the operator after chunk `checkpoint`.
-pub fn found_over_checkpoint(
+pub fn run_with_checkpoint(
     sequence: Sequence,
     records: &[Record],
     size: usize,

@@ -81,7 +81,7 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
     let mut interpreter = SequenceInterpreter::new(Arc::from([]));
     let predicate = Predicate::of(&[], Some(condition));
     for row in 0..2 {
-        let tried = RunView {
+        let view = RunView {
             event: Some(EventRow { rows: &rows, row, layout: &layout }),
             slots: &[chain, CaptureChain::EMPTY],
             buffer: &buffer,
@@ -91,8 +91,8 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
             inner: &inner,
             results: &[],
         };
-        let expected = interpreter.holds(condition, &tried);
-        prop_assert_eq!(predicate.holds(&tried, &mut interpreter), expected, "row {}", row);
+        let expected = interpreter.holds(condition, &view);
+        prop_assert_eq!(predicate.holds(&view, &mut interpreter), expected, "row {}", row);
     }
     Ok(())
 }

@@ -53,13 +53,14 @@ pub struct TrendRules {
 impl TrendRules {
     pub fn new(sequence: &Sequence, automaton: &Automaton) -> TrendRules {
         let reads = sequence.captured_reads();
-        let is_read = |taker: usize, read: &Expr| {
-            automaton.takers[taker].conditions.iter().any(|condition| has_part(condition, read))
+        let is_read = |matcher: usize, read: &Expr| {
+            automaton.matchers[matcher].conditions.iter().any(|condition| has_part(condition, read))
         };
         let own = automaton.states.iter().map(|state| {
-            let switches = state.switches.iter().map(|(taker, _)| *taker);
-            let takers = state.guards.iter().copied().chain(switches).chain(state.candidates.iter().map(|of| of.taker));
-            reads.iter().map(|read| takers.clone().any(|taker| is_read(taker, read))).collect()
+            let switches = state.switches.iter().map(|(matcher, _)| *matcher);
+            let matchers =
+                state.guards.iter().copied().chain(switches).chain(state.candidates.iter().map(|of| of.matcher));
+            reads.iter().map(|read| matchers.clone().any(|matcher| is_read(matcher, read))).collect()
         });
         let mut live: Vec<Vec<bool>> = own.collect();
         let mut changed = true;
@@ -74,7 +75,7 @@ impl TrendRules {
                 }
             }
         }
-        TrendRules { reads, live, has_step_limits: automaton.takers.iter().any(|taker| taker.within.is_some()) }
+        TrendRules { reads, live, has_step_limits: automaton.matchers.iter().any(|matcher| matcher.within.is_some()) }
     }
 
     pub fn beginning(&self, state: u32) -> RunIdentity {
@@ -136,7 +137,7 @@ impl RecordAccess for MergedRunView<'_> {
 
 /// An event's contribution to the trends in which one matcher captures it.
 #[derive(Default)]
-pub struct TakerShare {
+pub struct MatcherShare {
     /// Each value with its measure, and whether the measure tracks extremes.
     pub values: Vec<(usize, Value, bool)>,
     pub events: Vec<(usize, Arc<StepEvent>)>,
@@ -145,7 +146,7 @@ pub struct TakerShare {
     pub is_used: bool,
 }
 
-impl TakerShare {
+impl MatcherShare {
     #[inline]
     pub fn add_to(&self, tally: &mut Tally) {
         for (measure, value, has_extremes) in &self.values {
@@ -163,8 +164,8 @@ pub struct TrendStep<'s> {
     pub incoming: &'s IncomingRecord<'s>,
     pub event: EventRow<'s>,
     pub interpreter: &'s mut SequenceInterpreter,
-    /// Indexed like [`Automaton::takers`].
-    pub shares: &'s mut [TakerShare],
+    /// Indexed like [`Automaton::matchers`].
+    pub shares: &'s mut [MatcherShare],
     /// The runs that captured the event, each with its matcher and its tally before the event, and the number of
     /// entries in use.
     pub moved: (Vec<(RunIdentity, usize, Tally)>, usize),
@@ -177,16 +178,20 @@ impl TrendStep<'_> {
     }
 
     #[inline]
-    pub fn takes(&mut self, taker: usize, run: &RunIdentity, start: i64) -> bool {
-        let taker = &self.incoming.automaton.takers[taker];
+    pub fn accepts(&mut self, matcher: usize, run: &RunIdentity, start: i64) -> bool {
+        let matcher = &self.incoming.automaton.matchers[matcher];
         let view = MergedRunView { event: self.event, reads: &self.rules.reads, remembered: &run.remembered, start };
-        self.incoming.passes(taker)
-            && taker.within.is_none_or(|within| self.incoming.time().saturating_sub(run.last) <= within)
-            && taker
+        self.incoming.passes(matcher)
+            && matcher.within.is_none_or(|within| self.incoming.time().saturating_sub(run.last) <= within)
+            && matcher
                 .monotone
                 .iter()
                 .all(|(_, column, _)| column.is_some_and(|column| view.column(column) != Value::Null))
-            && taker.unsure.iter().chain(&taker.conditions).all(|condition| self.interpreter.holds(condition, &view))
+            && matcher
+                .recheck
+                .iter()
+                .chain(&matcher.conditions)
+                .all(|condition| self.interpreter.holds(condition, &view))
     }
 
     pub fn advance(&mut self, cohort: &mut Cohort) {
@@ -213,10 +218,10 @@ impl TrendStep<'_> {
         let mut number = run.state;
         loop {
             let state = states.get(number as usize).filter(|state| !state.is_final)?;
-            if state.guards.iter().any(|guard| self.takes(*guard, run, start)) {
+            if state.guards.iter().any(|guard| self.accepts(*guard, run, start)) {
                 return None;
             }
-            let Some((_, next)) = state.switches.iter().find(|(taker, _)| self.takes(*taker, run, start)) else {
+            let Some((_, next)) = state.switches.iter().find(|(matcher, _)| self.accepts(*matcher, run, start)) else {
                 break;
             };
             number = *next;
@@ -226,7 +231,7 @@ impl TrendStep<'_> {
         for candidate in &states[number as usize].candidates {
             if taken != Some(candidate.step.element)
                 && (stays || candidate.step.forks)
-                && self.takes(candidate.taker, run, start)
+                && self.accepts(candidate.matcher, run, start)
             {
                 (taken, stays) = (Some(candidate.step.element), stays && candidate.step.forks);
                 self.capture(candidate, run, tally);
@@ -237,43 +242,44 @@ impl TrendStep<'_> {
 
     #[inline]
     pub fn capture(&mut self, candidate: &Candidate, run: &RunIdentity, tally: &Tally) {
-        let share = &mut self.shares[candidate.taker];
+        let share = &mut self.shares[candidate.matcher];
         share.is_used = true;
         if candidate.step.emits || candidate.step.next.is_none() {
             share.completed.merge(tally);
         }
         let Some(state) = candidate.step.next else { return };
-        self.remember(candidate.taker, run, state);
+        self.remember(candidate.matcher, run, state);
         let (moved, used) = &mut self.moved;
         // Most runs of a cohort move to the same few identities.
         let recent = moved[..*used]
             .iter_mut()
             .rev()
             .take(4)
-            .find(|(run, taker, _)| *taker == candidate.taker && *run == self.next);
+            .find(|(run, matcher, _)| *matcher == candidate.matcher && *run == self.next);
         if let Some((.., known)) = recent {
             return known.merge(tally);
         }
         moved.resize_with(moved.len().max(*used + 1), Default::default);
-        let (run, taker, fresh) = &mut moved[*used];
+        let (run, matcher, fresh) = &mut moved[*used];
         std::mem::swap(run, &mut self.next);
-        (*taker, *used) = (candidate.taker, *used + 1);
+        (*matcher, *used) = (candidate.matcher, *used + 1);
         fresh.clear();
         fresh.merge(tally);
     }
 
     /// Computes in `next` the identity of a run after a capture.
     #[inline]
-    fn remember(&mut self, taker: usize, run: &RunIdentity, state: u32) {
-        let taker = &self.incoming.automaton.takers[taker];
+    fn remember(&mut self, matcher: usize, run: &RunIdentity, state: u32) {
+        let matcher = &self.incoming.automaton.matchers[matcher];
         let EventRow { rows, row, .. } = self.event;
         (self.next.state, self.next.last) = (state, if self.rules.has_step_limits { self.incoming.time() } else { 0 });
         self.next.remembered.clear();
         for ((read, before), is_live) in
             self.rules.reads.iter().zip(&run.remembered).zip(&self.rules.live[state as usize])
         {
-            let into =
-                |slot: &u32| std::iter::once(&taker.into).chain(&taker.member).find(|into| into.slot == *slot as usize);
+            let into = |slot: &u32| {
+                std::iter::once(&matcher.into).chain(&matcher.member).find(|into| into.slot == *slot as usize)
+            };
             let value = |slot, column: &u32| {
                 Some(into(slot)?.columns[*column as usize].map_or(Value::Null, |of| rows.columns[of as usize].get(row)))
             };
@@ -300,8 +306,8 @@ impl TrendStep<'_> {
     #[inline]
     pub fn settle(&mut self, runs: &mut MergedRuns) {
         let used = std::mem::take(&mut self.moved.1);
-        for (run, taker, tally) in &mut self.moved.0[..used] {
-            self.shares[*taker].add_to(tally);
+        for (run, matcher, tally) in &mut self.moved.0[..used] {
+            self.shares[*matcher].add_to(tally);
             match runs.get_mut(run) {
                 Some(known) => known.merge(tally),
                 None => _ = runs.insert(run.clone(), tally.clone()),

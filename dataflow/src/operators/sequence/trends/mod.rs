@@ -7,8 +7,8 @@
 mod merged_runs;
 mod tally;
 
-use super::automaton::{Automaton, Taker, TakerSlot};
-use super::engine::{IncomingRecord, began};
+use super::automaton::{Automaton, CaptureTarget, StepMatcher};
+use super::engine::{IncomingRecord, arrival_of};
 use super::matches::{MatchItems, MatchPosition};
 use super::predicate::SequenceInterpreter;
 use super::reached;
@@ -22,7 +22,7 @@ use crate::operators::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use crate::operators::grid::{Grid, clamp};
 use crate::operators::{KeyColumns, OperatorContext, partition_text};
 use crate::trace::RowPart;
-use merged_runs::{Cohort, MergedRuns, RunIdentity, TakerShare, TrendRules, TrendStep};
+use merged_runs::{Cohort, MatcherShare, MergedRuns, RunIdentity, TrendRules, TrendStep};
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::plan::{Capture, Expr, Sequence, Trends};
 use rarog_lang::value::Value;
@@ -54,7 +54,7 @@ pub struct TrendEngine {
     pub keys: ExpiringKeys<KeyTrends>,
     /// The keys with trends in each window, by window end.
     due: BTreeMap<i64, Vec<Arc<[Value]>>>,
-    shares: Vec<TakerShare>,
+    shares: Vec<MatcherShare>,
 }
 
 struct TrendPlan {
@@ -97,7 +97,7 @@ impl TrendEngine {
                 slots,
             }),
             due: BTreeMap::new(),
-            shares: automaton.takers.iter().map(|_| TakerShare::default()).collect(),
+            shares: automaton.matchers.iter().map(|_| MatcherShare::default()).collect(),
         }
     }
 
@@ -151,11 +151,11 @@ impl TrendEngine {
             moved: Default::default(),
             next: RunIdentity::default(),
         };
-        for (index, taker) in automaton.takers.iter().enumerate() {
-            step.shares[index] = if incoming.passes(taker) {
-                plan.share(taker, &mut step, of_key.events, context)
+        for (index, matcher) in automaton.matchers.iter().enumerate() {
+            step.shares[index] = if incoming.passes(matcher) {
+                plan.share(matcher, &mut step, of_key.events, context)
             } else {
-                TakerShare::default()
+                MatcherShare::default()
             };
         }
         for cohort in &mut of_key.cohorts {
@@ -164,8 +164,8 @@ impl TrendEngine {
         of_key.cohorts.push_back(Cohort { start: time, runs: begin(&mut step) });
         of_key.drop_excess(automaton.max_runs, context);
         let mut completed = Tally::default();
-        for (share, taker) in self.shares.iter_mut().zip(&automaton.takers).filter(|(share, _)| share.is_used) {
-            of_key.traced.extend(trace.map(|trace| (time, (taker.into.slot as u32, trace.cause.0))));
+        for (share, matcher) in self.shares.iter_mut().zip(&automaton.matchers).filter(|(share, _)| share.is_used) {
+            of_key.traced.extend(trace.map(|trace| (time, (matcher.into.slot as u32, trace.cause.0))));
             let mut tally = std::mem::take(&mut share.completed);
             if !tally.is_empty() {
                 share.add_to(&mut tally);
@@ -173,8 +173,9 @@ impl TrendEngine {
             }
         }
         for end in plan.grid.ends(time.into()).map(clamp).take_while(|_| !completed.is_empty()) {
-            let open =
-                || (self.due.entry(end).or_default().push(of_key.key.clone()), (began(incoming), Tally::default())).1;
+            let open = || {
+                (self.due.entry(end).or_default().push(of_key.key.clone()), (arrival_of(incoming), Tally::default())).1
+            };
             of_key.windows.entry(end).or_insert_with(open).1.merge(&completed);
         }
     }
@@ -226,9 +227,9 @@ fn begin(step: &mut TrendStep) -> MergedRuns {
         let mut taken = None;
         for candidate in &automaton.states[alternative.first as usize].candidates {
             let is_ended = |step: &mut TrendStep| {
-                candidate.step.unless.iter().any(|until| step.takes(automaton.untils[*until as usize], &run, time))
+                candidate.step.unless.iter().any(|until| step.accepts(automaton.untils[*until as usize], &run, time))
             };
-            if taken != Some(candidate.step.element) && step.takes(candidate.taker, &run, time) && !is_ended(step) {
+            if taken != Some(candidate.step.element) && step.accepts(candidate.matcher, &run, time) && !is_ended(step) {
                 taken = Some(candidate.step.element);
                 step.capture(candidate, &run, &Tally::one());
             }
@@ -251,19 +252,25 @@ impl KeyTrends {
 
 impl TrendPlan {
     /// `number` is the event's index within its key.
-    fn share(&self, taker: &Taker, step: &mut TrendStep, number: i64, context: &OperatorContext) -> TakerShare {
+    fn share(
+        &self,
+        matcher: &StepMatcher,
+        step: &mut TrendStep,
+        number: i64,
+        context: &OperatorContext,
+    ) -> MatcherShare {
         let inputs = &context.node().inputs;
         let event = step.event;
-        let mut share = TakerShare::default();
+        let mut share = MatcherShare::default();
         for (measure, arguments) in self.trends.measures.iter().enumerate() {
             let own = arguments
                 .iter()
-                .find(|of| of.slot as usize == taker.into.slot && inputs[of.input as usize] == inputs[taker.port]);
+                .find(|of| of.slot as usize == matcher.into.slot && inputs[of.input as usize] == inputs[matcher.port]);
             share
                 .values
                 .extend(own.map(|argument| (measure, step.eval(&argument.value), self.trends.has_extremes(measure))));
         }
-        let kept = |into: &TakerSlot| {
+        let kept = |into: &CaptureTarget| {
             let (_, is_whole, is_first) = *self.slots.get(into.slot).filter(|(is_kept, ..)| *is_kept)?;
             let values = StepEvent::values(&into.columns, event.rows, event.row);
             let whole = if is_whole { event.record() } else { Value::Null };
@@ -271,7 +278,7 @@ impl TrendPlan {
             let time = step.incoming.time();
             Some((into.slot, Arc::new(StepEvent { order, time, values, whole })))
         };
-        share.events = std::iter::once(&taker.into).chain(&taker.member).filter_map(kept).collect();
+        share.events = std::iter::once(&matcher.into).chain(&matcher.member).filter_map(kept).collect();
         share
     }
 }

@@ -44,28 +44,28 @@ impl DraftView<'_, '_> {
         let keyed = if groups { BTreeSet::new() } else { self.keyed_inputs(extension, tables) };
         for ((input, table), number) in inputs.iter().zip(tables).zip(0..) {
             let prefix = (inputs.len() > 1).then(|| &*alias(input).name);
-            self.take_rows(extension, number, prefix, table, keyed.contains(&number), keeps_fields);
+            self.add_input_columns(extension, number, prefix, table, keyed.contains(&number), keeps_fields);
         }
     }
 
     /// Classifies the conjuncts of a condition. `own` is the input whose clause contains it.
     fn join_condition(&mut self, extension: ExtensionId, condition: &AstExpr, own: Option<u32>) {
         let mut parts = Vec::new();
-        let refusals = self.chain.expressions.refusals();
+        let error_count = self.chain.expressions.error_count();
         conjuncts::split(self.condition(condition), &mut parts);
         let kind = self.view.kind;
-        let may_go = |input: &u32| own == Some(*input) || !kind.keeps(*input);
+        let can_push_down = |input: &u32| own == Some(*input) || !kind.keeps(*input);
         for part in parts {
             let side = |value: &Expr| Some((self.only_input(extension, value)?, value.clone()));
             let sides = conjuncts::equality(&part).and_then(|(left, right)| Some([side(left)?, side(right)?]));
             if let Some(sides) = sides.filter(|[left, right]| left.0 != right.0) {
                 self.view.equalities.push(sides);
-            } else if let Some(input) = self.only_input(extension, &part).filter(may_go) {
+            } else if let Some(input) = self.only_input(extension, &part).filter(can_push_down) {
                 let known = &mut self.view.conditions[input as usize];
                 *known = conjuncts::all(known.take().into_iter().chain([part]));
             } else if kind == JoinKind::Inner {
                 self.view.steps.push((ViewStep::Filter(part), self.view.joined));
-            } else if self.chain.expressions.refusals() == refusals {
+            } else if self.chain.expressions.error_count() == error_count {
                 let problem =
                     Diagnostic::new("E0704", condition.span, "an outer join of tables supports only == conditions");
                 self.chain.expressions.report(problem.help("move the other conditions to a .where after it"));
@@ -84,18 +84,18 @@ impl DraftView<'_, '_> {
     /// are omitted.
     fn keyed_inputs(&self, extension: ExtensionId, tables: &[KnownTable]) -> BTreeSet<u32> {
         let all: BTreeSet<u32> = (0..).take(tables.len()).collect();
-        let follows = |input: u32, known: &BTreeSet<u32>| {
+        let is_determined = |input: u32, known: &BTreeSet<u32>| {
             tables[input as usize].key.iter().all(|(part, _)| {
                 let field = ColumnSource::Field(input, part.clone());
                 let is_part = |value: &Expr| matches!(value, Expr::Column(column) if *self.chain.graph.source_of(extension, *column) == field);
-                let gives = |own: &(u32, Expr), other: &(u32, Expr)| is_part(&own.1) && known.contains(&other.0);
-                self.view.equalities.iter().any(|[left, right]| gives(left, right) || gives(right, left))
+                let determines = |own: &(u32, Expr), other: &(u32, Expr)| is_part(&own.1) && known.contains(&other.0);
+                self.view.equalities.iter().any(|[left, right]| determines(left, right) || determines(right, left))
             })
         };
         let mut keyed = all.clone();
         for &input in all.iter().rev().filter(|input| !self.view.kind.keeps(**input)) {
             let mut known: BTreeSet<u32> = keyed.iter().copied().filter(|other| *other != input).collect();
-            while let Some(next) = all.difference(&known).copied().find(|next| follows(*next, &known)) {
+            while let Some(next) = all.difference(&known).copied().find(|next| is_determined(*next, &known)) {
                 known.insert(next);
             }
             if known == all {
@@ -106,7 +106,7 @@ impl DraftView<'_, '_> {
     }
 
     /// Adds an input's key and fields to the joined rows.
-    fn take_rows(
+    fn add_input_columns(
         &mut self,
         extension: ExtensionId,
         input: u32,
@@ -117,7 +117,8 @@ impl DraftView<'_, '_> {
     ) {
         let named = |name: &Arc<str>| prefix.map_or_else(|| name.clone(), |prefix| format!("{prefix}_{name}").into());
         let mut field = |name: Arc<str>, ty: &Type, source: ColumnSource| {
-            let value = Expr::Column(self.chain.graph.sourced(extension, source, column(name.clone(), ty.clone())));
+            let value =
+                Expr::Column(self.chain.graph.column_for_source(extension, source, column(name.clone(), ty.clone())));
             TableField { name, ty: ty.clone(), value }
         };
         for ((name, ty), part) in table.key.iter().zip(0..).filter(|_| has_key) {

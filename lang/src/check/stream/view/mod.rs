@@ -20,7 +20,7 @@ use crate::plan::{ColumnSources, Expr, StreamId, Table, View};
 use crate::span::Span;
 
 /// The maximum number of tables in a join.
-const JOINED_TABLES: usize = 16;
+const MAX_JOINED_TABLES: usize = 16;
 
 /// A view under construction.
 struct DraftView<'c, 'a> {
@@ -88,12 +88,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 Diagnostic::new("E0907", *word, "outer joins of more than two inputs are not supported yet")
                     .help("join two of them, then join that view with the third")
             }
-            StreamSource::Join(_, word, inputs) if inputs.len() > JOINED_TABLES => {
-                Diagnostic::new("E0704", *word, format!("a view joins at most {JOINED_TABLES} tables"))
+            StreamSource::Join(_, word, inputs) if inputs.len() > MAX_JOINED_TABLES => {
+                Diagnostic::new("E0704", *word, format!("a view joins at most {MAX_JOINED_TABLES} tables"))
                     .help("join some of them, then join that view with the others")
             }
             StreamSource::Join(kind, _, inputs) => {
-                self.refuse_double_inputs(inputs);
+                self.report_duplicate_inputs(inputs);
                 return Some((*kind, inputs.clone()));
             }
             _ => Diagnostic::new("E0702", ast.name.span, "a view reads a table, a view, or a join of them")
@@ -108,13 +108,13 @@ impl DraftView<'_, '_> {
     /// Checks a condition over the rows.
     fn condition(&mut self, condition: &AstExpr) -> Expr {
         let checked = self.chain.condition(condition);
-        self.refuse_time(&checked, condition.span);
+        self.reject_event_metadata(&checked, condition.span);
         checked
     }
 
     /// Reports E0704 if `expr` reads the event time or type, because it must have the same value when the row is
     /// retracted.
-    fn refuse_time(&mut self, expr: &Expr, span: Span) {
+    fn reject_event_metadata(&mut self, expr: &Expr, span: Span) {
         let without_keys = expr.map(&|part| matches!(part, Expr::Key(_)).then_some(Expr::Record));
         if conjuncts::reads(&without_keys).other {
             let problem =

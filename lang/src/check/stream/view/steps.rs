@@ -7,7 +7,7 @@ use crate::check::stream::graph::{column, count, hidden};
 use crate::check::stream::items::RecordItem;
 use crate::check::stream::shape::RecordShape;
 use crate::check::stream::table::{allowed, duration};
-use crate::check::stream::windows::counted;
+use crate::check::stream::windows::implicit_count_name;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Aggregate, CHANGE_MEMBER, ColumnDef, Expr, Key, LayoutId, Op, Table, TableField, ViewStep};
 use crate::value::Type;
@@ -21,7 +21,7 @@ impl DraftView<'_, '_> {
     pub(super) fn steps(mut self) -> Option<(Table, Option<i64>)> {
         let mut ops = self.chain.ast.ops.iter().peekable();
         while let Some(op) = ops.next() {
-            self.chain.once(op);
+            self.chain.check_once(op);
             let (word, args) = allowed(op, ChainKind::View, &OPERATORS, self.chain.expressions)?;
             match &*word.name {
                 "on" => {}
@@ -55,7 +55,7 @@ impl DraftView<'_, '_> {
         (self.table.fields, self.table.others) = (Vec::new(), None);
         for RecordItem { name, arg } in self.chain.named_items(args, |_| None) {
             let typed = self.chain.check(&arg.value);
-            self.refuse_time(&typed.expr, arg.value.span);
+            self.reject_event_metadata(&typed.expr, arg.value.span);
             self.table.fields.push(TableField { name: name.name, ty: typed.ty, value: typed.expr });
         }
         self.project();
@@ -72,14 +72,14 @@ impl DraftView<'_, '_> {
     }
 
     fn aggregate(&mut self, word: &Ident, keys: Vec<(Key, Type)>, args: &[Arg]) {
-        let part = |((key, ty), place): (&(Key, Type), u32)| TableField {
+        let part = |((key, ty), index): (&(Key, Type), u32)| TableField {
             name: key.name.clone(),
             ty: ty.clone(),
-            value: Expr::Key(place),
+            value: Expr::Key(index),
         };
         self.table.key = keys.iter().zip(0..).map(part).collect();
         (self.table.fields, self.table.others) = (self.table.key.clone(), None);
-        let items = self.chain.named_items(args, counted);
+        let items = self.chain.named_items(args, implicit_count_name);
         let mut scope = AggregateScope::new(self.chain.graph, &self.chain.record, &keys, false);
         scope.is_view = true;
         for RecordItem { name, arg } in items {
@@ -91,7 +91,7 @@ impl DraftView<'_, '_> {
         let (items, layout) = self.replace();
         let arguments = calls.iter().flat_map(|call| &call.argument);
         let all = keys.iter().map(|(key, _)| &key.value).chain(arguments).chain(&items);
-        self.refuse_time(&Expr::Array(all.cloned().collect()), word.span);
+        self.reject_event_metadata(&Expr::Array(all.cloned().collect()), word.span);
         self.view.steps.push((ViewStep::Aggregate(keys, Aggregate { calls, items }), layout));
     }
 
@@ -110,12 +110,12 @@ impl DraftView<'_, '_> {
         let mut items: Vec<Expr> = fields
             .iter_mut()
             .zip(0..)
-            .map(|(field, place)| std::mem::replace(&mut field.value, Expr::Column(place)))
+            .map(|(field, index)| std::mem::replace(&mut field.value, Expr::Column(index)))
             .collect();
         self.view.key.clear();
         for part in key {
-            let place = items[..fields.len()].iter().position(|item| *item == part.value).unwrap_or(items.len());
-            if let Some(field) = fields.get(place) {
+            let index = items[..fields.len()].iter().position(|item| *item == part.value).unwrap_or(items.len());
+            if let Some(field) = fields.get(index) {
                 part.name = field.name.clone();
             } else {
                 while shape.fields.contains_key(&part.name) {
@@ -124,8 +124,8 @@ impl DraftView<'_, '_> {
                 columns.push(hidden_column(&part.name));
                 items.push(part.value.clone());
             }
-            part.value = Expr::Column(count(place));
-            self.view.key.push(count(place));
+            part.value = Expr::Column(count(index));
+            self.view.key.push(count(index));
         }
         if let Some(others) = others {
             columns.push(hidden_column("row"));

@@ -48,9 +48,9 @@ fn loop_iterations_cost_steps() {
         block(Stmt::For(1, int(1), vec![Stmt::For(1, int(4), vec![count(), Stmt::Continue]), count()])),
     ];
     // Applying the block also costs a step.
-    for (expr, turns) in loops.iter().zip([6, 6, 6]) {
-        assert_eq!(run_with(turns, expr), (Value::Int(5), false));
-        assert_eq!(run_with(turns - 1, expr), (Value::Null, true));
+    for (expr, steps) in loops.iter().zip([6, 6, 6]) {
+        assert_eq!(run_with(steps, expr), (Value::Int(5), false));
+        assert_eq!(run_with(steps - 1, expr), (Value::Null, true));
     }
     let mapped = Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[1, 2, 3])), lambda(0, local(0))]);
     assert_eq!(run_with(3, &mapped), (list(&[1, 2, 3]), false));
@@ -118,7 +118,7 @@ fn large_values_cost_steps() {
 fn long_bodies_and_large_results_cost_steps() {
     let text = |bytes: usize| Expr::Const(Value::Str("a".repeat(bytes).into()));
     let block = |stmts: Vec<Stmt>| Expr::Apply(vec![], Body::Block(stmts).into(), vec![]);
-    let turns = |body: Vec<Stmt>| block(vec![Stmt::For(1, int(100), body), ret(int(1))]);
+    let repeat = |body: Vec<Stmt>| block(vec![Stmt::For(1, int(100), body), ret(int(1))]);
     let doubled = |slot: u32| set(slot, Expr::Array(vec![local(slot), local(slot)]));
     let nested = |last: Expr| {
         let build = Stmt::For(1, int(16), vec![doubled(0), doubled(2)]);
@@ -128,7 +128,7 @@ fn long_bodies_and_large_results_cost_steps() {
         Expr::Call(Builtin::RangeFn, vec![int(100_000)]),
         Expr::Range(false, int(0).into(), int(100_000).into()),
         Expr::Call(Builtin::Replace, vec![text(8000), text(1), text(8000)]),
-        turns(vec![set(0, add(int(1), int(1))); 10_000]),
+        repeat(vec![set(0, add(int(1), int(1))); 10_000]),
         nested(binary(BinOp::Eq, local(0), local(2))),
         nested(Expr::Call(Builtin::ToString, vec![local(0)])),
     ];
@@ -136,7 +136,7 @@ fn long_bodies_and_large_results_cost_steps() {
         assert!(run_with(300, expr) == (Value::Null, true), "{}", &format!("{expr:?}")[..40]);
     }
     // One step covers a typical loop body.
-    assert_eq!(run_with(101, &turns(vec![set(0, add(int(1), int(1))); 50])), (Value::Int(1), false));
+    assert_eq!(run_with(101, &repeat(vec![set(0, add(int(1), int(1))); 50])), (Value::Int(1), false));
 }
 
 #[test]

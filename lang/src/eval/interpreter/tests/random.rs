@@ -207,10 +207,10 @@ impl Programs {
 
     /// Generates a `while` that counts its iterations in a dedicated slot.
     fn bounded_while(&mut self, depth: u32) -> Stmt {
-        let turns = Expr::Coalesce(local(COUNTER).into(), int(0).into());
-        let more = binary(BinOp::Lt, turns.clone(), int(6));
+        let iterations = Expr::Coalesce(local(COUNTER).into(), int(0).into());
+        let more = binary(BinOp::Lt, iterations.clone(), int(6));
         let condition = Expr::And(more.into(), Expr::Coalesce(self.boxed(depth), bool(true).into()).into());
-        let mut body = vec![set(COUNTER, add(turns, int(1)))];
+        let mut body = vec![set(COUNTER, add(iterations, int(1)))];
         body.extend(self.in_loop(depth));
         Stmt::While(condition, body)
     }

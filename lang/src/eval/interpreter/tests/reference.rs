@@ -5,7 +5,7 @@ use crate::eval::{access, builtin, convert::convert, ops};
 use crate::value::Map;
 
 /// An early exit from a block.
-pub(super) enum Leave {
+pub(super) enum EarlyExit {
     Return(Value),
     Break,
     Continue,
@@ -126,7 +126,7 @@ impl Reference<'_> {
 
     fn function_body(&mut self, stmts: &[Stmt]) -> Value {
         match self.block(stmts) {
-            Ok(value) | Err(Leave::Return(value)) => value,
+            Ok(value) | Err(EarlyExit::Return(value)) => value,
             Err(_) => panic!("break outside of a loop is not generated"),
         }
     }
@@ -140,11 +140,11 @@ impl Reference<'_> {
         convert(&callee.ret, value).unwrap_or_default()
     }
 
-    fn block(&mut self, stmts: &[Stmt]) -> Result<Value, Leave> {
+    fn block(&mut self, stmts: &[Stmt]) -> Result<Value, EarlyExit> {
         stmts.iter().try_fold(Value::Null, |_, stmt| self.stmt(stmt))
     }
 
-    fn stmt(&mut self, stmt: &Stmt) -> Result<Value, Leave> {
+    fn stmt(&mut self, stmt: &Stmt) -> Result<Value, EarlyExit> {
         match stmt {
             Stmt::Expr(expr) => return Ok(self.eval(expr)),
             Stmt::Set(slot, ty, value) => {
@@ -160,19 +160,19 @@ impl Reference<'_> {
                 return self.block(otherwise);
             }
             Stmt::For(slot, over, body) => {
-                for value in turns(self.eval(over)) {
+                for value in loop_values(self.eval(over)) {
                     self.store(*slot, value);
-                    if !self.turn(body)? {
+                    if !self.iteration(body)? {
                         break;
                     }
                 }
             }
-            Stmt::While(condition, body) => while self.eval(condition) == Value::Bool(true) && self.turn(body)? {},
+            Stmt::While(condition, body) => while self.eval(condition) == Value::Bool(true) && self.iteration(body)? {},
             Stmt::Return(value) => {
-                return Err(Leave::Return(value.as_ref().map_or(Value::Null, |value| self.eval(value))));
+                return Err(EarlyExit::Return(value.as_ref().map_or(Value::Null, |value| self.eval(value))));
             }
-            Stmt::Break => return Err(Leave::Break),
-            Stmt::Continue => return Err(Leave::Continue),
+            Stmt::Break => return Err(EarlyExit::Break),
+            Stmt::Continue => return Err(EarlyExit::Continue),
             Stmt::Emit(event, items) => {
                 let mut fields = Map::new();
                 for (name, item) in items {
@@ -188,16 +188,16 @@ impl Reference<'_> {
     }
 
     /// Runs one loop iteration. Returns `false` after `break`.
-    fn turn(&mut self, body: &[Stmt]) -> Result<bool, Leave> {
+    fn iteration(&mut self, body: &[Stmt]) -> Result<bool, EarlyExit> {
         match self.block(body) {
-            Ok(_) | Err(Leave::Continue) => Ok(true),
-            Err(Leave::Break) => Ok(false),
+            Ok(_) | Err(EarlyExit::Continue) => Ok(true),
+            Err(EarlyExit::Break) => Ok(false),
             Err(leave) => Err(leave),
         }
     }
 }
 
-fn turns(over: Value) -> Vec<Value> {
+fn loop_values(over: Value) -> Vec<Value> {
     match over {
         Value::Array(items) => items.to_vec(),
         Value::Map(map) => {

@@ -37,12 +37,12 @@ type ConnectorParams = Vec<(Arc<str>, Value)>;
 
 impl Chain<'_, '_> {
     pub(super) fn to(&mut self, word: &Ident, args: &[Arg]) {
-        let Some((connector, mut params)) = self.end_of(word, &TO, args) else {
+        let Some((connector, mut params)) = self.endpoint(word, &TO, args) else {
             self.has_output = true;
             return;
         };
         let topic = self.output_topic(word, args, connector, &params);
-        self.known_to_connector(
+        self.check_connector_supports(
             connector,
             &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "create"],
             args,
@@ -63,7 +63,7 @@ impl Chain<'_, '_> {
     }
 
     /// Reports E0304 for each of `parameters` that is set but not supported by the connector's kind.
-    pub(super) fn known_to_connector(&mut self, connector: u32, parameters: &[&str], args: &[Arg]) {
+    pub(super) fn check_connector_supports(&mut self, connector: u32, parameters: &[&str], args: &[Arg]) {
         for name in args.iter().filter_map(|arg| arg.name.as_ref()).filter(|name| parameters.contains(&&*name.name)) {
             if !self.expressions.has_parameter(connector, &name.name) {
                 let message = format!("{} has no parameter {}", self.expressions.kind_of(connector), name.name);
@@ -73,7 +73,7 @@ impl Chain<'_, '_> {
     }
 
     /// Returns the connector index and the constant parameters of a `.from` or `.to`.
-    pub(super) fn end_of(&mut self, word: &Ident, known: &[&str], args: &[Arg]) -> Option<(u32, ConnectorParams)> {
+    pub(super) fn endpoint(&mut self, word: &Ident, known: &[&str], args: &[Arg]) -> Option<(u32, ConnectorParams)> {
         let mut params: ConnectorParams = Vec::new();
         let mut connector = None;
         let mut named = false;
@@ -88,7 +88,7 @@ impl Chain<'_, '_> {
                     self.expressions.report(problem.help(format!("one of {}", known.join(", "))));
                 }
                 Some(name) => {
-                    if let Some(value) = self.end_param(word, name, known, arg, &args[..index]) {
+                    if let Some(value) = self.endpoint_param(word, name, known, arg, &args[..index]) {
                         params.push((name.name.clone(), value));
                     }
                 }
@@ -105,18 +105,25 @@ impl Chain<'_, '_> {
         let ExprKind::Name(name) = &arg.value.kind else {
             let what = "the name of a connector";
             let help = "declare it: connector C = mqtt(host: \"localhost\")";
-            self.expressions.misfit(&word.name, what, help, arg.value.span);
+            self.expressions.report_invalid_argument(&word.name, what, help, arg.value.span);
             return None;
         };
         self.expressions.connector(&Ident { name: name.clone(), span: arg.value.span })
     }
 
-    fn end_param(&mut self, word: &Ident, name: &Ident, known: &[&str], arg: &Arg, before: &[Arg]) -> Option<Value> {
+    fn endpoint_param(
+        &mut self,
+        word: &Ident,
+        name: &Ident,
+        known: &[&str],
+        arg: &Arg,
+        before: &[Arg],
+    ) -> Option<Value> {
         if !known.contains(&&*name.name) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} has no parameter {}", word.name, name.name));
             let all = || format!("its parameters are {}", known.join(", "));
-            let near = self.expressions.did_you_mean(&name.name, || known.to_vec());
-            self.expressions.report(problem.help(near.unwrap_or_else(all)));
+            let suggestion = self.expressions.did_you_mean(&name.name, || known.to_vec());
+            self.expressions.report(problem.help(suggestion.unwrap_or_else(all)));
             return None;
         }
         if argument(before, &name.name).is_some() {
@@ -138,28 +145,36 @@ impl Chain<'_, '_> {
             "concurrency" => {
                 self.expressions.positive_integer("concurrency", &arg.value).map(|most| Value::Int(most as i64))
             }
-            "qos" => self.expressions.asked("qos", &arg.value, "0, 1 or 2", "1: at least once", |value| match value {
-                Value::Int(0..=2) => Some(value.clone()),
-                _ => None,
-            }),
+            "qos" => {
+                self.expressions.expect_constant(
+                    "qos",
+                    &arg.value,
+                    "0, 1 or 2",
+                    "1: at least once",
+                    |value| match value {
+                        Value::Int(0..=2) => Some(value.clone()),
+                        _ => None,
+                    },
+                )
+            }
             DELIVERY => {
                 let what = "\"at_least_once\" or \"exactly_once\"";
                 let help = "exactly_once needs checkpoints";
-                self.expressions.asked(DELIVERY, &arg.value, what, help, |value| match value {
+                self.expressions.expect_constant(DELIVERY, &arg.value, what, help, |value| match value {
                     Value::Str(text) if matches!(&**text, AT_LEAST_ONCE | EXACTLY_ONCE) => Some(value.clone()),
                     _ => None,
                 })
             }
-            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered" | "create") => {
-                self.expressions.asked(flag, &arg.value, "true or false", "without quotes", |value| match value {
+            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered" | "create") => self
+                .expressions
+                .expect_constant(flag, &arg.value, "true or false", "without quotes", |value| match value {
                     Value::Bool(_) => Some(value.clone()),
                     _ => None,
-                })
-            }
+                }),
             "start" => {
                 let what = "\"latest\", \"earliest\" or a timestamp";
                 let help = "for example `@2026-01-31T08:00:00Z`";
-                self.expressions.asked("start", &arg.value, what, help, |value| {
+                self.expressions.expect_constant("start", &arg.value, what, help, |value| {
                     matches!(value, Value::Str(_) | Value::Time(_)).then(|| value.clone())
                 })
             }
@@ -167,7 +182,7 @@ impl Chain<'_, '_> {
             "fields" => {
                 let what = "an array of names";
                 let help = "for example `[\"temperature\", \"humidity\"]`";
-                self.expressions.asked("fields", &arg.value, what, help, |value| match value {
+                self.expressions.expect_constant("fields", &arg.value, what, help, |value| match value {
                     Value::Array(names) if names.iter().all(|name| matches!(name, Value::Str(_))) => {
                         Some(value.clone())
                     }

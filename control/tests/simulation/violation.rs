@@ -6,11 +6,11 @@
 use std::panic::resume_unwind;
 
 /// The description of a violation.
-pub struct Judgement(pub String);
+pub struct Violation(pub String);
 
-impl Judgement {
+impl Violation {
     /// Ends the run.
-    pub fn fall(why: String) -> ! {
-        resume_unwind(Box::new(Judgement(why)))
+    pub fn raise(reason: String) -> ! {
+        resume_unwind(Box::new(Violation(reason)))
     }
 }

@@ -6,7 +6,7 @@ use super::show::{Document, print};
 use super::style::Style;
 use super::table::table;
 use super::wording::shown;
-use crate::args::{DlqAction, LettersTarget};
+use crate::args::{DeadLetterTarget, DlqAction};
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
@@ -15,7 +15,7 @@ use rarog_control::api::types::{
     Letter, LetterList, LettersCleared, ReasonCount, ReplayRequest, Replayed, Selection, SilentWorker,
 };
 use rarog_control::units::counted;
-use rarog_control::worker::letters::can_come_again;
+use rarog_control::worker::letters::is_replayable;
 use serde::Serialize;
 use serde_json::json;
 use std::io::{self, BufRead, IsTerminal};
@@ -25,27 +25,27 @@ fn missing(worker: &SilentWorker, style: Style) -> String {
 }
 
 /// The REST endpoints for a pipeline's dead letters.
-struct LetterFolder {
+struct DlqEndpoints {
     client: ClusterClient,
     pipeline: String,
     /// A coordinator answers for all replicas under one path; a worker has a path for each.
     paths: Vec<String>,
 }
 
-impl LetterFolder {
-    fn of(LettersTarget { pipeline, cluster }: &LettersTarget) -> Result<LetterFolder, Failure> {
+impl DlqEndpoints {
+    fn of(DeadLetterTarget { pipeline, cluster }: &DeadLetterTarget) -> Result<DlqEndpoints, Failure> {
         let client = ClusterClient::of(cluster)?;
-        if client.is_of_worker() {
-            let places = names::places(&client, pipeline)?;
+        if client.targets_worker() {
+            let places = names::resolve_all(&client, pipeline)?;
             let paths = places.iter().map(|place| format!("{}/dlq", place.path)).collect();
-            return Ok(LetterFolder { client, pipeline: places[0].pipeline.clone(), paths });
+            return Ok(DlqEndpoints { client, pipeline: places[0].pipeline.clone(), paths });
         }
         // The replica may have been removed, so the coordinator resolves its number.
         let name = names::base(pipeline);
         let named = names::pipeline(&client, name)?;
         let label = format!("{}{}", named.name, &pipeline[name.len()..]);
         let paths = vec![format!("{}/dlq", named.path(&label))];
-        Ok(LetterFolder { client, pipeline: format!("{}/{label}", named.group.name), paths })
+        Ok(DlqEndpoints { client, pipeline: format!("{}/{label}", named.group.name), paths })
     }
 
     /// Queries each path.
@@ -61,21 +61,21 @@ impl LetterFolder {
 /// Runs a `dlq` subcommand. Returns `false` if replayed records failed again.
 pub fn dlq(action: &DlqAction) -> Result<bool, Failure> {
     match action {
-        DlqAction::Ls { of, json } => count(&LetterFolder::of(of)?, *json).map(|()| true),
+        DlqAction::Ls { of, json } => count(&DlqEndpoints::of(of)?, *json).map(|()| true),
         DlqAction::Show { of, which, limit, json } => {
             let limit = usize::try_from(*limit).ok();
             let selection = Selection { reason: which.reason.clone(), limit, ..Selection::default() };
-            show(&LetterFolder::of(of)?, &selection, *json).map(|()| true)
+            show(&DlqEndpoints::of(of)?, &selection, *json).map(|()| true)
         }
         DlqAction::Replay { of, which, limit, json } => {
-            replay(&LetterFolder::of(of)?, which.reason.as_deref(), *limit, *json)
+            replay(&DlqEndpoints::of(of)?, which.reason.as_deref(), *limit, *json)
         }
-        DlqAction::Purge { of, which, yes } => purge(&LetterFolder::of(of)?, which.reason.clone(), *yes).map(|()| true),
+        DlqAction::Purge { of, which, yes } => purge(&DlqEndpoints::of(of)?, which.reason.clone(), *yes).map(|()| true),
     }
 }
 
 #[derive(Serialize)]
-struct LetterCounts {
+struct DeadLetterCounts {
     pipeline: String,
     total: u64,
     reasons: Vec<ReasonCount>,
@@ -83,15 +83,15 @@ struct LetterCounts {
     silent_workers: Vec<SilentWorker>,
 }
 
-fn count(folder: &LetterFolder, as_json: bool) -> Result<(), Failure> {
-    let found = folder.find(&Selection { limit: Some(0), ..Selection::default() })?;
+fn count(endpoints: &DlqEndpoints, as_json: bool) -> Result<(), Failure> {
+    let found = endpoints.find(&Selection { limit: Some(0), ..Selection::default() })?;
     let LetterList { total, reasons, dropped, silent_workers, .. } = found;
     let silent_workers = silent_workers.unwrap_or_default();
-    print(&LetterCounts { pipeline: folder.pipeline.clone(), total, reasons, dropped, silent_workers }, as_json);
+    print(&DeadLetterCounts { pipeline: endpoints.pipeline.clone(), total, reasons, dropped, silent_workers }, as_json);
     Ok(())
 }
 
-impl Document for LetterCounts {
+impl Document for DeadLetterCounts {
     const SCHEMA: &'static str = "rarog.dlq/1";
 
     fn text(&self, style: Style) -> String {
@@ -102,7 +102,7 @@ impl Document for LetterCounts {
             table(["REASON", "COUNT", "FIRST", "LAST"], &self.reasons.iter().map(row).collect::<Vec<_>>())
         };
         for ReasonCount { reason, count, last, .. } in &self.dropped {
-            let count = style.uneasy(&count.to_string());
+            let count = style.warning(&count.to_string());
             text += &format!("{count} older ones ({reason}, until {last}) were evicted to free space\n");
         }
         text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
@@ -111,32 +111,32 @@ impl Document for LetterCounts {
 }
 
 #[derive(Serialize)]
-struct ShownLetter {
+struct DeadLetterListing {
     pipeline: String,
     entries: Vec<Letter>,
     has_more: bool,
     silent_workers: Vec<SilentWorker>,
 }
 
-fn show(folder: &LetterFolder, selection: &Selection, as_json: bool) -> Result<(), Failure> {
-    let LetterList { entries, has_more, reasons, silent_workers, .. } = folder.find(selection)?;
+fn show(endpoints: &DlqEndpoints, selection: &Selection, as_json: bool) -> Result<(), Failure> {
+    let LetterList { entries, has_more, reasons, silent_workers, .. } = endpoints.find(selection)?;
     let silent_workers = silent_workers.unwrap_or_default();
     if let (Some(reason), true) = (&selection.reason, entries.is_empty()) {
-        known(reason, &reasons)?;
+        check_reason(reason, &reasons)?;
     }
-    print(&ShownLetter { pipeline: folder.pipeline.clone(), entries, has_more, silent_workers }, as_json);
+    print(&DeadLetterListing { pipeline: endpoints.pipeline.clone(), entries, has_more, silent_workers }, as_json);
     Ok(())
 }
 
 /// Fails if no dead letter has this reason, and lists the existing reasons.
-fn known(reason: &str, reasons: &[ReasonCount]) -> Result<(), Failure> {
+fn check_reason(reason: &str, reasons: &[ReasonCount]) -> Result<(), Failure> {
     if reasons.is_empty() || reasons.iter().any(|sum| sum.reason == reason) {
         return Ok(());
     }
     Err(names::unknown("dead letter with the reason", reason, reasons.iter().map(|sum| sum.reason.as_str())))
 }
 
-impl Document for ShownLetter {
+impl Document for DeadLetterListing {
     const SCHEMA: &'static str = "rarog.dlq-show/1";
 
     fn text(&self, style: Style) -> String {
@@ -172,7 +172,7 @@ impl Document for ShownLetter {
 }
 
 #[derive(Default, Serialize)]
-struct ResentLetters {
+struct DlqReplayReport {
     pipeline: String,
     replayed: u64,
     dead_again: u64,
@@ -181,23 +181,23 @@ struct ResentLetters {
     silent_workers: Vec<SilentWorker>,
 }
 
-fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_json: bool) -> Result<bool, Failure> {
+fn replay(endpoints: &DlqEndpoints, reason: Option<&str>, limit: Option<u64>, as_json: bool) -> Result<bool, Failure> {
     let counts = Selection { limit: Some(0), ..Selection::default() };
-    let lists = folder.find_each(&counts)?;
+    let lists = endpoints.find_each(&counts)?;
     let found = LetterList::merged(lists.clone(), &counts);
     if let Some(reason) = reason {
-        known(reason, &found.reasons)?;
-        if !can_come_again(reason) {
+        check_reason(reason, &found.reasons)?;
+        if !is_replayable(reason) {
             let message = format!("records with the reason {reason} cannot be replayed; see rarog dlq replay --help");
             return Err(Failure { code: exit::REFUSED, message });
         }
     }
-    let is_meant = |sum: &ReasonCount| reason.is_none_or(|reason| reason == sum.reason);
-    let left = found.reasons.iter().filter(|sum| is_meant(sum) && !can_come_again(&sum.reason)).cloned().collect();
+    let is_selected = |sum: &ReasonCount| reason.is_none_or(|reason| reason == sum.reason);
+    let left = found.reasons.iter().filter(|sum| is_selected(sum) && !is_replayable(&sum.reason)).cloned().collect();
     let silent_workers = found.silent_workers.clone().unwrap_or_default();
     let mut sent =
-        ResentLetters { pipeline: folder.pipeline.clone(), left, silent_workers, ..ResentLetters::default() };
-    let holders = folder.paths.iter().zip(lists).flat_map(|(path, list)| match list.workers {
+        DlqReplayReport { pipeline: endpoints.pipeline.clone(), left, silent_workers, ..DlqReplayReport::default() };
+    let holders = endpoints.paths.iter().zip(lists).flat_map(|(path, list)| match list.workers {
         Some(workers) => workers.into_iter().map(|it| (path, Some(it.worker_id), it.last_id)).collect(),
         None => vec![(path, None, list.last_id.unwrap_or_default())],
     });
@@ -215,7 +215,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
                 until: Some(last_id),
                 limit: limit.and_then(|limit| usize::try_from(limit - sent.replayed).ok())
             });
-            let some: Replayed = folder.client.change(Method::POST, &format!("{path}/replay"), Some(&body))?;
+            let some: Replayed = endpoints.client.change(Method::POST, &format!("{path}/replay"), Some(&body))?;
             (after, has_more) = (some.last_id, some.has_more);
             sent.replayed += some.replayed;
             sent.dead_again += some.dead_again;
@@ -225,7 +225,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
     Ok(sent.dead_again == 0)
 }
 
-impl Document for ResentLetters {
+impl Document for DlqReplayReport {
     const SCHEMA: &'static str = "rarog.dlq-replay/1";
 
     fn text(&self, style: Style) -> String {
@@ -245,23 +245,23 @@ impl Document for ResentLetters {
     }
 }
 
-fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(), Failure> {
-    let found = folder.find(&Selection { limit: Some(0), ..Selection::default() })?;
+fn purge(endpoints: &DlqEndpoints, reason: Option<String>, yes: bool) -> Result<(), Failure> {
+    let found = endpoints.find(&Selection { limit: Some(0), ..Selection::default() })?;
     if let Some(reason) = &reason {
-        known(reason, &found.reasons)?;
+        check_reason(reason, &found.reasons)?;
     }
-    let is_meant = |sum: &&ReasonCount| reason.as_ref().is_none_or(|reason| *reason == sum.reason);
-    let count: u64 = found.reasons.iter().filter(is_meant).map(|sum| sum.count).sum();
+    let is_selected = |sum: &&ReasonCount| reason.as_ref().is_none_or(|reason| *reason == sum.reason);
+    let count: u64 = found.reasons.iter().filter(is_selected).map(|sum| sum.count).sum();
     if count == 0 && found.silent_workers.as_ref().is_none_or(Vec::is_empty) {
         let like = reason.map(|reason| format!(" with the reason {reason}")).unwrap_or_default();
-        stdout::print(&format!("{} has no dead letters{like}\n", folder.pipeline));
+        stdout::print(&format!("{} has no dead letters{like}\n", endpoints.pipeline));
         return Ok(());
     }
     let what = match &reason {
         Some(reason) => {
-            format!("{count} of {} dead letters of {}, those with the reason {reason}", found.total, folder.pipeline)
+            format!("{count} of {} dead letters of {}, those with the reason {reason}", found.total, endpoints.pipeline)
         }
-        None => format!("all {count} dead letters of {}", folder.pipeline),
+        None => format!("all {count} dead letters of {}", endpoints.pipeline),
     };
     if !yes && !is_confirmed(&format!("delete {what}?"))? {
         stdout::print("nothing was deleted\n");
@@ -269,14 +269,14 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
     }
     let query = Selection { reason, ..Selection::default() }.query();
     let mut cleared = 0;
-    for path in &folder.paths {
-        let answer: LettersCleared = folder.client.ensure(Method::DELETE, &format!("{path}?{query}"), None)?;
+    for path in &endpoints.paths {
+        let answer: LettersCleared = endpoints.client.ensure(Method::DELETE, &format!("{path}?{query}"), None)?;
         for silent in answer.silent_workers.iter().flatten() {
             say!("rarog dlq: {}", missing(silent, Style::default()));
         }
         cleared += answer.cleared;
     }
-    stdout::print(&format!("deleted {cleared} dead letters of {}\n", folder.pipeline));
+    stdout::print(&format!("deleted {cleared} dead letters of {}\n", endpoints.pipeline));
     Ok(())
 }
 
@@ -294,7 +294,7 @@ fn is_confirmed(question: &str) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_runtime::reporter::is_unseen;
+    use rarog_runtime::reporter::is_invisible;
 
     #[test]
     fn dead_letters_escape_control_characters() {
@@ -304,9 +304,13 @@ mod tests {
             raw: "x\u{202e}".into(),
             ..Letter::default()
         };
-        let shown =
-            ShownLetter { pipeline: "p".into(), entries: vec![letter], has_more: false, silent_workers: Vec::new() };
+        let shown = DeadLetterListing {
+            pipeline: "p".into(),
+            entries: vec![letter],
+            has_more: false,
+            silent_workers: Vec::new(),
+        };
         let text = shown.text(Style::default());
-        assert!(text.lines().count() == 2 && !text.contains(|it| it != '\n' && is_unseen(it)), "{text:?}");
+        assert!(text.lines().count() == 2 && !text.contains(|it| it != '\n' && is_invisible(it)), "{text:?}");
     }
 }

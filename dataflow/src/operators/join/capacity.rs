@@ -1,17 +1,17 @@
 //! Capacity management for vectors used as queues: memory is released after a burst.
 
 /// The capacity that is always retained, so that a typical batch needs no allocation.
-pub const KEPT: usize = if cfg!(test) { 4 } else { 8192 };
+pub const RETAINED_CAPACITY: usize = if cfg!(test) { 4 } else { 8192 };
 
 /// Returns the capacity to shrink to, if there is more than steady appending and trimming would ever leave.
 fn excess(len: usize, capacity: usize) -> Option<usize> {
-    (capacity > 4 * len + KEPT).then_some(2 * len + KEPT / 2)
+    (capacity > 4 * len + RETAINED_CAPACITY).then_some(2 * len + RETAINED_CAPACITY / 2)
 }
 
 /// Removes the first `count` entries.
 pub fn trim<T>(entries: &mut Vec<T>, count: usize) {
     entries.drain(..count);
-    give_back(entries);
+    shrink(entries);
 }
 
 /// Removes the first `bytes` bytes.
@@ -23,7 +23,7 @@ pub fn trim_text(text: &mut String, bytes: usize) {
 }
 
 /// Releases excess capacity.
-pub fn give_back<T>(entries: &mut Vec<T>) {
+pub fn shrink<T>(entries: &mut Vec<T>) {
     if let Some(room) = excess(entries.len(), entries.capacity()) {
         entries.shrink_to(room);
     }

@@ -41,8 +41,8 @@ impl FlowObserver for LiveEngine {
         Some(why::of_pipeline(&*self.live(pipeline)?, query))
     }
 
-    fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
-        Some(flow::look(&*self.live(pipeline)?, glance))
+    fn tap(&self, pipeline: &PipelineKey, filter: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+        Some(flow::open_tap(&*self.live(pipeline)?, filter))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::plan::{AggregateFn, Window};
 use crate::value::Type;
 use std::sync::Arc;
 
-fn is_no_number(ty: &Type) -> bool {
+fn is_non_numeric(ty: &Type) -> bool {
     matches!(
         ty,
         Type::Str | Type::Bool | Type::Time | Type::Duration | Type::Array(_) | Type::Map(..) | Type::Record(..)
@@ -18,7 +18,7 @@ fn is_no_number(ty: &Type) -> bool {
 }
 
 /// W0302 for `min` or `max` of values that have no order.
-fn warn_of_no_order(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+fn warn_on_unordered_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
     let of = &name.name;
     let end = if function == AggregateFn::Min { 0 } else { -1 };
     let (what, help) = match ty {
@@ -38,15 +38,15 @@ fn warn_of_no_order(function: AggregateFn, name: &Ident, ty: &Type, expressions:
 }
 
 /// W0302 and W0507 for an aggregate function that skips all values of its argument's type.
-pub(super) fn warn_of_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+pub(super) fn warn_on_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
     use AggregateFn::{Avg, Ema, Max, Min, Percentile, Stddev, Sum, TimeAvg, Variance};
     let result = match function {
-        Min | Max => return warn_of_no_order(function, name, ty, expressions),
+        Min | Max => return warn_on_unordered_type(function, name, ty, expressions),
         Sum => "0",
         Avg | Variance | Stddev | Ema(_) | Percentile(_) | TimeAvg => "null",
         _ => return,
     };
-    if is_no_number(ty) {
+    if is_non_numeric(ty) {
         let message =
             format!("{} takes numbers, but its argument is never a number: the result is always {result}", name.name);
         let help = "use another field, or convert it: to_float(…); count(…) and count_distinct(…) accept any type";
@@ -55,7 +55,7 @@ pub(super) fn warn_of_argument_type(function: AggregateFn, name: &Ident, ty: &Ty
 }
 
 /// Reports W0207 for a field that late records never have.
-pub(super) fn warn_of_absent(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
+pub(super) fn warn_on_absent_field(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
     if let Some((of, fields)) = record.late_fields.as_deref()
         && !fields.fields.contains_key(&name.name)
     {
@@ -82,21 +82,21 @@ pub(super) fn fields_of<'p>(
 
 impl Chain<'_, '_> {
     /// Reports W0506 for a test that a count is zero, because empty windows produce no result.
-    pub(super) fn warn_of_empty_windows(&mut self, condition: &AstExpr) {
+    pub(super) fn warn_on_empty_window_test(&mut self, condition: &AstExpr) {
         let ExprKind::Binary(op, _, left, right) = &condition.kind else { return };
         let (name, number, op) = match (&left.kind, &right.kind) {
             (ExprKind::Name(name), ExprKind::Int(number)) => (name, *number, *op),
-            (ExprKind::Int(number), ExprKind::Name(name)) => (name, *number, turned(*op)),
+            (ExprKind::Int(number), ExprKind::Name(name)) => (name, *number, flip(*op)),
             _ => return,
         };
-        let asks_for_none = matches!((op, number), (BinOp::Eq | BinOp::Le, 0) | (BinOp::Lt, 1));
+        let tests_for_zero = matches!((op, number), (BinOp::Eq | BinOp::Le, 0) | (BinOp::Lt, 1));
         let is_counted = self.ast.ops.iter().any(|op| match op {
             AstOp::Call(word, items) if &*word.name == "aggregate" => items.iter().any(|item| counts_as(item, name)),
             _ => false,
         });
-        let in_time =
+        let is_time_window =
             self.window.as_ref().is_some_and(|window| !matches!(window.bounds, Some(Window::Count { .. }) | None));
-        if asks_for_none && is_counted && in_time && !self.has_empty_windows() {
+        if tests_for_zero && is_counted && is_time_window && !self.has_empty_windows() {
             let message = format!("{name} is never 0: an empty window produces no result");
             let help = "add empty: 1h to the window, or use a sequence to detect missing events: A as last -> not A .within(30s)";
             self.expressions.report(Diagnostic::new("W0506", condition.span, message).help(help));
@@ -105,7 +105,7 @@ impl Chain<'_, '_> {
 }
 
 /// Returns the equivalent comparison for swapped operands.
-fn turned(op: BinOp) -> BinOp {
+fn flip(op: BinOp) -> BinOp {
     match op {
         BinOp::Lt => BinOp::Gt,
         BinOp::Le => BinOp::Ge,

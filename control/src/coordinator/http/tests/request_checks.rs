@@ -6,11 +6,11 @@ use serde_json::json;
 
 /// Asserts that a response is an error in the standard format.
 #[track_caller]
-fn shaped(answer: &Answer, status: u16, what: &str) {
-    assert_eq!(answer.status, status, "{what}: {answer:?}");
-    let error = &answer.body["error"];
-    let code = &answer.body["code"];
-    assert!(error.as_str().is_some_and(|it| !it.is_empty()) && code.is_string(), "{what}: {}", answer.text);
+fn assert_error(response: &TestResponse, status: u16, what: &str) {
+    assert_eq!(response.status, status, "{what}: {response:?}");
+    let error = &response.body["error"];
+    let code = &response.body["code"];
+    assert!(error.as_str().is_some_and(|it| !it.is_empty()) && code.is_string(), "{what}: {}", response.text);
 }
 
 #[tokio::test]
@@ -33,7 +33,7 @@ async fn errors_share_one_format() {
         ("GET", "//api/v1/playground/run", 501),
         ("POST", "//raft/write", 501),
     ] {
-        shaped(&cluster.call(method, path, None).await, status, &format!("{method} {path}"));
+        assert_error(&cluster.call(method, path, None).await, status, &format!("{method} {path}"));
     }
 }
 
@@ -61,19 +61,23 @@ async fn invalid_bodies_are_rejected() {
         (json_type, vec![b' '; (1 << 20) + 1], 413),
         (Some("application/json; charset=utf-8"), broker().to_string().into_bytes(), 201),
     ] {
-        let answer = send(content_type, body).await;
+        let response = send(content_type, body).await;
         if status == 201 {
-            assert_eq!(answer.status, 201, "{answer:?}");
+            assert_eq!(response.status, 201, "{response:?}");
         } else {
-            shaped(&answer, status, &format!("{content_type:?}"));
+            assert_error(&response, status, &format!("{content_type:?}"));
         }
-        assert!(status != 413 || answer.text.contains("1048576 bytes"), "{}", answer.text);
+        assert!(status != 413 || response.text.contains("1048576 bytes"), "{}", response.text);
     }
     // A streamed body without `Content-Length`.
-    let pieces = [(); 3].map(|()| Ok::<_, std::io::Error>(vec![b' '; 1 << 19]));
-    let pieces = futures_util::stream::iter(pieces);
+    let chunks = [(); 3].map(|()| Ok::<_, std::io::Error>(vec![b' '; 1 << 19]));
+    let chunks = futures_util::stream::iter(chunks);
     let request = Request::post(format!("{CLUSTER_BASE}/connectors")).header("content-type", "application/json");
-    shaped(&cluster.send(request.body(Body::from_stream(pieces)).expect("a valid request")).await, 413, "a stream");
+    assert_error(
+        &cluster.send(request.body(Body::from_stream(chunks)).expect("a valid request")).await,
+        413,
+        "a stream",
+    );
 }
 
 #[tokio::test]
@@ -93,12 +97,12 @@ async fn all_endpoints_reject_malformed_json() {
     ] {
         for garbage in ["\u{0}", "nul", "{]", "[[[[", "{\"a\":1e999}", "\"text\"", "{\"name\":{\"name\":{}}}", "[1]"] {
             let request = Request::post(format!("{CLUSTER_BASE}{path}")).header("content-type", "application/json");
-            let answer = cluster.send(request.body(Body::from(garbage)).expect("a valid request")).await;
+            let response = cluster.send(request.body(Body::from(garbage)).expect("a valid request")).await;
             // All fields of these requests are optional.
             let may_pass = path.ends_with("heartbeat") || path.ends_with("drain");
             let may_pass = may_pass && ["{\"a\":1e999}", "{\"name\":{\"name\":{}}}", "[1]"].contains(&garbage);
             if !may_pass {
-                shaped(&answer, 400, &format!("{path} with {garbage}"));
+                assert_error(&response, 400, &format!("{path} with {garbage}"));
             }
         }
     }
@@ -129,11 +133,11 @@ async fn api_keys_enforce_roles() {
         for (key, status) in
             [(None, none), (Some("wrong"), none), (Some("v"), viewer), (Some("o"), operator), (Some("a"), admin)]
         {
-            let answer = cluster.send(keyed(method, path, key, body.clone())).await;
-            assert_eq!(answer.status, status, "{method} {path} with {key:?}");
+            let response = cluster.send(keyed(method, path, key, body.clone())).await;
+            assert_eq!(response.status, status, "{method} {path} with {key:?}");
             if [401, 403].contains(&status) {
-                shaped(&answer, status, path);
-                assert_eq!(answer.body["code"], status.to_string());
+                assert_error(&response, status, path);
+                assert_eq!(response.body["code"], status.to_string());
             }
         }
     }
@@ -154,7 +158,7 @@ async fn writes_are_rate_limited() {
         assert_eq!(cluster.send(from("10.0.0.1:1000")).await.status, status);
     }
     let limited = cluster.send(from("10.0.0.1:2000")).await;
-    shaped(&limited, 429, "the port is ignored");
+    assert_error(&limited, 429, "the port is ignored");
     assert_eq!((&limited.body["code"], &limited.body["retry_after_seconds"]), (&json!("rate_limited"), &json!(1)));
     assert_eq!(limited.headers["retry-after"], "1");
     assert_eq!(cluster.send(from("10.0.0.2:1000")).await.status, 200);
@@ -181,9 +185,9 @@ async fn cors_allows_only_listed_origins() {
     ] {
         let keys = ApiKeys::none().with_admin("a").expect("a valid key");
         let cluster = Cluster::new(0, |rest| (rest.origins.allowed, rest.keys) = (allowed.clone(), keys));
-        let answer = cluster.send(from("GET", origin)).await;
-        assert_eq!(answer.status, 401);
-        let header = answer.headers.get("access-control-allow-origin").and_then(|it| it.to_str().ok());
+        let response = cluster.send(from("GET", origin)).await;
+        assert_eq!(response.status, 401);
+        let header = response.headers.get("access-control-allow-origin").and_then(|it| it.to_str().ok());
         assert_eq!(header, expected, "{allowed:?} {origin}");
         let preflight = cluster.send(from("OPTIONS", origin)).await;
         assert_eq!(preflight.status, if expected.is_some() { 204 } else { 405 }, "{allowed:?} {origin}");
@@ -201,10 +205,10 @@ async fn no_forward_header_returns_leader_address() {
     assert_eq!(cluster.send(direct()).await.status, 200);
     let leader = Leadership { leader: Some(2), url: Some("http://c2:9100".into()), ..Leadership::default() };
     cluster.fake.leading.send_replace(leader);
-    let answer = cluster.send(direct()).await;
-    shaped(&answer, 421, "a follower");
-    assert_eq!(answer.body["code"], "not_leader");
-    assert!(answer.text.contains("http://c2:9100"), "{}", answer.text);
+    let response = cluster.send(direct()).await;
+    assert_error(&response, 421, "a follower");
+    assert_eq!(response.body["code"], "not_leader");
+    assert!(response.text.contains("http://c2:9100"), "{}", response.text);
     assert_eq!(cluster.get("/workers").await.status, 200);
 }
 
@@ -224,9 +228,9 @@ async fn cross_origin_writes_and_dns_rebinding_are_blocked() {
         ("GET", "/workers", "evil.example:9100", 403),
         ("GET", "//health", "evil.example:9100", 200),
     ] {
-        let answer = call(method, path, host).await;
-        assert_eq!(answer.status, status, "{method} {path} at {host}: {answer:?}");
-        assert!(status != 403 || answer.body["code"] == "origin_not_allowed", "{answer:?}");
+        let response = call(method, path, host).await;
+        assert_eq!(response.status, status, "{method} {path} at {host}: {response:?}");
+        assert!(status != 403 || response.body["code"] == "origin_not_allowed", "{response:?}");
     }
     assert_eq!(cluster.state().workers[&WorkerId::new("worker-1")].status, WorkerStatus::Ready);
 }

@@ -20,11 +20,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep};
 use uuid::Uuid;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until a condition holds.
 pub async fn until(what: &str, is: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !is() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(5)).await;
@@ -38,10 +38,10 @@ pub struct Pipes {
 }
 
 #[derive(Clone)]
-pub struct Paper(Arc<Mutex<Sheet>>);
+pub struct FakeCoordinator(Arc<Mutex<FakeCoordinatorState>>);
 
 #[derive(Default)]
-struct Sheet {
+struct FakeCoordinatorState {
     log: Vec<(Instant, ToCoordinator)>,
     opened: usize,
     open: Vec<mpsc::UnboundedSender<Step>>,
@@ -52,7 +52,7 @@ struct Sheet {
 }
 
 enum Step {
-    Say(ToAgent),
+    Send(ToAgent),
     Close,
 }
 
@@ -67,9 +67,9 @@ impl Pipes {
     }
 
     /// Starts a healthy coordinator.
-    pub fn coordinator(&self, address: &str) -> Paper {
-        let paper = Paper(Arc::default());
-        let at_socket = paper.clone();
+    pub fn coordinator(&self, address: &str) -> FakeCoordinator {
+        let coordinator = FakeCoordinator(Arc::default());
+        let at_socket = coordinator.clone();
         let router = Router::new()
             .route(
                 AGENT_PATH,
@@ -79,7 +79,7 @@ impl Pipes {
             )
             .route("/ready", get(|| async { "ready" }));
         self.serve(address, router);
-        paper
+        coordinator
     }
 
     /// Accepts connections without responding, until the returned receiver is dropped.
@@ -113,7 +113,7 @@ impl Pipes {
 
     fn serve(&self, address: &str, router: Router) {
         let connections = self.open(address);
-        tokio::spawn(async move { axum::serve(Door(connections), router).await });
+        tokio::spawn(async move { axum::serve(PipeListener(connections), router).await });
     }
 }
 
@@ -134,9 +134,9 @@ impl Net for Pipes {
 }
 
 /// Accepts connections for a server.
-struct Door(mpsc::UnboundedReceiver<DuplexStream>);
+struct PipeListener(mpsc::UnboundedReceiver<DuplexStream>);
 
-impl axum::serve::Listener for Door {
+impl axum::serve::Listener for PipeListener {
     type Io = DuplexStream;
     type Addr = ();
 
@@ -152,7 +152,7 @@ impl axum::serve::Listener for Door {
     }
 }
 
-impl Paper {
+impl FakeCoordinator {
     /// Returns the number of open sockets that have completed the handshake.
     pub fn sockets(&self) -> usize {
         self.0.lock().open.iter().filter(|socket| !socket.is_closed()).count()
@@ -164,8 +164,8 @@ impl Paper {
     }
 
     /// Sends a frame on all sockets.
-    pub fn say(&self, frame: ToAgent) {
-        self.0.lock().open.retain(|socket| socket.send(Step::Say(frame.clone())).is_ok());
+    pub fn broadcast(&self, frame: ToAgent) {
+        self.0.lock().open.retain(|socket| socket.send(Step::Send(frame.clone())).is_ok());
     }
 
     /// Closes all sockets.
@@ -186,7 +186,7 @@ impl Paper {
     }
 
     /// Resumes sending frames.
-    pub fn speak(&self) {
+    pub fn resume(&self) {
         self.0.lock().silent = false;
     }
 
@@ -198,7 +198,7 @@ impl Paper {
         self.0.lock().welcome_after = wait;
     }
 
-    pub fn heard(&self, is: impl Fn(&ToCoordinator) -> bool) -> bool {
+    pub fn has_received(&self, is: impl Fn(&ToCoordinator) -> bool) -> bool {
         !self.times(is).is_empty()
     }
 
@@ -213,12 +213,12 @@ impl Paper {
         let (steps, todo) = mpsc::unbounded_channel();
         let (answers, answered) = mpsc::unbounded_channel();
         tokio::select! {
-            () = self.listen(stream, &steps, &answers) => {}
-            () = self.speak_to(sink, answered, todo) => {}
+            () = self.read_loop(stream, &steps, &answers) => {}
+            () = self.write_loop(sink, answered, todo) => {}
         }
     }
 
-    async fn listen(
+    async fn read_loop(
         &self,
         mut stream: SplitStream<WebSocket>,
         steps: &mpsc::UnboundedSender<Step>,
@@ -247,7 +247,7 @@ impl Paper {
         }
     }
 
-    async fn speak_to(
+    async fn write_loop(
         &self,
         mut sink: SplitSink<WebSocket, Message>,
         mut answers: mpsc::UnboundedReceiver<ToAgent>,
@@ -259,7 +259,7 @@ impl Paper {
                 Some(answer) = answers.recv() => answer,
                 // Lowest priority, as in a real coordinator: a burst of orders must not delay responses.
                 Some(step) = todo.recv() => match step {
-                    Step::Say(frame) => frame,
+                    Step::Send(frame) => frame,
                     Step::Close => return,
                 },
                 else => return,
@@ -280,8 +280,8 @@ impl Paper {
             ToCoordinator::Hello(_) => {
                 self.0.lock().opened += 1;
                 let (wait, refuses) = {
-                    let sheet = self.0.lock();
-                    (sheet.welcome_after, sheet.refuses.clone())
+                    let state = self.0.lock();
+                    (state.welcome_after, state.refuses.clone())
                 };
                 sleep(wait).await;
                 Some(match refuses {

@@ -6,7 +6,7 @@ use crate::parser::Annotated;
 use crate::parser::notes::{Begins, Glue};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PieceKind {
+pub(super) enum LexemeKind {
     Token(TokenKind),
     /// `# …`, `// …`
     LineComment,
@@ -16,9 +16,9 @@ pub(super) enum PieceKind {
 
 /// A token or comment.
 #[derive(Clone, Debug)]
-pub(super) struct Piece<'a> {
+pub(super) struct Lexeme<'a> {
     pub text: &'a str,
-    pub form: PieceKind,
+    pub form: LexemeKind,
     /// The token index.
     pub token: usize,
     pub glue: Glue,
@@ -33,28 +33,28 @@ pub(super) struct Piece<'a> {
     pub start: usize,
 }
 
-impl Piece<'_> {
+impl Lexeme<'_> {
     pub fn is_token(&self) -> bool {
-        matches!(self.form, PieceKind::Token(_))
+        matches!(self.form, LexemeKind::Token(_))
     }
 
     /// Returns whether this lexeme starts a line after `before`, regardless of chain breaks.
-    pub fn begins_line(&self, before: &Piece) -> bool {
-        let is_behind_comment = match before.form {
-            PieceKind::LineComment => true,
+    pub fn begins_line(&self, before: &Lexeme) -> bool {
+        let follows_comment = match before.form {
+            LexemeKind::LineComment => true,
             // The indentation of a multi-line comment's last line is meaningless, so a token after it starts a new
             // line.
-            PieceKind::BlockComment => before.text.contains('\n') && self.is_token(),
-            PieceKind::Token(_) => false,
+            LexemeKind::BlockComment => before.text.contains('\n') && self.is_token(),
+            LexemeKind::Token(_) => false,
         };
-        self.breaks > 0 || is_behind_comment
+        self.breaks > 0 || follows_comment
     }
 }
 
 /// Splits a program into lexemes.
-pub(super) fn split<'a>(text: &'a str, annotated: &Annotated) -> Vec<Piece<'a>> {
+pub(super) fn split<'a>(text: &'a str, annotated: &Annotated) -> Vec<Lexeme<'a>> {
     let pos = if text.starts_with(BOM) { BOM.len() } else { 0 };
-    let mut splitter = Splitter { text, pos, breaks: 0, spaced: true, column: 0, pieces: Vec::new() };
+    let mut splitter = Splitter { text, pos, breaks: 0, spaced: true, column: 0, lexemes: Vec::new() };
     splitter.measure();
     for (at, token) in annotated.tokens.iter().enumerate() {
         let start = token.span.start as usize;
@@ -69,7 +69,7 @@ pub(super) fn split<'a>(text: &'a str, annotated: &Annotated) -> Vec<Piece<'a>> 
         }
         splitter.token(at, token, annotated.notes.glue[at], annotated.notes.begins[at], end);
     }
-    splitter.pieces
+    splitter.lexemes
 }
 
 struct Splitter<'a> {
@@ -78,7 +78,7 @@ struct Splitter<'a> {
     breaks: usize,
     spaced: bool,
     column: usize,
-    pieces: Vec<Piece<'a>>,
+    lexemes: Vec<Lexeme<'a>>,
 }
 
 impl Splitter<'_> {
@@ -94,10 +94,10 @@ impl Splitter<'_> {
             let rest = &self.text[self.pos..until];
             if rest.starts_with('#') || rest.starts_with("//") {
                 let line_end = rest.find('\n').unwrap_or(rest.len());
-                self.push(PieceKind::LineComment, self.pos + line_end, usize::MAX, Glue::Usual, Begins::Nothing);
+                self.push(LexemeKind::LineComment, self.pos + line_end, usize::MAX, Glue::Usual, Begins::Nothing);
             } else if let Some(inner) = rest.strip_prefix("/*") {
                 let length = inner.find("*/").map_or(rest.len(), |at| at + 4);
-                self.push(PieceKind::BlockComment, self.pos + length, usize::MAX, Glue::Usual, Begins::Nothing);
+                self.push(LexemeKind::BlockComment, self.pos + length, usize::MAX, Glue::Usual, Begins::Nothing);
             } else {
                 let is_break = rest.starts_with('\n');
                 self.pos += rest.chars().next().map_or(1, char::len_utf8);
@@ -117,23 +117,23 @@ impl Splitter<'_> {
             _ => None,
         };
         let Some((first, second)) = halves else {
-            return self.push(PieceKind::Token(token.kind), end, at, glue, begins);
+            return self.push(LexemeKind::Token(token.kind), end, at, glue, begins);
         };
-        self.push(PieceKind::Token(first), self.pos + 1, at, Glue::Postfix, Begins::Nothing);
-        self.push(PieceKind::Token(second), end, at, Glue::Apart, begins);
+        self.push(LexemeKind::Token(first), self.pos + 1, at, Glue::Postfix, Begins::Nothing);
+        self.push(LexemeKind::Token(second), end, at, Glue::Apart, begins);
     }
 
-    fn push(&mut self, form: PieceKind, end: usize, token: usize, glue: Glue, begins: Begins) {
+    fn push(&mut self, form: LexemeKind, end: usize, token: usize, glue: Glue, begins: Begins) {
         let text = self.text[self.pos..end].trim_end();
         let breaks = self.breaks;
         let spaced = self.spaced;
         let column = self.column;
         let start = self.pos;
-        self.pieces.push(Piece { text, form, token, glue, begins, breaks, spaced, column, start });
+        self.lexemes.push(Lexeme { text, form, token, glue, begins, breaks, spaced, column, start });
         self.pos = end;
         self.breaks = 0;
         self.spaced = false;
-        if form == PieceKind::BlockComment && text.contains('\n') {
+        if form == LexemeKind::BlockComment && text.contains('\n') {
             let line = end - text.len() + text.rfind('\n').map_or(0, |at| at + 1);
             let rest = &self.text.as_bytes()[line..];
             self.column = rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();

@@ -22,7 +22,7 @@ pub enum DlqAction {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        of: LettersTarget,
+        of: DeadLetterTarget,
     },
     /// Show the newest dead letters with their error, source and payload
     #[command(
@@ -30,7 +30,7 @@ pub enum DlqAction {
     )]
     Show {
         #[command(flatten)]
-        which: LetterSelection,
+        which: DeadLetterFilter,
         /// Maximum number of dead letters
         #[arg(short = 'n', long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1000))]
         limit: u64,
@@ -38,7 +38,7 @@ pub enum DlqAction {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        of: LettersTarget,
+        of: DeadLetterTarget,
     },
     /// Replay dead letters that were rejected on input, oldest first
     #[command(
@@ -46,7 +46,7 @@ pub enum DlqAction {
     )]
     Replay {
         #[command(flatten)]
-        which: LetterSelection,
+        which: DeadLetterFilter,
         /// Maximum number of dead letters
         #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         limit: Option<u64>,
@@ -54,24 +54,24 @@ pub enum DlqAction {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        of: LettersTarget,
+        of: DeadLetterTarget,
     },
     /// Delete dead letters
     #[command(after_help = "Example:\n  rarog dlq purge hot --reason bad_json --yes")]
     Purge {
         #[command(flatten)]
-        which: LetterSelection,
+        which: DeadLetterFilter,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        of: LettersTarget,
+        of: DeadLetterTarget,
     },
 }
 
 /// The pipeline whose dead letters a command operates on.
 #[derive(Clone, Debug, Args)]
-pub struct LettersTarget {
+pub struct DeadLetterTarget {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
@@ -81,7 +81,7 @@ pub struct LettersTarget {
 
 /// A filter on dead letters.
 #[derive(Clone, Debug, Args)]
-pub struct LetterSelection {
+pub struct DeadLetterFilter {
     /// Only dead letters with this reason, such as bad_json or late
     #[arg(long, value_name = "REASON")]
     pub reason: Option<String>,
