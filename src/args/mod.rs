@@ -3,6 +3,7 @@
 mod cases;
 mod client;
 mod cluster;
+mod command_groups;
 mod config;
 mod environment;
 mod look;
@@ -58,7 +59,7 @@ pub struct Cli {
 
 /// Builds the clap command, including its environment variables.
 pub fn command() -> clap::Command {
-    environment::with_env_vars(Cli::command())
+    environment::with_env_vars(command_groups::with_grouped_help(Cli::command()))
 }
 
 /// Parses the command line and merges in the configuration files. Exits the process on a usage error or after printing
@@ -108,7 +109,7 @@ pub enum Command {
     /// Explain what produced a result, or why a key's events produced none
     Why(WhyArgs),
     /// Start a language server for editors, on standard input and output
-    #[command(after_help = "Example:\n  rarog lsp\n\nEditors start it themselves: see docs/editors.md.")]
+    #[command(after_help = "Example:\n  rarog lsp\n\nEditors start it themselves: see docs/guides/editors.md.")]
     Lsp(LspArgs),
     /// Run one trial of the editor
     #[command(hide = true)]

@@ -22,7 +22,8 @@ fn help(path: &[&str]) -> String {
 fn help_matches_snapshots() {
     let top = rarog(&["--help"]).exits(0).stdout;
     shown::check("help/rarog.txt", &top);
-    let commands = commands(&top);
+    let groups = top.split_once("\nOptions:\n").expect("the options follow the commands").0;
+    let commands = commands(&format!("\nCommands:\n{}", groups.replace("\n\n", "\n")));
     assert!(commands.len() > 30, "{commands:?}");
     for command in commands {
         let text = help(&[&command]);
