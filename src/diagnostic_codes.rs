@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 
-const PAGE: &str = include_str!("../docs/diagnostics.md");
+const PAGE: &str = concat!(include_str!("../docs/reference/errors.md"), include_str!("../docs/reference/warnings.md"));
 
 struct CodeEntry {
     code: &'static str,

@@ -25,6 +25,7 @@ macro_rules! files {
 fn examples() -> Vec<Example> {
     let starters = [
         files!("hot.vpl", "hot.jsonl"),
+        files!("logins.vpl", "logins.jsonl"),
         files!("visits.vpl", "visits.evt"),
         files!(
             "maintenance/program.vpl",
@@ -36,7 +37,7 @@ fn examples() -> Vec<Example> {
         files!("relay.vpl"),
         files!("mistakes.vpl"),
     ];
-    starters.into_iter().chain(include_str!("../docs/recipes.md").split("\n## ").filter_map(recipe)).collect()
+    starters.into_iter().chain(include_str!("../docs/guides/recipes.md").split("\n## ").filter_map(recipe)).collect()
 }
 
 /// Parses a section of the recipes: its title, the command that writes it, its program and its input.

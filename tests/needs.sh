@@ -31,7 +31,7 @@ export RAROG_AXE="${RAROG_AXE:-$RAROG_CACHE/tools/axe/axe_playwright_python/axe.
 # InfluxDB, protoc and the Python modules are independent implementations of payload formats.
 install_what_is_missing() {
     local missing=()
-    install_programs mosquitto cmake make tmux redis-server pgbouncer
+    install_programs mosquitto cmake make tmux redis-server pgbouncer curl
     # Debian keeps the server outside of the PATH.
     command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
     command -v nvim > /dev/null || missing+=(neovim)

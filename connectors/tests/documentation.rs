@@ -10,8 +10,8 @@ use std::path::Path;
 
 fn takes(takes: SettingType) -> String {
     match takes {
-        SettingType::Text => "text".into(),
-        SettingType::Texts => "text or list of texts".into(),
+        SettingType::Text => "string".into(),
+        SettingType::Texts => "string or list of strings".into(),
         SettingType::Integer { min: least, max: i64::MAX } => format!("integer from {least}"),
         SettingType::Integer { min: least, max: most } => format!("integer from {least} to {most}"),
         SettingType::Number => "number".into(),
@@ -25,7 +25,7 @@ fn takes(takes: SettingType) -> String {
 }
 
 fn table(kind: &KindDeclaration) -> String {
-    let mut text = String::from("\n| parameter | takes | default | meaning |\n|---|---|---|---|\n");
+    let mut text = String::from("\n| parameter | type | default | meaning |\n|---|---|---|---|\n");
     for parameter in kind.parameters {
         let name = parameter.name;
         let takes = takes(parameter.takes);
@@ -34,7 +34,7 @@ fn table(kind: &KindDeclaration) -> String {
     }
     if !kind.one_of.is_empty() {
         let names: Vec<String> = kind.one_of.iter().map(|name| format!("`{name}`")).collect();
-        writeln!(text, "\nNeeded: {}.", names.join(" or ")).expect("in-memory writes cannot fail");
+        writeln!(text, "\nRequired: {}.", names.join(" or ")).expect("in-memory writes cannot fail");
     }
     text + "\n"
 }
@@ -58,7 +58,7 @@ fn parameter_tables_are_up_to_date() {
     let mut documented = vec!["stdin", "stdout", "console"];
     // An alias of `postgres`.
     documented.push("database");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/connectors");
     for entry in std::fs::read_dir(folder).expect("the manual is there") {
         let path = entry.expect("it can be listed").path();
         if path.extension().is_none_or(|extension| extension != "md") {

@@ -1,4 +1,4 @@
-# Prometheus alert rules for coordinators and workers. See docs/monitoring.md.
+# Prometheus alert rules for coordinators and workers. See docs/operate/monitoring.md.
 groups:
   - name: rarog
     rules:

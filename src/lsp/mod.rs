@@ -2,8 +2,10 @@
 
 mod documentation;
 mod documents;
+mod functions;
 mod protocol;
 mod requests;
+mod signature_help;
 
 use crate::failure::Failure;
 use documents::Documents;
@@ -26,6 +28,7 @@ fn serve(connection: &Connection) -> Result<bool, Box<dyn Error>> {
         "textDocumentSync": {"openClose": true, "change": 1, "save": true},
         "completionProvider": {"triggerCharacters": [".", "("]},
         "hoverProvider": true,
+        "signatureHelpProvider": {"triggerCharacters": ["(", ","]},
         "definitionProvider": true,
         "renameProvider": true,
         "documentFormattingProvider": true,

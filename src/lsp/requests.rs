@@ -1,8 +1,8 @@
 //! Completion, hover, definitions, renaming, formatting and quick fixes.
 
-use super::documentation;
 use super::documents::{Documents, diagnostic};
 use super::protocol::{DocumentParams, LspPosition, LspRange};
+use super::{documentation, functions, signature_help};
 use rarog_lang::analysis::{Analysis, Completion, CompletionKind, analyze, complete, word_before};
 use rarog_lang::compile::CompileOptions;
 use rarog_lang::diagnostic::Diagnostic;
@@ -25,6 +25,7 @@ pub fn answer(documents: &Documents, method: &str, params: Value) -> Option<Resu
     let handler: fn(&EditorRequest) -> Result<Value, String> = match method.strip_prefix("textDocument/")? {
         "completion" => |request| Ok(request.completions()),
         "hover" => |request| Ok(request.hover()),
+        "signatureHelp" => |request| Ok(signature_help::at(request.text, request.offset).into()),
         "definition" => |request| Ok(request.definitions()),
         "rename" => |request| request.rename(),
         "formatting" => |request| Ok(request.formatting()),
@@ -67,18 +68,19 @@ impl EditorRequest<'_> {
     }
 
     fn completions(&self) -> Value {
+        let enclosing = signature_help::enclosing_operator(&self.text[..self.offset]);
         let item = |(order, completion): (usize, Completion)| {
             // The numbers of the protocol's `CompletionItemKind`.
             let (kind, documentation) = match completion.kind {
-                CompletionKind::Operator => (2, documentation::of_operator(&completion.name)),
-                CompletionKind::Function => (3, documentation::of_function(&completion.name)),
+                CompletionKind::Operator => (2, documentation::of_operator(&completion.name).map(String::from)),
+                CompletionKind::Function => (3, functions::describe(&completion.name, enclosing)),
                 CompletionKind::Name => (5, None),
                 CompletionKind::Parameter => (10, None),
                 CompletionKind::Keyword => (14, None),
             };
             let mut item = json!({"label": completion.name, "kind": kind, "insertText": completion.text(), "sortText": format!("{order:05}")});
             if let Some(text) = documentation {
-                item["documentation"] = markdown(text.into());
+                item["documentation"] = markdown(text);
             }
             item
         };
@@ -104,7 +106,11 @@ impl EditorRequest<'_> {
             None if after.starts_with('(') => {
                 let operator =
                     documentation::of_operator(word).filter(|_| self.text[..end - word.len()].ends_with('.'));
-                operator.or_else(|| documentation::of_function(word)).map(String::from)
+                let enclosing = signature_help::enclosing_operator(&self.text[..end]);
+                // In the arguments of an operator, `.filter(` is a method call.
+                let function =
+                    functions::describe(word, enclosing).filter(|_| operator.is_none() || enclosing.is_some());
+                function.or_else(|| operator.map(String::from))
             }
             None => None,
         };

@@ -91,7 +91,7 @@ fn broker_settings_match_pinned_image() {
 
 #[test]
 fn docs_list_settings_for_each_broker() {
-    let page = fs::read_to_string(checkout().join("docs/mqtt.md")).expect("it is there");
+    let page = fs::read_to_string(checkout().join("docs/operate/mqtt-brokers.md")).expect("it is there");
     let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
     for broker in ["mosquitto", "EMQX", "HiveMQ", "VerneMQ", "AWS IoT Core", "Azure Event Grid"] {
         let row = rows.iter().find(|row| row.get(1) == Some(&broker));

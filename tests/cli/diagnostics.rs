@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 fn documented() -> BTreeSet<String> {
-    include_str!("../../docs/diagnostics.md")
+    concat!(include_str!("../../docs/reference/errors.md"), include_str!("../../docs/reference/warnings.md"))
         .lines()
         .filter_map(|line| line.strip_prefix("### "))
         .map(String::from)

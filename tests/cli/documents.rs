@@ -30,10 +30,10 @@ fn readme_commands_match_output() {
 #[test]
 fn manual_csv_examples_match_output() {
     let scratch = Scratch::new("manual");
-    let only = |kind: &str| blocks("docs/files.md", kind).into_iter().next().expect("an example");
+    let only = |kind: &str| blocks("docs/connectors/file.md", kind).pop().expect("an example");
     scratch.file("readings.csv", only("csv"));
     scratch.file("readings.vpl", only("vpl"));
-    for block in blocks("docs/files.md", "console") {
+    for block in blocks("docs/connectors/file.md", "console") {
         let (command, shown) =
             block.strip_prefix("$ rarog ").and_then(|block| block.split_once('\n')).expect("a command");
         let words: Vec<String> = command.split_whitespace().map(String::from).collect();
@@ -45,7 +45,7 @@ fn manual_csv_examples_match_output() {
 
 #[test]
 fn readme_programs_match_examples() {
-    let example = fs::read_to_string(checkout().join("examples/hot.vpl")).expect("an example");
+    let example = fs::read_to_string(checkout().join("examples/logins.vpl")).expect("an example");
     let scratch = Scratch::new("readme");
     for (index, block) in blocks("README.md", "vpl").iter().enumerate() {
         assert!(example.ends_with(block.as_str()), "the first screen shows what can be run:\n{block}");
@@ -66,7 +66,7 @@ fn rust_sources(folder: &Path) -> String {
 
 #[test]
 fn guarantees_cite_existing_tests() {
-    let guarantees = fs::read_to_string(checkout().join("docs/guarantees.md")).expect("the promises");
+    let guarantees = fs::read_to_string(checkout().join("docs/internals/guarantee-tests.md")).expect("the promises");
     let tests = ["tests", "connectors/tests", "control/tests", "runtime/tests"]
         .map(|folder| rust_sources(&checkout().join(folder)))
         .concat();
@@ -81,7 +81,7 @@ fn guarantees_cite_existing_tests() {
 
 #[test]
 fn documented_flags_exist() {
-    let reference = fs::read_to_string(checkout().join("docs/cli.md")).expect("the reference");
+    let reference = fs::read_to_string(checkout().join("docs/reference/cli.md")).expect("the reference");
     let commands = [
         "run",
         "simulate",

@@ -45,7 +45,7 @@ fn all_examples_are_listed_and_written() {
 
 #[test]
 fn recipes_run_without_warnings_and_are_formatted() {
-    let page = fs::read_to_string(checkout().join("docs/recipes.md")).expect("the page");
+    let page = fs::read_to_string(checkout().join("docs/guides/recipes.md")).expect("the page");
     let names: Vec<&str> =
         page.lines().filter_map(|line| line.strip_prefix("`rarog example ")?.strip_suffix('`')).collect();
     assert_eq!(names.len(), page.matches("```vpl").count());

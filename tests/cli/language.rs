@@ -4,7 +4,7 @@
 //! into the page instead of failing.
 
 use crate::cli::scratch::Scratch;
-use crate::cli::{checkout, rarog};
+use crate::cli::{checkout, manual, rarog};
 use std::fs;
 use std::ops::Range;
 
@@ -40,27 +40,42 @@ fn examples(text: &str) -> Vec<Example<'_>> {
 
 #[test]
 fn language_reference_examples() {
-    check_page_examples("docs/language.md", 30);
+    let pages = manual::pages("docs/language").into_iter().filter(|page| !manual::is_generated(page));
+    let pages: Vec<_> =
+        pages.filter(|page| fs::read_to_string(page).is_ok_and(|text| text.contains("```vpl\n"))).collect();
+    assert!(pages.len() >= 10, "{pages:?}");
+    for page in pages {
+        check_page_examples(
+            &page.strip_prefix(checkout()).expect("a page of the checkout").to_string_lossy(),
+            0,
+        );
+    }
+}
+
+#[test]
+fn migration_examples_have_the_documented_output() {
+    check_page_examples("docs/guides/from-match-recognize.md", 0);
+    check_page_examples("docs/guides/from-flink-cep.md", 1);
 }
 
 #[test]
 fn recipe_examples() {
-    check_page_examples("docs/recipes.md", 24);
+    check_page_examples("docs/guides/recipes.md", 24);
 }
 
 #[test]
 fn device_examples() {
-    check_page_examples("docs/devices.md", 10);
+    check_page_examples("docs/guides/devices.md", 10);
 }
 
 #[test]
 fn format_examples() {
-    check_page_examples("docs/formats.md", 0);
+    check_page_examples("docs/connectors/formats.md", 0);
 }
 
 #[test]
 fn varpulis_difference_examples() {
-    check_page_examples("docs/varpulis.md", 1);
+    check_page_examples("docs/guides/from-varpulis.md", 1);
 }
 
 /// Runs the examples of a page and asserts that there are more than `least`.

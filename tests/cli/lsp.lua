@@ -26,6 +26,9 @@ local ok, failure = pcall(function()
   seen.diagnostics = diagnostics(2)
   seen.fields, seen.operators, seen.parameters = labels(".where("), labels("celsus > 1) ."), labels(".window(1m, ")
   seen.type, seen.documentation = ask("hover", "max(celsius").contents.value, ask("hover", ".where").contents.value
+  seen.signature = ask("signatureHelp", "max(").signatures[1].label
+  seen.example = ask("hover", "max").contents.value
+  seen.completion = vim.tbl_filter(function(item) return item.label == "clamp" end, ask("completion", ".where("))
   seen.definition = ask("definition", "max(celsius")[1]
   vim.lsp.util.apply_workspace_edit(ask("codeAction", "celsus", { context = { diagnostics = {} } })[1].edit, "utf-16")
   vim.api.nvim_buf_set_lines(0, 1, 2, true, {})

@@ -35,6 +35,9 @@ fn neovim_checks_completes_fixes_renames_and_formats() {
         ("parameters", "\"sliding\""),
         ("type", "celsius: float\\n```\\nAt the ceiling."),
         ("documentation", "Keeps the records"),
+        ("signature", "max(x: T) -> T"),
+        ("example", "max(price)  # 14"),
+        ("completion", "clamp(x: T, lo: T, hi: T)"),
         ("refusal", "new problem"),
     ];
     for (name, part) in expected {

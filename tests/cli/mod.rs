@@ -18,6 +18,7 @@ mod edits;
 mod example;
 mod files;
 mod front_end;
+mod functions;
 mod generate;
 mod help;
 mod history;
@@ -31,6 +32,7 @@ mod limits;
 mod look;
 mod looks;
 mod lsp;
+mod manual;
 #[cfg(target_os = "linux")]
 mod memory;
 mod payloads;

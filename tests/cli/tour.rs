@@ -22,7 +22,6 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const DOCUMENT: &str = "docs/tour.md";
 /// Commands whose output is eventually consistent, so they are retried.
 const RETRIED_COMMANDS: [&str; 2] = ["rarog topology", "rarog status"];
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,8 +104,8 @@ fn free_ports(from: u16) -> u16 {
 }
 
 /// The document with the actual output filled in.
-#[derive(Default)]
 struct Transcript {
+    normalize: fn(&str) -> Vec<String>,
     text: String,
     /// Commands with an unexpected exit code.
     failed: String,
@@ -118,7 +117,9 @@ impl Transcript {
     fn command(&mut self, shell: &mut Shell, typed: &str, before: &str) {
         let command = typed[2..].replace("\n> ", "\n");
         let expected = typed.rsplit_once("# exit code ").map_or(Ok(0), |(_, code)| code.trim().parse());
-        let is_expected = |(shown, code): &(String, i32)| expected == Ok(*code) && stable(shown) == stable(before);
+        let normalize = self.normalize;
+        let is_expected =
+            |(shown, code): &(String, i32)| expected == Ok(*code) && normalize(shown) == normalize(before);
         let began = Instant::now();
         let mut ended = shell.run(&command);
         while !is_expected(&ended)
@@ -169,10 +170,36 @@ fn stable(shown: &str) -> Vec<String> {
 
 #[test]
 fn tour_matches_actual_output() {
-    let document = fs::read_to_string(checkout().join(DOCUMENT)).expect("the tour");
-    let scratch = Scratch::new("tour");
+    run_page("docs/operate/tour.md", stable);
+    // In the same test, because concurrent shells could choose the same ports.
+    run_page("docs/start/going-live.md", |output| vec![output.replace(|c: char| c.is_ascii_digit(), "")]);
+}
+
+#[test]
+fn first_tutorial_has_the_documented_output() {
+    run_page("docs/start/first-rule.md", without_timings);
+}
+
+#[test]
+fn rule_change_guide_has_the_documented_output() {
+    run_page("docs/guides/changing-rules.md", without_timings);
+}
+
+/// Removes the duration and rate of a run, and the number and age of a checkpoint.
+fn without_timings(output: &str) -> Vec<String> {
+    let normalize = |line: &str| match line.split_once("resuming from checkpoint") {
+        Some((pipeline, _)) => pipeline.into(),
+        None if line.ends_with("events/s") => line.split(", ").take(4).collect(),
+        None => line.into(),
+    };
+    output.lines().map(normalize).collect()
+}
+
+fn run_page(page: &str, normalize: fn(&str) -> Vec<String>) {
+    let document = fs::read_to_string(checkout().join(page)).expect("the tour");
+    let scratch = Scratch::new(&page.replace(['/', '.'], "-"));
     let mut shell = Shell::start(Path::new(&scratch.path("")));
-    let mut transcript = Transcript::default();
+    let mut transcript = Transcript { normalize, text: String::new(), failed: String::new(), differ: String::new() };
     for (index, part) in document.split("```").enumerate() {
         transcript.text += if index > 0 { "```" } else { "" };
         match part.split_once('\n') {
@@ -180,9 +207,10 @@ fn tour_matches_actual_output() {
                 transcript.text += "console\n";
                 transcript.session(&mut shell, block);
             }
-            Some((kind, content)) if index % 2 == 1 && kind.starts_with("vpl ") => {
-                let path = scratch.path(&kind[4..]);
+            Some((kind, content)) if index % 2 == 1 && kind.contains(' ') => {
+                let path = scratch.path(kind.split_once(' ').expect("checked above").1);
                 fs::create_dir_all(Path::new(&path).parent().expect("it is in a folder")).expect("it can be made");
+                let content = content.replace("port: 900", &format!("port: {}", shell.ports[1].1));
                 fs::write(path, content).expect("the folder is writable");
                 transcript.text += part;
             }
@@ -191,10 +219,10 @@ fn tour_matches_actual_output() {
     }
     assert!(transcript.failed.is_empty(), "{}", transcript.failed);
     if std::env::var_os("BLESS").is_some_and(|value| value == "1") {
-        fs::write(checkout().join(DOCUMENT), &transcript.text).expect("the document can be written");
+        fs::write(checkout().join(page), &transcript.text).expect("the document can be written");
         return;
     }
-    assert!(transcript.differ.is_empty(), "BLESS=1 writes {DOCUMENT} anew\n{}", transcript.differ);
+    assert!(transcript.differ.is_empty(), "BLESS=1 writes {page} anew\n{}", transcript.differ);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the Helm chart on a one-node Kubernetes with real pods, and injects faults under traffic. Prints the table of docs/results.md.
+# Runs the Helm chart on a one-node Kubernetes with real pods, and injects faults under traffic. Prints the table of docs/internals/results.md.
 # Needs root, Debian 12 with cgroup v1, Docker and micromamba. RAROG_BIN names a binary to use instead of a release build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -233,8 +233,9 @@ pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFor
         Some("evt") => Ok(Some(LineFormat::Evt)),
         Some("json" | "jsonl" | "ndjson") => Ok(Some(LineFormat::Jsonl)),
         Some("csv") => Ok(Some(LineFormat::Csv)),
-        Some(other) => Err(settings
-            .invalid(format_args!("unknown format {other}; use jsonl, csv, evt or another format of formats.md"))),
+        Some(other) => Err(settings.invalid(format_args!(
+            "unknown format {other}; use jsonl, csv, evt or another format of docs/connectors/formats.md"
+        ))),
     }
 }
 

@@ -93,7 +93,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             takes: SettingType::OneOf(&[AT_LEAST_ONCE, EXACTLY_ONCE]),
             default: AT_LEAST_ONCE,
             description: "`.to`: whether outputs may be duplicated after a failure. \
-                [`exactly_once`](operations.md#exactly-once-over-mqtt) needs checkpoints.",
+                [`exactly_once`](#exactly-once-over-mqtt) needs checkpoints.",
         },
         Parameter {
             name: "client_id_mode",

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operate/kubernetes.md.
 image:
   repository: rarog
   tag: ""                    # by default the chart's appVersion
@@ -44,7 +44,7 @@ workers:
   persistence: {size: 10Gi, storageClass: ""}
   minReadySeconds: 30
   terminationGracePeriodSeconds: 60
-  allowFiles: [none]         # what programs may use; see docs/security.md
+  allowFiles: [none]         # what programs may use; see docs/operate/security.md
   allowHosts: []             # empty: all
   allowListen: []
   serviceAccountName: ""
@@ -55,7 +55,7 @@ workers:
   nodeSelector: {}
   affinity: {}
 
-# The leader scales the workers between workers.replicas and maxWorkers. See docs/scaling.md.
+# The leader scales the workers between workers.replicas and maxWorkers. See docs/operate/scaling.md.
 autoscaling:
   enabled: false
   maxWorkers: 10

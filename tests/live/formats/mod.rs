@@ -30,7 +30,7 @@ fn to_hex(bytes: &[u8]) -> String {
 
 /// Returns the program of a section in docs/devices.md, with each of its addresses replaced.
 fn documented(heading: &str, addresses: &[(&str, &str)]) -> String {
-    let page = include_str!("../../../docs/devices.md");
+    let page = include_str!("../../../docs/guides/devices.md");
     let section = page.split_once(&format!("\n## {heading}\n")).expect("the section exists").1;
     let program = section.split("```").nth(1).and_then(|block| block.strip_prefix("vpl\n")).expect("it has a program");
     let program = addresses.iter().fold(program.to_owned(), |program, (shown, local)| program.replace(shown, local));

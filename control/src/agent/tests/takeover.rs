@@ -50,7 +50,7 @@ async fn take_over(count: u64) -> (f64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "it measures; docs/testing.md has the command"]
+#[ignore = "it measures; docs/internals/testing.md has the command"]
 async fn taking_over_scales_linearly() {
     let mut each = Vec::new();
     for count in COUNTS {

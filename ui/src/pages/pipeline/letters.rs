@@ -194,8 +194,10 @@ mod tests {
 
     #[test]
     fn reasons_match_manual() {
-        let manual =
-            include_str!("../../../../docs/dead-letters.md").split("\n## ").nth(1).expect("it begins with the reasons");
+        let manual = include_str!("../../../../docs/operate/dead-letters.md")
+            .split("\n## ")
+            .nth(1)
+            .expect("it begins with the reasons");
         let reasons: Vec<&str> =
             manual.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
         assert_eq!(reasons, REASONS.map(|(reason, _)| reason));
