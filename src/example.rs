@@ -25,8 +25,8 @@ macro_rules! files {
 fn examples() -> Vec<Example> {
     let starters = [
         files!("hot.vpl", "hot.jsonl"),
-        files!("logins.vpl", "logins.jsonl"),
         files!("visits.vpl", "visits.evt"),
+        files!("logins.vpl", "logins.jsonl"),
         files!(
             "maintenance/program.vpl",
             "maintenance/devices.csv",
