@@ -1,4 +1,4 @@
-//! `rarog explain CODE`: the entries of `docs/diagnostics.md`.
+//! `rarog explain CODE`: the entries of `docs/reference/errors.md`.
 
 use crate::failure::Failure;
 

@@ -1,7 +1,7 @@
 //! `rarog example`: writes starter programs and their input to the current directory.
 //!
-//! The examples are the files in `examples/` and the recipes in `docs/recipes.md`. The first two lines of each program
-//! hold its description and the command that runs it.
+//! The examples are the files in `examples/` and the recipes in `docs/guides/recipes.md`. The first two lines of each
+//! program hold its description and the command that runs it.
 
 use crate::args::ExampleArgs;
 use crate::failure::{Failure, exit_code};

@@ -35,7 +35,7 @@ use args::Command;
 use failure::exit_code;
 use std::process::ExitCode;
 
-/// Exit codes (docs/cli.md); 0 is ok.
+/// Exit codes (docs/reference/cli.md); 0 is ok.
 pub mod exit {
     /// A check or a pipeline failed.
     pub const FAILED: u8 = 1;

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// A rejected record, as reported by the decoder or an operator.
 #[derive(Clone, Debug)]
 pub struct DeadRecord {
-    /// `late`, `bad_json`, … (docs/dead-letters.md).
+    /// `late`, `bad_json`, … (docs/operate/dead-letters.md).
     pub reason: &'static str,
     /// Number of its chunk.
     pub chunk: u64,

@@ -1,4 +1,4 @@
-//! The syntax tree, with one type per grammar rule (docs/language.md, "Grammar").
+//! The syntax tree, with one type per grammar rule (docs/reference/grammar.md).
 //!
 //! Every node that a diagnostic can point at carries a [`Span`]. `for` templates are expanded before this tree exists.
 

@@ -1,4 +1,4 @@
-//! Errors and warnings about a program. docs/language.md lists their codes.
+//! Errors and warnings about a program. docs/reference/errors.md lists their codes.
 
 use crate::span::Span;
 

@@ -1,4 +1,4 @@
-//! Converts lines of the hand-written `.evt` format (docs/language.md) to JSON.
+//! Converts lines of the hand-written `.evt` format (docs/connectors/formats.md) to JSON.
 //!
 //! ```text
 //! # comment

@@ -1,4 +1,4 @@
-//! The limits of the front end, each with its unit in its name (docs/language.md, "Limits").
+//! The limits of the front end, each with its unit in its name (docs/reference/limits.md).
 
 /// Maximum program size in bytes (E0109).
 pub const PROGRAM_BYTES: usize = 1 << 20;

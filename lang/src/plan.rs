@@ -710,7 +710,7 @@ pub enum Body {
     Block(Vec<Stmt>),
 }
 
-/// Built-in functions (docs/language.md). Synonyms share a variant.
+/// Built-in functions (docs/language/functions.md). Synonyms share a variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Builtin {

@@ -1,4 +1,4 @@
-//! Renders diagnostics as human-readable text or as JSON (docs/language.md).
+//! Renders diagnostics as human-readable text or as JSON (docs/reference/errors.md).
 //!
 //! ```text
 //! error[E0206]: unknown field valeu

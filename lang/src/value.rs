@@ -1,4 +1,4 @@
-//! Values of the language and their static types (docs/language.md).
+//! Values of the language and their static types (docs/language/basics.md).
 
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! `rarog lsp`: a language server on standard input and output (docs/editors.md).
+//! `rarog lsp`: a language server on standard input and output (docs/guides/editors.md).
 
 mod documentation;
 mod documents;

@@ -45,10 +45,7 @@ fn language_reference_examples() {
         pages.filter(|page| fs::read_to_string(page).is_ok_and(|text| text.contains("```vpl\n"))).collect();
     assert!(pages.len() >= 10, "{pages:?}");
     for page in pages {
-        check_page_examples(
-            &page.strip_prefix(checkout()).expect("a page of the checkout").to_string_lossy(),
-            0,
-        );
+        check_page_examples(&page.strip_prefix(checkout()).expect("a page of the checkout").to_string_lossy(), 0);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Executes `docs/tour.md` and checks each command's exit code and output, ignoring values that differ between runs.
+//! Executes `docs/operate/tour.md` and checks each command's exit code and output, ignoring values that differ between
+//! runs.
 //!
 //! `BLESS=1 ./test cli::tour` rewrites the output. In the document:
 //! - a `vpl PATH` block is a file in the working directory;

@@ -144,7 +144,8 @@ struct Key {
     windows: BTreeMap<i64, (i64, i64)>,
 }
 
-/// Models keyed windows of `size` as specified in docs/language.md. Returns the outputs and the number of late records.
+/// Models keyed windows of `size` as specified in docs/language/windows.md. Returns the outputs and the number of late
+/// records.
 fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec<String>, usize) {
     let mut keys = BTreeMap::<usize, Key>::new();
     let mut passed = readings.first().map_or(0, |first| first.2);

@@ -1,5 +1,5 @@
-//! Values of the reference model. Comparison, ordering and formatting follow docs/language.md and share no code with
-//! the engine.
+//! Values of the reference model. Comparison, ordering and formatting follow docs/language/basics.md and share no code
+//! with the engine.
 
 use std::cmp::Ordering;
 

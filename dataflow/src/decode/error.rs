@@ -1,4 +1,4 @@
-//! Rejected records and the reasons for rejection (docs/dead-letters.md).
+//! Rejected records and the reasons for rejection (docs/operate/dead-letters.md).
 
 /// Why a line or message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,4 @@
-//! Decodes JSON lines, JSON messages and `.evt` into columnar rows (docs/language.md).
+//! Decodes JSON lines, JSON messages and `.evt` into columnar rows (docs/connectors/formats.md).
 //!
 //! ```text
 //! bytes ─► scanner ─► tokens ─► recipe ─► columns of the input

@@ -1,5 +1,5 @@
-//! Accumulators for aggregate functions (docs/language.md). Accumulators of the same call can be merged, however the
-//! input was split. Order-dependent ones store (event time, arrival) with their values.
+//! Accumulators for aggregate functions (docs/language/functions.md). Accumulators of the same call can be merged,
+//! however the input was split. Order-dependent ones store (event time, arrival) with their values.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::numbers::{Compensated, Moments, Sum};

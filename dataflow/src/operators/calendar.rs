@@ -1,4 +1,4 @@
-//! Boundaries of calendar windows in a time zone (docs/language.md, "Calendars and time zones").
+//! Boundaries of calendar windows in a time zone (docs/language/windows.md, "Calendars and time zones").
 //!
 //! Time is divided into consecutively numbered *slots*. A tumbling window is one slot, and a sliding window several.
 //!

@@ -1,4 +1,4 @@
-//! Elements, slices, members and ranges (docs/language.md).
+//! Elements, slices, members and ranges (docs/language/basics.md).
 
 use super::nesting::elements_fit;
 use super::order::{compare, compare_int_float};

@@ -1,4 +1,5 @@
-//! Conversion of a value to a declared type (docs/language.md): incoming fields, annotated variables, parameters, results.
+//! Conversion of a value to a declared type (docs/language/basics.md): incoming fields, annotated variables,
+//! parameters, results.
 
 use super::ops::{finite, truncated};
 use super::time::{parse_duration, readable_time};

@@ -1,5 +1,5 @@
-//! Compact JSON serialization (docs/language.md), used by encoders and for the text form of arrays and maps. Timestamps
-//! and durations become strings. Only the output buffer allocates.
+//! Compact JSON serialization (docs/connectors/formats.md), used by encoders and for the text form of arrays and maps.
+//! Timestamps and durations become strings. Only the output buffer allocates.
 
 use super::text::{TextSink, write_duration, write_float, write_int, write_time};
 use crate::value::Value;

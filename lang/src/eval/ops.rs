@@ -1,5 +1,5 @@
-//! Operators on values (docs/language.md): three-valued logic, exact comparison, and arithmetic that returns null if
-//! the result overflows, is infinite or is undefined.
+//! Operators on values (docs/language/basics.md): three-valued logic, exact comparison, and arithmetic that returns
+//! null if the result overflows, is infinite or is undefined.
 
 use super::nesting::TEXT_BYTES;
 use super::order::compare;

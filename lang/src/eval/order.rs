@@ -1,4 +1,4 @@
-//! Equality, order and keys of values (docs/language.md).
+//! Equality, order and keys of values (docs/language/basics.md).
 //!
 //! Total order: null < bool < number < str < timestamp < duration < array < map. Numbers compare by exact value, so 1
 //! and 1.0 are the same key, and `i64::MAX` differs from the nearest float.

@@ -1,5 +1,5 @@
-//! Summation for aggregates and for the `sum` and `avg` functions (docs/language.md). Ints are summed exactly in 128
-//! bits, and floats with compensation. Partial sums can be merged.
+//! Summation for aggregates and for the `sum` and `avg` functions (docs/language/functions.md). Ints are summed exactly
+//! in 128 bits, and floats with compensation. Partial sums can be merged.
 
 use super::ops::finite;
 use crate::value::Value;

@@ -1,4 +1,4 @@
-//! Value formatting for `to_string`, outputs and JSON (docs/language.md).
+//! Value formatting for `to_string`, outputs and JSON (docs/language/basics.md).
 
 pub use super::json::{write_json, write_json_string};
 use crate::value::Value;

@@ -1,4 +1,4 @@
-//! Parsing of timestamps and durations (docs/language.md). Formatting is in [`super::text`].
+//! Parsing of timestamps and durations (docs/language/time.md). Formatting is in [`super::text`].
 //!
 //! Parsing is strict: the whole string must match, and the value must fit in i64 nanoseconds.
 

@@ -1,5 +1,5 @@
 //! Tracks which records are results of time or session windows. A downstream time window assigns them by their last
-//! instant instead of their timestamp (docs/language.md, "Windows over windows").
+//! instant instead of their timestamp (docs/language/windows.md, "Windows over windows").
 
 use super::{Lookup, LookupWait, Node, NodeId, Op, Window};
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Window bounds (docs/language.md, "Windows").
+//! Window bounds (docs/language/windows.md).
 
 use super::Expr;
 use serde::{Deserialize, Serialize};

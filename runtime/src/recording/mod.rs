@@ -1,4 +1,5 @@
-//! Recordings: a snapshot of a live pipeline and the chunks that follow it, as `.evt` text (docs/program-tests.md).
+//! Recordings: a snapshot of a live pipeline and the chunks that follow it, as `.evt` text
+//! (docs/internals/stored-formats.md).
 //!
 //! ```text
 //!  intake, host ──> IntakeObservers ──> Recorder ──> text ──> RecordingReader ──> Replay

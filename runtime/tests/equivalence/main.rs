@@ -1,4 +1,5 @@
-//! Every way of running a pipeline gives the results of one undisturbed thread on the merged input (docs/testing.md).
+//! Every way of running a pipeline gives the results of one undisturbed thread on the merged input
+//! (docs/internals/testing.md).
 //!
 //! `RAROG_CASES` cases are drawn from consecutive seeds, starting at `RAROG_FIRST_SEED`.
 

@@ -1,4 +1,4 @@
-//! The reference model: computes a program's output record by record, as specified in docs/language.md.
+//! The reference model: computes a program's output record by record, as specified in docs/language.
 //!
 //! ```text
 //! record ─► its direct results, breadth first, streams in the order of the text

@@ -1,4 +1,5 @@
-//! Generated cases on real processes and brokers give the results of one thread on the merged input (docs/testing.md).
+//! Generated cases on real processes and brokers give the results of one thread on the merged input
+//! (docs/internals/testing.md).
 
 #[allow(dead_code, reason = "parts of it are only for the simulation")]
 #[path = "../../../runtime/tests/equivalence/case/mod.rs"]

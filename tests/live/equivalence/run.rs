@@ -1,8 +1,8 @@
 //! Runs the steps of a case on a dedicated cluster.
 //!
-//! Two rules avoid the exceptions in docs/guarantees.md. While the pipeline can read, a record is published only after
-//! those of other units have been read. And event time never falls behind the wall clock: if a step takes longer than
-//! planned, all later records get later times.
+//! Two rules avoid the exceptions in docs/reference/guarantees.md. While the pipeline can read, a record is published
+//! only after those of other units have been read. And event time never falls behind the wall clock: if a step takes
+//! longer than planned, all later records get later times.
 
 use super::case::Case;
 use super::case::input::{Record, RecordKind};

@@ -56,7 +56,7 @@ impl InfluxDb {
         self.try_query(query).expect("the query succeeds")["results"][0]["series"][0]["values"].clone()
     }
 
-    /// Writes JSON lines through the program of docs/devices.md.
+    /// Writes JSON lines through the program of docs/guides/devices.md.
     fn write(&self, lines: impl Iterator<Item = Value>, edit: impl Fn(String) -> String) {
         let program = documented("InfluxDB", &[("localhost:8086", &format!("127.0.0.1:{}", self.port))]);
         let program = edit(program.replace("= Climate\n", "= Climate.from(i)\n"));

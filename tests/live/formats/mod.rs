@@ -28,7 +28,7 @@ fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the program of a section in docs/devices.md, with each of its addresses replaced.
+/// Returns the program of a section in docs/guides/devices.md, with each of its addresses replaced.
 fn documented(heading: &str, addresses: &[(&str, &str)]) -> String {
     let page = include_str!("../../../docs/guides/devices.md");
     let section = page.split_once(&format!("\n## {heading}\n")).expect("the section exists").1;

@@ -1,5 +1,6 @@
 //! CPU per record and latency of a filter between two topics of Kafka, core NATS and JetStream, compared with two relays that use
-//! only the client library. The arguments select among `kafka`, `nats` and `jetstream`. See docs/performance.md.
+//! only the client library. The arguments select among `kafka`, `nats` and `jetstream`. See
+//! docs/internals/cluster-performance.md.
 
 use async_nats::jetstream::{self, consumer::AckPolicy, consumer::pull, message::PublishMessage};
 use futures_util::StreamExt;

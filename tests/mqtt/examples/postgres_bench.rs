@@ -1,5 +1,5 @@
 //! Measures the PostgreSQL sink's latency, and its throughput compared with `COPY` of the same rows from a file. See
-//! docs/performance.md.
+//! docs/internals/cluster-performance.md.
 
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::fresh_directory;

@@ -1,4 +1,4 @@
-//! Tests of event types, fields and timestamps in each input format (docs/language.md).
+//! Tests of event types, fields and timestamps in each input format (docs/connectors/formats.md).
 
 use super::plans::{TestInput, lines, messages, plan, reasons, rows};
 use crate::batch::Chunk;

@@ -1,5 +1,5 @@
-//! Windowed joins (docs/language.md): every combination of one record per input that falls within an event-time window
-//! and satisfies a condition.
+//! Windowed joins (docs/language/joins.md): every combination of one record per input that falls within an event-time
+//! window and satisfies a condition.
 //!
 //! ```text
 //! input 0 ─► filter ─┐             ┌► side 0: records by time, hash indexes ◄┐

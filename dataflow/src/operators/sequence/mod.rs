@@ -1,4 +1,4 @@
-//! Sequences and patterns (docs/language.md).
+//! Sequences and patterns (docs/language/sequences.md).
 //!
 //! ```text
 //! ports ──► RecordQueue ──(one record after the other, by time)──► SequenceEngine ──► MatchItems ──► rows

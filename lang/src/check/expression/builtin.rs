@@ -1,4 +1,4 @@
-//! Signatures of the built-in functions (docs/language.md). The evaluator implements them.
+//! Signatures of the built-in functions (docs/language/functions.md). The evaluator implements them.
 
 use super::operator::may_contain;
 use crate::check::types;

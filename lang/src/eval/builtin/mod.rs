@@ -1,4 +1,4 @@
-//! The built-in functions (docs/language.md). The interpreter implements the ones that take a lambda.
+//! The built-in functions (docs/language/functions.md). The interpreter implements the ones that take a lambda.
 //!
 //! A function returns null if an argument has the wrong type or, unless it handles nulls itself, is null.
 

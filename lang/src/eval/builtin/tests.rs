@@ -1,4 +1,4 @@
-//! Tests for each built-in function in docs/language.md.
+//! Tests for each built-in function in docs/language/functions.md.
 
 use super::call;
 use crate::plan::Builtin::{self, *};

@@ -1,4 +1,5 @@
-//! Computes the transitions of a run at one position in an alternative (docs/language.md, "Matching algorithm").
+//! Computes the transitions of a run at one position in an alternative (docs/language/matching.md, "Matching
+//! algorithm").
 
 use crate::plan::{Element, SelectionStrategy, Sequence, StepGroup, StepRules};
 

@@ -1,4 +1,5 @@
-//! Decides whether one of the exceptions in docs/guarantees.md applies to a case, without inspecting its results.
+//! Decides whether one of the exceptions in docs/reference/guarantees.md applies to a case, without inspecting its
+//! results.
 
 use super::features::Property;
 use super::input::{Record, RecordKind};

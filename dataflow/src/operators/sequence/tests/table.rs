@@ -1,4 +1,4 @@
-//! Tests the table of sequence examples in docs/language.md, and the rules around it.
+//! Tests the table of sequence examples in docs/language/matching.md, and the rules around it.
 
 use super::patterns::*;
 use rarog_lang::plan::{BinOp, Expr, SelectionStrategy, Sequence};
