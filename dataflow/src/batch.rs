@@ -35,6 +35,7 @@ pub struct Chunk {
     /// consumer that processes chunks in order computes the clock as `max(clock before this chunk, clocks[i])`.
     pub clocks: Vec<i64>,
     /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
+    /// Each has the clock of its own records, unless it [follows](Chunk::follows) the chunk.
     pub mixed: Option<Arc<MixedSources>>,
     /// Set if [`Chunk::clocks`] covers only the records of one key that has its own clock: the indices of these
     /// records, followed by the total number of records.
@@ -125,6 +126,11 @@ impl Chunk {
     #[inline]
     pub fn order(&self) -> u64 {
         (u64::from(self.sender.unit) << Chunk::SEQ_BITS).wrapping_add(self.seq)
+    }
+
+    /// Returns whether [`Chunk::clocks`] are those of [`Chunk::source`].
+    pub(crate) fn has_own_clock(&self) -> bool {
+        self.mixed.is_none() && self.follow_limit(self.source).is_none()
     }
 
     /// Returns the sequence number within a value of [`Chunk::order`].

@@ -191,15 +191,15 @@ impl Watermark {
                     continue;
                 }
                 let mut clock = self.clocks[source as usize];
-                if chunk.mixed.as_ref().is_some_and(|mixed| mixed.sources.binary_search(&source).is_ok()) {
-                    mixed_terms.push((source as usize, term.delay));
-                    continue;
-                }
                 if let Some(limit) = chunk.follow_limit(source) {
                     bound = bound.min(sub(clock.max(limit), term.delay));
                     if clock < limit {
                         delay = Some(delay.unwrap_or(0).max(term.delay));
                     }
+                    continue;
+                }
+                if chunk.mixed.as_ref().is_some_and(|mixed| mixed.sources.binary_search(&source).is_ok()) {
+                    mixed_terms.push((source as usize, term.delay));
                     continue;
                 }
                 match chunk.idle.as_deref().and_then(|idle| idle.get(source as usize)) {
@@ -230,7 +230,7 @@ impl Watermark {
         let progress = Progress {
             clocks: Cow::Borrowed(&chunk.clocks),
             records: chunk.moved_behind.as_deref().map_or(&[], Vec::as_slice),
-            base: self.clocks[own as usize],
+            base: if chunk.has_own_clock() { self.clocks[own as usize] } else { NEVER },
             idle_clock,
             delay,
             bound: if is_held { NEVER } else { bound },
@@ -266,10 +266,12 @@ impl Watermark {
     pub fn pass(&mut self, chunk: &Chunk) {
         self.floor = self.over(chunk).last();
         if let Some(mixed) = &chunk.mixed {
-            for &(source, time) in &mixed.records {
+            for &(source, time) in mixed.records.iter().filter(|(source, _)| chunk.follow_limit(*source).is_none()) {
                 self.clocks[source as usize] = self.clocks[source as usize].max(time);
             }
-        } else if let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize)) {
+        } else if chunk.has_own_clock()
+            && let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize))
+        {
             *slot = (*slot).max(*clock);
         }
         if let (Some(clock), Some(limits)) = (chunk.clocks.last(), &chunk.follows) {

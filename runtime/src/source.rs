@@ -6,6 +6,7 @@
 mod envelope;
 mod file_feed;
 mod held_text;
+mod interleave;
 mod markers;
 mod merged;
 mod message_timer;
@@ -14,6 +15,7 @@ mod polled_table;
 mod tracked_file;
 
 pub use envelope::MessageEnvelope;
+pub use interleave::{BatchSpan, interleave};
 pub use markers::SessionMarkers;
 pub use merged::{MergeScope, MergedProgress, MergedSources, PollContext};
 pub use message_timer::MessageTimer;
@@ -42,7 +44,7 @@ const MIXED_MESSAGES: usize = 512;
 /// The capacity of the topic route cache.
 const TOPIC_CACHE_SIZE: usize = 4096;
 
-/// Consecutive messages of an endpoint.
+/// Consecutive messages of an endpoint, or of a merge of endpoints.
 #[derive(Default)]
 pub struct MessageBatch {
     pub messages: Vec<Message>,
@@ -53,6 +55,9 @@ pub struct MessageBatch {
     /// Set if the messages belong to different sources.
     pub mixed: Option<MixedSources>,
     pub bounds: ClockBounds,
+    pub span: Option<BatchSpan>,
+    /// The inlet of each message; empty if all have that of the batch.
+    pub inlets: Vec<u32>,
 }
 
 /// The raw input of a chunk.
@@ -295,7 +300,7 @@ impl MessageChunk {
         self.readings.push(reading);
     }
 
-    fn body(self, bounds: ClockBounds) -> ChunkBody {
+    fn body(self, bounds: ClockBounds, span: Option<BatchSpan>) -> ChunkBody {
         let mixed = (!self.of_messages.is_empty()).then(|| MixedSources::new(self.of_messages));
         ChunkBody::Messages(MessageBatch {
             messages: self.messages,
@@ -303,6 +308,8 @@ impl MessageChunk {
             sources: self.sources,
             mixed,
             bounds,
+            span,
+            inlets: Vec::new(),
         })
     }
 }
@@ -315,19 +322,16 @@ impl RoutedMessages {
         markers: SessionMarkers,
         readings: Arc<TopicReadings>,
     ) -> RoutedMessages {
-        let known = Default::default();
-        let is_at_marker = false;
-        let has_passed_over = false;
         RoutedMessages {
             source,
             routes,
             readings,
-            known,
+            known: Default::default(),
             leftovers: 0,
             payloads,
             markers,
-            is_at_marker,
-            skipped_last_batch: has_passed_over,
+            is_at_marker: false,
+            skipped_last_batch: false,
             mixes: false,
         }
     }
@@ -340,7 +344,7 @@ impl RoutedMessages {
         if messages.is_empty() {
             self.note_handover();
         }
-        self.route(messages, &ClockBounds::default())
+        self.route(messages, &ClockBounds::default(), None)
     }
 
     fn note_handover(&mut self) {
@@ -348,7 +352,7 @@ impl RoutedMessages {
     }
 
     /// Gathers messages into chunks, and acknowledges those that are not for this pipeline.
-    fn route(&mut self, messages: Vec<Message>, bounds: &ClockBounds) -> Vec<ChunkBody> {
+    fn route(&mut self, messages: Vec<Message>, bounds: &ClockBounds, span: Option<BatchSpan>) -> Vec<ChunkBody> {
         self.skipped_last_batch = false;
         if self.is_at_marker {
             return Vec::new();
@@ -410,7 +414,7 @@ impl RoutedMessages {
             }
         }
         self.skipped_last_batch = has_messages && gathered.is_empty() && !self.is_at_marker;
-        gathered.into_iter().map(|chunk| chunk.body(bounds.clone())).collect()
+        gathered.into_iter().map(|chunk| chunk.body(bounds.clone(), span)).collect()
     }
 
     /// Returns a chunk that holds only a marker, which is acknowledged like the messages after it.

@@ -28,6 +28,30 @@ pub enum ChunkOrigin {
     Time,
 }
 
+/// The inlets from which a chunk was read.
+#[derive(Default)]
+pub struct ChunkInlets {
+    pub first: u32,
+    /// Empty if there is only one.
+    pub by_message: Vec<u32>,
+}
+
+impl ChunkInlets {
+    pub fn of_message(&self, index: usize) -> u32 {
+        self.by_message.get(index).copied().unwrap_or(self.first)
+    }
+
+    pub fn distinct(&self) -> Vec<u32> {
+        let mut inlets = vec![self.first];
+        for inlet in &self.by_message {
+            if !inlets.contains(inlet) {
+                inlets.push(*inlet);
+            }
+        }
+        inlets
+    }
+}
+
 /// Identifies a message by inlet index and receipt.
 type SourceReceipt = (u32, Receipt);
 
@@ -38,7 +62,7 @@ struct DeliveryState {
     /// For each chunk with a barrier, the last message of each inlet up to it.
     taken: BTreeMap<u64, Vec<Receipt>>,
     /// The number, inlet and origin of each incomplete chunk, in order.
-    origins: VecDeque<(u64, u32, ChunkOrigin)>,
+    origins: VecDeque<(u64, ChunkInlets, ChunkOrigin)>,
     /// The first chunk that is not registered.
     next: u64,
 }
@@ -48,7 +72,7 @@ impl DeliveryState {
     fn open_until(&mut self, seq: u64) {
         while self.next < seq {
             self.hold.open(self.next, Vec::new(), |_| false);
-            self.origins.push_back((self.next, 0, ChunkOrigin::Time));
+            self.origins.push_back((self.next, ChunkInlets::default(), ChunkOrigin::Time));
             self.next += 1;
         }
     }
@@ -87,7 +111,7 @@ impl DeliveryProgress {
     /// Acknowledges the messages that the stored checkpoint after chunk `seq` covers.
     pub fn stored(&self, seq: u64) {
         let covered = self.lock().hold.stored(seq);
-        self.send(&covered);
+        self.send(covered);
     }
 
     /// Records the last message of each inlet up to a chunk with a barrier.
@@ -121,15 +145,24 @@ impl DeliveryProgress {
 
     /// Registers the next chunk. Chunks must be registered in order.
     pub fn open(&self, seq: u64, inlet: u32, origin: ChunkOrigin) {
+        self.open_mixed(seq, ChunkInlets { first: inlet, by_message: Vec::new() }, origin);
+    }
+
+    /// Like [`Self::open`], for messages that may come from several inlets.
+    pub fn open_mixed(&self, seq: u64, inlets: ChunkInlets, origin: ChunkOrigin) {
         let receipts: Vec<SourceReceipt> = match &origin {
-            ChunkOrigin::Messages(messages) => messages.iter().map(|message| (inlet, message.receipt)).collect(),
+            ChunkOrigin::Messages(messages) => messages
+                .iter()
+                .enumerate()
+                .map(|(index, message)| (inlets.of_message(index), message.receipt))
+                .collect(),
             ChunkOrigin::Positions | ChunkOrigin::Time => Vec::new(),
         };
         let mut inner = self.lock();
         inner.open_until(seq);
         inner.next = seq + 1;
         inner.hold.open(seq, receipts, |(_, receipt)| *receipt != Receipt::NONE);
-        inner.origins.push_back((seq, inlet, origin));
+        inner.origins.push_back((seq, inlets, origin));
     }
 
     /// Sets the message index of each record of a chunk, in ascending order. By default each message is one record.
@@ -155,12 +188,12 @@ impl DeliveryProgress {
     /// The inlet of a chunk, and one of its messages if it has any.
     pub fn place_of_message(&self, chunk: u64, message: u64) -> Option<(usize, Option<Message>)> {
         let inner = self.lock();
-        let (_, inlet, origin) = inner.origins.iter().find(|(seq, _, _)| *seq == chunk)?;
+        let (_, inlets, origin) = inner.origins.iter().find(|(seq, _, _)| *seq == chunk)?;
+        let index = usize::try_from(message).unwrap_or(usize::MAX);
+        let inlet = inlets.of_message(index) as usize;
         match origin {
-            ChunkOrigin::Messages(messages) => {
-                Some((*inlet as usize, usize::try_from(message).ok().and_then(|index| messages.get(index)).cloned()))
-            }
-            ChunkOrigin::Positions => Some((*inlet as usize, None)),
+            ChunkOrigin::Messages(messages) => Some((inlet, messages.get(index).cloned())),
+            ChunkOrigin::Positions => Some((inlet, None)),
             ChunkOrigin::Time => None,
         }
     }
@@ -203,13 +236,14 @@ impl DeliveryProgress {
     }
 
     fn release(&self, released: DeliveryRelease<SourceReceipt, DeferredTask>) {
-        self.send(&released.receipts);
+        self.send(released.receipts);
         for task in released.checkpoints {
             task();
         }
     }
 
-    fn send(&self, done: &[SourceReceipt]) {
+    fn send(&self, mut done: Vec<SourceReceipt>) {
+        done.sort_by_key(|(inlet, _)| *inlet);
         let sources = self.sources.get().map_or(&[][..], Vec::as_slice);
         for of_inlet in done.chunk_by(|a, b| a.0 == b.0) {
             if let Some(Some(source)) = sources.get(of_inlet[0].0 as usize) {

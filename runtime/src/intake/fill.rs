@@ -2,7 +2,7 @@
 
 use super::{IntakeState, LiveIntake};
 use crate::order::{InputWait, UnitState};
-use crate::source::{ChunkBody, MergedSources, OpenSource, PollContext};
+use crate::source::{ChunkBody, MergedSources, OpenSource, PollContext, interleave};
 use std::time::{Duration, Instant};
 
 impl LiveIntake {
@@ -87,7 +87,7 @@ impl LiveIntake {
             let own = bodies.iter().filter(|(of, _)| *of == index).map(|(_, body)| body);
             self.note_poll(state, index, &Vec::from_iter(own), now);
         }
-        for (index, body) in bodies {
+        for (index, body) in interleave(bodies, rows, self.idle.len()) {
             self.push(state, index as u32, body, now);
         }
     }
@@ -136,8 +136,7 @@ impl LiveIntake {
         let graph = &self.parts.graph;
         // Units that are read in parallel hold back the watermark before they hold back records.
         let of_clocks = clocks.iter().enumerate().filter_map(|(source, clock)| {
-            let holds = matches!(clock.state, UnitState::Disconnected { .. })
-                && graph.waiting_for(source, &states).any(|waits| waits);
+            let holds = clock.state.is_disconnected() && graph.waiting_for(source, &states).any(|waits| waits);
             let since = now.checked_sub(clock.silent).filter(|_| holds)?;
             Some(InputWait { since, holder: graph.names[source].clone(), state: clock.state })
         });

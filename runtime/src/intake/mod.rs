@@ -33,7 +33,7 @@ use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
 use crate::clock::Clock;
 use crate::delivery::causes::{of_messages, of_mixed_records};
 use crate::delivery::output_id::ProducerIdentity;
-use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::delivery::progress::{ChunkInlets, ChunkOrigin, DeliveryProgress};
 use crate::distributed::Member;
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::order::{ClockBounds, SourceGraph};
@@ -602,7 +602,7 @@ impl LiveIntake {
         &self,
         state: &mut IntakeState,
         MessageOrigin { inlet, has_waited, is_routed }: MessageOrigin,
-        MessageBatch { messages, readings, sources, mixed, bounds }: MessageBatch,
+        MessageBatch { messages, readings, sources, mixed, bounds, inlets, .. }: MessageBatch,
         now: Instant,
     ) -> PullResult {
         let source = sources[0];
@@ -619,13 +619,18 @@ impl LiveIntake {
             let client = state.position.clients.get(inlet as usize).cloned().unwrap_or_default();
             state.position.markers.remove(&client);
         }
-        let last = messages.iter().map(|message| message.receipt).max().unwrap_or(Receipt::NONE);
-        if let Some(taken) = state.taken.get_mut(inlet as usize) {
-            *taken = last.max(*taken);
+        let inlets = ChunkInlets { first: inlet, by_message: inlets };
+        let mut is_urgent = false;
+        for inlet in inlets.distinct().into_iter().filter(|inlet| (*inlet as usize) < state.sources.len()) {
+            let own = messages.iter().enumerate().filter(|(index, _)| inlets.of_message(*index) == inlet);
+            let inlet = inlet as usize;
+            state.taken[inlet] = own.map(|(_, message)| message.receipt).fold(state.taken[inlet], Ord::max);
+            is_urgent |= self.parts.checkpoints.is_some()
+                && (ends_backlog(state, inlet) || state.sources[inlet].messages().is_some_and(|of| of.is_waited_for()));
         }
         let messages = Arc::new(messages);
         let decoding = self.decoding(&messages, is_routed, chunk.seq, state.wall);
-        self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Messages(messages.clone()));
+        self.parts.progress.open_mixed(chunk.seq, inlets, ChunkOrigin::Messages(messages.clone()));
         // Each other source that shares these records gets a chunk that only advances its clock.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
         if let Some(ClockPromise(shared)) = &owed {
@@ -634,9 +639,7 @@ impl LiveIntake {
         let source_of_inlet = state.sources.get(inlet as usize).and_then(OpenSource::messages);
         if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| self.member().is_none()) {
             checkpoints.count(messages.len());
-            if ends_backlog(state, inlet as usize)
-                || source_of_inlet.as_ref().is_some_and(|source| source.is_waited_for())
-            {
+            if is_urgent {
                 checkpoints.hurry();
             }
         }

@@ -137,8 +137,8 @@ impl MessageSource for Closable {
 struct BusySession(Mutex<Vec<Message>>);
 
 impl BusySession {
-    fn deliver(&self, topic: &str, payload: &'static str) {
-        self.0.lock().push(Message::new(topic.into(), payload.into()));
+    fn deliver(&self, topic: &str, payload: &str) {
+        self.0.lock().push(Message::new(topic.into(), payload.to_owned().into()));
     }
 }
 
@@ -162,12 +162,16 @@ impl MessageSource for BusySession {
     }
 }
 
-/// Opens `A -> not B`, with `A` on the connector `one` and `B` on the given one.
 fn absence(connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Arc<BusySession>>) {
+    open("A -> not B .within(5s)", connector_of_b, clock)
+}
+
+/// Opens a stream, with `A` on the connector `one` and `B` on the given one.
+fn open(stream: &str, connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Arc<BusySession>>) {
     let text = format!(
         "connector one = mqtt(host: \"localhost\")\nconnector two = mqtt(host: \"localhost\")\n\
          stream As = A.from(one, topic: \"a\")\nstream Bs = B.from({connector_of_b}, topic: \"b\")\n\
-         stream S = A -> not B .within(5s) .emit(n: 1)"
+         stream S = {stream} .emit(one: 1)"
     );
     let plan = rarog_lang::compile::compile(&text, &Default::default()).plan.unwrap();
     let wiring = wire(&ClientIdentity::of_run("test"), &Secrets::of_run(), &plan).unwrap();
@@ -210,7 +214,7 @@ fn absences_wait_only_for_untimed_backlog() {
         sessions[0].deliver("a", payload);
         next_chunk(&intake).unwrap().awaits_backlog(Some(0), |_| true)
     });
-    assert_eq!(waits, [true, false, true, true]);
+    assert_eq!(waits, [false, false, true, true]);
 }
 
 #[test]
@@ -221,6 +225,19 @@ fn mixed_chunk_keeps_per_topic_clocks() {
     assert_eq!(next_chunk(&intake).unwrap().sources(), [0, 1]);
     let seconds: Vec<i64> = intake.clock_statuses().iter().map(|of| of.clock.unwrap() / 1_000_000_000).collect();
     assert_eq!(seconds, [1_700_000_060, 1_700_000_000]);
+}
+
+#[test]
+fn alternating_backlogs_share_a_chunk() {
+    let (intake, sessions) =
+        open("merge(As, Bs) .remember(n: count()) .where(n > 1)", "two", Clock::Virtual(virtual_clock()));
+    for index in 0..100 {
+        let payload = format!(r#"{{"ts":{}}}"#, 1_700_000_000_000 + index);
+        sessions[index % 2].deliver(["a", "b"][index % 2], &payload);
+    }
+    let chunk = next_chunk(&intake).unwrap();
+    // The last record waits for the next one of the other backlog.
+    assert_eq!(chunk.mixed.unwrap().of_messages, Vec::from_iter((0..99).map(|index| index % 2)));
 }
 
 #[test]

@@ -34,6 +34,10 @@ pub enum UnitState {
 }
 
 impl UnitState {
+    pub fn is_disconnected(self) -> bool {
+        self < UnitState::Backlog
+    }
+
     pub fn is_behind(self) -> bool {
         self <= UnitState::Backlog
     }

@@ -63,7 +63,7 @@ pub struct Run {
     /// The highest time of its records.
     pub highest: i64,
     /// The lowest unit clock at any of its records.
-    lowest: i64,
+    pub lowest: i64,
 }
 
 /// The combined progress of a source's units.

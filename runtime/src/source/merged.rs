@@ -1,7 +1,7 @@
 //! Connects the open sources of one worker to a [`UnitMerge`]: reports their units to it, and takes what it releases.
 
 use super::message_timer::MessageTimer;
-use super::{ChunkBody, OpenSource, RoutedMessages};
+use super::{BatchSpan, ChunkBody, OpenSource, RoutedMessages};
 use crate::order::{ClockRule, InputRelations, InputWait, OrderNeed, Regrouping, SourceGraph, unit_name};
 use crate::order::{RecordTime, Run, UnitClass, UnitMerge, UnitRank, UnitState};
 use crate::wiring::SourceRoute;
@@ -55,6 +55,8 @@ struct UnitInfo {
     /// The unit's index within its endpoint.
     partition: usize,
     held_since: Option<Instant>,
+    /// Whether its buffered records include one without a timestamp.
+    has_untimed: bool,
 }
 
 struct MergeRules {
@@ -232,7 +234,7 @@ impl MergedSources {
             reached = clock;
         }
         let name = unit_name(&endpoint.connector, &name);
-        self.infos.push(UnitInfo { name, partition: endpoint.units.len(), held_since: None });
+        self.infos.push(UnitInfo { name, partition: endpoint.units.len(), held_since: None, has_untimed: false });
         let regrouping = sources.iter().map(|source| self.rules.regrouping(*source)).min().unwrap_or_default();
         let class = UnitClass { sources, endpoint: index, connector: endpoint.connector.clone(), clock, regrouping };
         let class = self.merge.class(class, |one, other| self.rules.are_classes_related(one, other));
@@ -275,6 +277,9 @@ impl MergedSources {
     }
 
     fn update(&mut self, unit: usize, times: Vec<RecordTime>, state: UnitState, context: &PollContext<'_>) {
+        if !times.is_empty() {
+            self.infos[unit].has_untimed = times.iter().any(|time| time.highest == MessageTimer::arrival(context.wall));
+        }
         let unit = &mut self.merge.units[unit];
         unit.state = state;
         // More records may have arrived since the buffer was filled.
@@ -399,7 +404,23 @@ impl MergedSources {
         }
     }
 
-    fn take(&mut self, Run { class, picks, mut bounds, highest, .. }: Run, source: &mut OpenSource) -> Vec<ChunkBody> {
+    /// Returns the times of a run if it can share a chunk with its neighbours.
+    fn span(&self, run: &Run) -> Option<BatchSpan> {
+        let class = &self.merge.classes[run.class];
+        let is_timed = run.picks.iter().all(|pick| pick.time != RecordTime::NONE && !self.infos[pick.unit].has_untimed);
+        // The chunks of units that are read in parallel carry the rank and clock of one unit.
+        let has_one_reader = self.rules.scope == MergeScope::All
+            || class.sources.iter().all(|source| self.rules.relations.group_of(*source).is_some());
+        (is_timed && has_one_reader && !self.merge.isolates_endpoints).then_some(BatchSpan {
+            lowest: run.lowest,
+            highest: run.highest,
+            is_per_topic: class.clock == ClockRule::PerTopic,
+        })
+    }
+
+    fn take(&mut self, run: Run, source: &mut OpenSource) -> Vec<ChunkBody> {
+        let span = self.span(&run);
+        let Run { class, picks, mut bounds, highest, .. } = run;
         let class = &self.merge.classes[class];
         if self.rules.scope == MergeScope::Replica {
             // A replica may drop the messages that advanced the clock.
@@ -423,7 +444,8 @@ impl MergedSources {
                     Some(partitions) => partitions.release(&Vec::from_iter(records)),
                     None => endpoint.messages.drain(..picks.len()).collect(),
                 };
-                routed.route(messages, &bounds)
+                let can_mix = routed.mixes && !routed.readings.is_stateful();
+                routed.route(messages, &bounds, span.filter(|_| can_mix))
             }
             (OpenSource::Text(text), _) => vec![ChunkBody::Text(text.release(picks.len(), bounds))],
             _ => unreachable!("only messages and texts have units"),
