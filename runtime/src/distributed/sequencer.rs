@@ -184,7 +184,7 @@ impl Sequencer {
     }
 
     pub fn step(&mut self, member: usize, input: SequencerInput, wall: i64) {
-        self.wall = self.wall.max(wall);
+        self.advance_wall_clock(wall);
         match input {
             SequencerInput::Request(request) => {
                 if self.members[member].is_loading.is_none() {
@@ -207,7 +207,7 @@ impl Sequencer {
 
     /// Announces the clocks that have advanced without a chunk.
     pub fn tick(&mut self, wall: i64) {
-        self.wall = self.wall.max(wall);
+        self.advance_wall_clock(wall);
         self.grant();
         self.update_pauses();
         for source in 0..self.sources.len() {
@@ -261,10 +261,30 @@ impl Sequencer {
         }
     }
 
+    fn advance_wall_clock(&mut self, wall: i64) {
+        self.wall = self.wall.max(wall);
+        for source in &mut self.sources {
+            source.grace_until.take_if(|until| *until <= wall);
+        }
+    }
+
     fn adopt(&mut self, member: usize, request: &ChunkRequest) {
         self.members[member].is_loading = Some(request.is_loading);
-        for (of, report) in self.sources.iter_mut().zip(&request.reports) {
-            of.report(member, *report, self.wall);
+        for (source, report) in request.reports.iter().enumerate() {
+            let was_overdue = self.sources[source].state() == UnitState::Disconnected { is_overdue: true };
+            self.sources[source].report(member, *report, self.wall);
+            if was_overdue && !self.sources[source].state().is_disconnected() {
+                self.await_partners(source as u32);
+            }
+        }
+    }
+
+    /// After a common outage, the first source to return waits for the others for their idle timeouts.
+    fn await_partners(&mut self, source: u32) {
+        for ((other, shares), idle) in (0..).zip(&mut self.sources).zip(&self.graph.idle) {
+            if shares.state().is_disconnected() && self.graph.relations.share_operator(source, other) {
+                shares.grace_until = Some(self.wall.saturating_add_unsigned(idle.as_nanos() as u64));
+            }
         }
     }
 

@@ -80,6 +80,8 @@ pub struct SourceShares {
     announced: i64,
     /// The number of granted chunks whose clocks are not reported yet. Only a merged source reports them.
     pub undecoded: usize,
+    /// The wall-clock time until which it does not count as overdue, after an outage that a partner shared.
+    pub grace_until: Option<i64>,
     /// The highest watermark reached while the source was idle.
     pub overtaken: i64,
 }
@@ -87,7 +89,14 @@ pub struct SourceShares {
 impl SourceShares {
     pub fn new(members: usize, is_merged: bool) -> SourceShares {
         let share = Share { report: None, clock: NEVER, ahead: VecDeque::new(), is_paused: false, requested: 0 };
-        SourceShares { shares: vec![share; members], is_merged, announced: NEVER, undecoded: 0, overtaken: NEVER }
+        SourceShares {
+            shares: vec![share; members],
+            is_merged,
+            announced: NEVER,
+            undecoded: 0,
+            grace_until: None,
+            overtaken: NEVER,
+        }
     }
 
     /// Stores a report that takes effect at the wall-clock time `wall`.
@@ -121,7 +130,7 @@ impl SourceShares {
     /// Returns the lagging shares. `source` is this source's index.
     pub fn holders(&self, source: u32) -> impl Iterator<Item = Holder> {
         let behind = self.reports().filter(|report| report.state.is_behind());
-        behind.map(move |report| Holder { front: report.front, source, state: report.state })
+        behind.map(move |report| Holder { front: report.front, source, state: self.with_grace(report.state) })
     }
 
     /// Pauses a share if it is far ahead of the slowest unit that holds it back. Returns the new state if it has changed.
@@ -135,7 +144,16 @@ impl SourceShares {
     }
 
     pub fn state(&self) -> UnitState {
-        self.reports().map(|report| report.state).min().unwrap_or(UnitState::Idle)
+        self.with_grace(self.reports().map(|report| report.state).min().unwrap_or(UnitState::Idle))
+    }
+
+    fn with_grace(&self, state: UnitState) -> UnitState {
+        match state {
+            UnitState::Disconnected { .. } if self.grace_until.is_some() => {
+                UnitState::Disconnected { is_overdue: false }
+            }
+            _ => state,
+        }
     }
 
     fn range(&self, member: Option<usize>) -> ClockRange {

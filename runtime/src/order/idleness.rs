@@ -8,7 +8,7 @@ use rarog_dataflow::clock::{FOREVER, NEVER};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The sources of a wired plan.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +20,8 @@ pub struct SourceGraph {
     pub names: Vec<String>,
     /// The sources that fetch whole tables. They are never behind.
     pub polled: Vec<u32>,
+    /// The idle timeout of each source.
+    pub idle: Vec<Duration>,
     /// Whether the run outlasts its files, so that their last results have to fire by the wall clock.
     pub is_endless: bool,
     /// By connector, the rank of its sessions. It does not depend on how its topics are divided among them.
@@ -36,8 +38,7 @@ pub struct InputWait {
 
 impl fmt::Display for InputWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cause =
-            if matches!(self.state, UnitState::Disconnected { .. }) { "is disconnected" } else { "has a backlog" };
+        let cause = if self.state.is_disconnected() { "is disconnected" } else { "has a backlog" };
         write!(f, "its input waits for {}, which {cause}", self.holder)
     }
 }
@@ -72,6 +73,7 @@ impl SourceGraph {
         SourceGraph {
             is_endless,
             session_ranks,
+            idle: wiring.idle.clone(),
             relations: InputRelations::new(&wiring.plan, sources, &polled),
             connectors,
             names,

@@ -90,6 +90,7 @@ impl Connection {
     pub fn step(&self, fault: Option<NetworkFault>, speed: usize, random: &mut Random) -> bool {
         let mut inner = self.inner.lock();
         let is_down = match fault {
+            Some(NetworkFault::CommonOutage) => true,
             Some(NetworkFault::Outage { connector }) => connector == self.connector,
             Some(NetworkFault::Disconnect { topic, partition }) => {
                 inner.readers.iter().any(|reader| reader.log.lock().has(topic, partition))

@@ -3,7 +3,7 @@
 use crate::case::features::FEATURES;
 use crate::case::input::{Record, RecordKind};
 use crate::case::program::Stage;
-use crate::case::schedule::{Disturbance, DisturbanceKind, Layout, Shutdown};
+use crate::case::schedule::{Disturbance, DisturbanceKind, Layout, NetworkFault, Shutdown};
 use crate::case::{Case, Connector, FIRST_EVENT, Topic};
 use crate::check::check;
 
@@ -77,5 +77,18 @@ fn absence_rejects_late_record_in_first_backlog() {
     for time in [10_000, 20_000, 12_000] {
         case.add_record(0, time);
     }
+    case.assert_equivalent();
+}
+
+#[test]
+fn workers_wait_for_all_connectors_after_common_outage() {
+    let mut case = case(&[Connector::Mqtt, Connector::JetStream], &[0, 1], &[0, 1]);
+    case.layout = workers(2);
+    case.add_stage(".window($D) $SUMS");
+    for second in 10..40 {
+        case.add_record(second % 2, second as i64 * 1_000);
+    }
+    let kind = DisturbanceKind::Network(NetworkFault::CommonOutage);
+    case.disturbances.push(Disturbance { at: 12_500, duration: 20_000, kind });
     case.assert_equivalent();
 }

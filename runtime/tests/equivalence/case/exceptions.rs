@@ -4,7 +4,7 @@
 use super::features::Property;
 use super::input::{Record, RecordKind};
 use super::schedule::{Disturbance, DisturbanceKind, NetworkFault, Shutdown};
-use super::{Case, KEYS};
+use super::{Case, Connector, KEYS};
 
 impl Case {
     /// Returns why the results may differ from those of the reference run.
@@ -20,6 +20,7 @@ impl Case {
                 self.races_watermark(&events, self.out_of_order),
                 "records beyond out_of_order while the watermark is held",
             ),
+            (self.idleness_overtakes_row(&events), "a stream becomes idle while an out-of-order row waits"),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
         exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
@@ -63,7 +64,8 @@ impl Case {
         let connector = match disturbance.kind {
             DisturbanceKind::Network(NetworkFault::Outage { connector }) => connector,
             DisturbanceKind::Network(NetworkFault::Disconnect { topic, .. }) => self.topics[topic].connector,
-            DisturbanceKind::Network(NetworkFault::Stall { .. }) | DisturbanceKind::Restart(..) => return false,
+            DisturbanceKind::Network(NetworkFault::Stall { .. } | NetworkFault::CommonOutage)
+            | DisturbanceKind::Restart(..) => return false,
         };
         let mut topics = (0..self.topics.len()).filter(|topic| self.topics[*topic].connector == connector);
         self.connectors.len() > 1 && topics.any(|topic| disturbance.duration >= self.idle_of(topic))
@@ -76,7 +78,19 @@ impl Case {
             clock = event.time.max(clock);
             event.time < clock - tolerance
         };
-        (self.topics.len() > 1 || self.topics[0].partitions > 1) && events.iter().any(is_beyond)
+        // A worker learns that it has no partition only when it has connected.
+        let is_shared = self.is_distributed() && matches!(self.connector_of(0), Connector::Kafka | Connector::Files);
+        (self.topics.len() > 1 || self.topics[0].partitions > 1 || is_shared) && events.iter().any(is_beyond)
+    }
+
+    /// Only the stream has an `out_of_order`, so its lookups tolerate such a row only until it is idle.
+    fn idleness_overtakes_row(&self, events: &[Record]) -> bool {
+        let is_long = |of: &Disturbance| {
+            matches!(of.kind, DisturbanceKind::Network(_))
+                && of.duration + self.out_of_order >= self.idle_of(self.head[0])
+        };
+        let rows = events.iter().filter(|record| self.topics[record.topic].is_table);
+        self.disturbances.iter().any(is_long) && !rows.is_sorted_by_key(|row| row.time)
     }
 
     fn emits_expiries(&self) -> bool {

@@ -32,6 +32,8 @@ pub enum Shutdown {
 /// Publishers are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkFault {
+    /// All connectors are down.
+    CommonOutage,
     Outage {
         connector: usize,
     },
