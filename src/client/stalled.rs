@@ -68,7 +68,7 @@ fn is_held(clock: &StreamClock) -> bool {
     clock.held_by.is_some() && clock.held_ms > STALL_THRESHOLD_MS
 }
 
-fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String {
+fn describe(clock: &StreamClock, style: Style) -> String {
     let name = style.strong(&clock.stream);
     let watermark = match &clock.watermark {
         Some(watermark) => format!("is at {watermark}, {} behind", span(clock.lag_ms)),
@@ -84,11 +84,10 @@ fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String
     }
     let since = clock.since.as_deref().unwrap_or("its start");
     let held = span(i64::try_from(clock.held_ms).ok());
-    let silence = if clock.silent_ms > STALL_THRESHOLD_MS
-        && (status != PipelineStatus::Running || clock.silent_ms > clock.idle_ms)
-    {
-        "it delivers no records, and is not idle while it has a backlog, is disconnected or waits for another input"
-            .into()
+    let silence = if clock.disconnected {
+        "it is disconnected, and may have a backlog".into()
+    } else if clock.backlog && clock.silent_ms > STALL_THRESHOLD_MS {
+        "it has a backlog, which waits for its server, another input or a sink".into()
     } else if clock.silent_ms > STALL_THRESHOLD_MS {
         let idle = span(i64::try_from(clock.idle_ms).ok());
         format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
@@ -110,7 +109,7 @@ impl Document for StalledStreams {
             PipelineStatus::Running => String::new(),
             status => format!("{} is {}{reason}\n", self.pipeline, style.status(status)),
         };
-        text.extend(self.event_times.iter().map(|time| describe(time, self.status, style)));
+        text.extend(self.event_times.iter().map(|time| describe(time, style)));
         if text.is_empty() {
             text = format!("{} does not wait for event time, so it cannot stall\n", self.pipeline);
         }

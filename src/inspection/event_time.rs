@@ -8,6 +8,7 @@ use rarog_dataflow::batch::IdleClock;
 use rarog_lang::eval::text::write_time;
 use rarog_lang::plan::{ClockTerm, Plan};
 use rarog_runtime::intake::clocks::ClockStatus;
+use rarog_runtime::order::UnitState;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ fn stream_clock(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> 
         held_ms: held.map_or(0, |held| millis(held.still)),
         idle_ms: held.map_or(0, |held| millis(held.idle_after)),
         silent_ms: held.map_or(0, |held| millis(held.silent)),
+        disconnected: held.is_some_and(|held| held.state.is_disconnected()),
+        backlog: held.is_some_and(|held| held.state == UnitState::Backlog),
     }
 }
 

@@ -151,4 +151,10 @@ pub struct StreamClock {
     pub idle_ms: u64,
     /// Time since that input last delivered a record.
     pub silent_ms: u64,
+    /// Whether that input is disconnected.
+    #[serde(default)]
+    pub disconnected: bool,
+    /// Whether that input has records that are not read yet.
+    #[serde(default)]
+    pub backlog: bool,
 }
