@@ -87,7 +87,7 @@ fn scalar_signatures_match_the_compiler() {
             let parameters = function.signature.split(['(', ')']).nth(1).expect("a signature has parentheses");
             let names: Vec<&str> = parameters.split(", ").filter_map(|text| text.split([':', '?']).next()).collect();
             let usage = format!("{}({})", function.name(), names.join(", "));
-            rarog_with(&["check", "-"], &format!("const A = {}()\n", function.name())).exits(1).says(&[&usage]);
+            rarog_with(&["check", "-"], &format!("const A = {}()\n", function.name())).exits(1).stderr_has(&[&usage]);
         }
     }
 }
