@@ -230,7 +230,7 @@ fn mixed_chunk_keeps_per_topic_clocks() {
 #[test]
 fn alternating_backlogs_share_a_chunk() {
     let (intake, sessions) =
-        open("merge(As, Bs) .remember(n: count()) .where(n > 1)", "two", Clock::Virtual(virtual_clock()));
+        open("merge(As, Bs) .remember(n: prev(v)) .where(n > 1)", "two", Clock::Virtual(virtual_clock()));
     for index in 0..100 {
         let payload = format!(r#"{{"ts":{}}}"#, 1_700_000_000_000 + index);
         sessions[index % 2].deliver(["a", "b"][index % 2], &payload);
