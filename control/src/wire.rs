@@ -485,7 +485,7 @@ pub struct Takeover {
 pub struct ReplicaCheckpoint {
     /// The replica.
     pub pipeline: PipelineKey,
-    /// Its last placement.
+    /// The epoch of the last placement.
     pub epoch: EpochNumber,
     pub checkpoint: CheckpointSource,
 }

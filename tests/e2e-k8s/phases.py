@@ -9,7 +9,7 @@ import threading
 import time
 from pathlib import Path
 
-RATE, WINDOW, FAILOVER_LIMIT_S, PATIENCE_S = 50, 4, 2.0, 240
+RATE, WINDOW, FAILOVER_LIMIT_S, TIMEOUT_S = 50, 4, 2.0, 240
 CHART, GROUP = "packaging/helm/rarog", "pipelinegroup/sums"
 VALUES = (
     "image.repository=localhost/rarog,image.tag=e2e,mqtt.enabled=true,tls.enabled=true,networkPolicy.enabled=true,"
@@ -38,7 +38,7 @@ def api(path):
 
 
 def until(what, condition):
-    deadline, error = time.monotonic() + PATIENCE_S, None
+    deadline, error = time.monotonic() + TIMEOUT_S, None
     while time.monotonic() < deadline:
         try:
             if condition():
@@ -50,7 +50,7 @@ def until(what, condition):
 
 
 def helm(*words):
-    run("helm", *words, "--wait", "--timeout", f"{PATIENCE_S}s")
+    run("helm", *words, "--wait", "--timeout", f"{TIMEOUT_S}s")
 
 
 def upgrade(values):
@@ -74,7 +74,7 @@ def ready():
 def settle():
     count = get("statefulset/rarog-worker")["spec"]["replicas"]
     until("all workers are ready", lambda: workers() == ["ready"] * count)
-    run("kubectl", "wait", "--for=condition=Ready", "pods", "--all", f"--timeout={PATIENCE_S}s")
+    run("kubectl", "wait", "--for=condition=Ready", "pods", "--all", f"--timeout={TIMEOUT_S}s")
     until("the group is ready", lambda: ready()["status"] == "True")
     until("status reports no problem", lambda: rarog("status"))
 
@@ -138,7 +138,7 @@ def install():
     apply()
     until("the missing Secret is reported", lambda: "Secret sums: it does not exist" in ready()["message"])
     run("kubectl", "create", "secret", "generic", "sums", "--from-literal=BROKER_HOST=rarog-mqtt")
-    run("kubectl", "wait", "--for=condition=Ready", GROUP, f"--timeout={PATIENCE_S}s")
+    run("kubectl", "wait", "--for=condition=Ready", GROUP, f"--timeout={TIMEOUT_S}s")
     assert get(GROUP)["spec"]["pipelines"][0]["source"] == Path("tests/e2e-k8s/sums/sums.vpl").read_text()
 
 

@@ -177,7 +177,7 @@ impl KafkaRole for BaseConsumer<KafkaContext> {
     }
 
     fn serve_events(&self) {
-        // Records have queues of their own, so these are only errors.
+        // The main queue has only errors, because each partition has its own.
         while self.poll(Duration::from_millis(1)).is_some() {}
     }
 }

@@ -210,7 +210,7 @@ impl MqttSource {
         let mut inner = self.shared.inner.lock();
         self.shared.detect_stall(&mut inner);
         if inner.stage != HandoverStage::Reading {
-            // What follows the marker must not hold back the other sessions, but time must not pass it either.
+            // Messages after the marker hold back the watermark, but not the other sessions.
             return inner.inbox.is_empty() && !self.is_drained();
         }
         inner.backlog.end.is_some_and(|end| inner.counters.received >= end + inner.inbox.len() as u64)

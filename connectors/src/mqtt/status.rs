@@ -91,7 +91,7 @@ pub struct SourceCounters {
     pub connections: u64,
     /// Messages delivered or buffered.
     pub received: u64,
-    /// Their payload bytes.
+    /// Counts payloads only.
     pub received_bytes: u64,
     /// Redelivered messages that were dropped as duplicates.
     pub recognised: u64,

@@ -36,7 +36,7 @@ pub(super) async fn load(
     let own_row = format!("FROM {TABLE} WHERE writer = {}", escape_literal(written.writer.as_str()));
     let holder =
         format!("FROM pg_stat_activity WHERE usename = current_user AND backend_xid = (SELECT xmax {own_row})");
-    // If it is refused, the predecessor still cannot commit after this writer.
+    // The previous writer is fenced even if it cannot be terminated.
     _ = execute(connection, &format!("SELECT pg_terminate_backend(pid) {holder}")).await?;
     let stored: Vec<Stored> = select(connection, &format!("SELECT position {own_row}")).await?;
     written.stored = stored.first().map_or(0, |stored| stored.position);

@@ -100,7 +100,6 @@ pub struct WorkerRecord {
     pub address: String,
     /// The API key that it requires.
     pub api_key: Option<Secret>,
-    /// Its current instance.
     pub instance: Uuid,
     /// Its control protocol version. A worker with version 0 is monitored but gets no pipelines.
     pub protocol: u16,

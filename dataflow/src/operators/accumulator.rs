@@ -54,7 +54,6 @@ fn number(value: &Value) -> Option<f64> {
 pub enum Argument {
     /// `count()` has none.
     None,
-    /// Its values.
     Column(Column),
     /// Its values as keys, for `count_distinct`.
     Keys(KeyColumns, Column),

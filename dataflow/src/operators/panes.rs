@@ -52,7 +52,6 @@ pub type SavedPanes<S> = (Arc<[Value]>, Vec<Pane<S>>, Vec<(i128, u64)>);
 pub struct PaneRecord {
     /// The instant by which it is placed, ns.
     pub time: i64,
-    /// Its arrival position.
     pub began: Arrival,
 }
 

@@ -166,7 +166,7 @@ impl TableRows {
         read(numbers.iter().map(|row| (*row > DELETED).then(|| &**store.rows.get(*row))).collect())
     }
 
-    /// Returns one of the `missed` keys that would have found a row as a number instead of a text, or the reverse, and
+    /// Returns one of the `missed` keys that matches a row except for its type (number or string), and
     /// the key of that row. `keys` and `at` are as in [`TableRows::look_up`].
     pub fn find_other_spelling(
         &self,

@@ -31,7 +31,7 @@ impl RecordTime {
 /// Orders the records of different units that have equal times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnitRank {
-    /// A row is valid for the events of its own time, so tables come first.
+    /// A row applies to events with an equal timestamp, so tables come first.
     pub has_events: bool,
     /// The first subscription that reads it.
     pub subscription: u32,

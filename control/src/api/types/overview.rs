@@ -230,9 +230,9 @@ pub struct PipelineSummary {
     pub path: String,
     /// The leading comment of its program.
     pub about: String,
-    /// Its sources.
+    /// The pipeline's sources.
     pub reads: Vec<String>,
-    /// Its sinks.
+    /// The pipeline's sinks.
     pub writes: Vec<String>,
     /// In a cluster, its current or most recent worker.
     pub worker_id: Option<String>,
@@ -253,7 +253,7 @@ pub struct PipelineSummary {
     pub dead_letters_last_hour: u64,
     /// The last measured size of its state.
     pub state_bytes: Option<u64>,
-    /// Its last checkpoint.
+    /// The latest checkpoint.
     pub checkpoint: Option<CheckpointSummary>,
 }
 
@@ -357,7 +357,6 @@ pub struct TableList {
 /// A table or view of a pipeline.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TableSummary {
-    /// Its name.
     pub table: String,
     pub is_view: bool,
     /// The fields of its key.

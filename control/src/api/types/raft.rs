@@ -75,7 +75,7 @@ pub struct InitRequest {
 #[schemars(rename = "Learner")]
 pub struct LearnerRequest {
     pub node_id: CoordinatorId,
-    /// Its URL.
+    /// The coordinator's URL.
     pub addr: String,
 }
 

@@ -20,7 +20,6 @@ pub struct DeclaredTables {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Table")]
 pub struct TableView {
-    /// Its name.
     pub table: Arc<str>,
     pub kind: TableViewKind,
     /// The fields of its key.

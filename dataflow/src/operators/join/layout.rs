@@ -21,7 +21,7 @@ pub enum CellSource {
     Value(Expr),
     /// The record as a map.
     Whole,
-    /// Its event time.
+    /// The event time.
     Time,
 }
 

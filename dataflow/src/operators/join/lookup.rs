@@ -18,7 +18,6 @@ pub const PREFETCHED: usize = 32;
 /// A record that enters the join.
 #[derive(Clone, Copy, Debug)]
 pub struct EnteringRecord {
-    /// Its event time.
     pub time: i64,
     /// The position of its results.
     pub pos: u64,

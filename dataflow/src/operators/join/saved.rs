@@ -29,7 +29,7 @@ enum SavedSource {
     Key(u32),
     /// The record as a map.
     Whole,
-    /// Its event time.
+    /// The event time.
     Time,
 }
 

@@ -64,7 +64,6 @@ impl IncomingRecord<'_> {
 /// The end of a match.
 pub struct MatchEnd {
     pub time: i64,
-    /// Its position.
     pub pos: u64,
     /// The arrival position of the record that caused it.
     pub began: Arrival,

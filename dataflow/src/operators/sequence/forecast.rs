@@ -68,7 +68,7 @@ impl Forecaster {
                 .map(|end| Value::Str(format!("state_{}_of_{}", taking(&elements[..end]), taking(elements)).into()))
                 .collect()
         };
-        // Where equalities tie the steps together, the events before a run's own are mostly those of other runs.
+        // With equality predicates instead of a key, the preceding events mostly belong to other runs.
         let is_mixed = sequence.key.is_empty() && sequence.captures().any(|event| !event.equalities.is_empty());
         Forecaster {
             depth: if is_mixed { plan.max_depth.min(1) } else { plan.max_depth } as usize,
