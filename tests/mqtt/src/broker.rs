@@ -131,9 +131,10 @@ impl Broker {
     /// Stops the broker with SIGTERM, so that it saves its sessions, and waits for it to exit.
     pub fn stop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
-        signal(child.id(), "TERM");
         let deadline = Instant::now() + TIMEOUT;
         while child.try_wait().expect("our own child can be waited for").is_none() {
+            // mosquitto loses a signal that arrives after it listens and before its main loop starts.
+            signal(child.id(), "TERM");
             if Instant::now() > deadline {
                 child.kill().expect("our own child can be killed");
                 child.wait().expect("our own child can be waited for");
