@@ -205,18 +205,22 @@ impl<'s> FileTracker<'s> {
 
     /// Finds the file of a stored position, under its old name or the one that rotation has given it.
     fn resume(&mut self, saved: &FileProgress, matching: &[PathBuf]) -> Result<(), InputError> {
-        if saved.offset == 0 {
-            return Ok(());
-        }
         let old = Path::new(&saved.path);
         let is_same_inode = |path: &Path| id_of(path).is_some_and(|id| id.1 == saved.inode);
+        if saved.offset == 0 {
+            // An unread file keeps its place, which orders ties. If it has moved, the next scan finds it.
+            let is_own = self.start.share.as_ref().is_none_or(|share| share.owns(old, saved.inode));
+            let is_in_place = matching.iter().any(|path| path == old)
+                && (!self.start.set.follows || is_same_inode(old))
+                && !self.is_open(old);
+            return if is_own && is_in_place { self.add(old, FileProgress::default()) } else { Ok(()) };
+        }
         let mut candidates: Vec<PathBuf> = matching.iter().filter(|path| *path == old).cloned().collect();
         if self.start.set.follows && !(is_same_inode(old) && TrackedFile::has(old, saved)) {
             candidates.extend(siblings(&self.start.set, old, is_same_inode));
             candidates.sort_by_key(|path| Reverse(is_same_inode(path)));
         }
-        let is_free = |path: &&PathBuf| self.merge.files.iter().all(|file| Some(file.source.id) != id_of(path));
-        match candidates.iter().filter(|path| TrackedFile::has(path, saved)).find(is_free) {
+        match candidates.iter().filter(|path| TrackedFile::has(path, saved)).find(|path| !self.is_open(path)) {
             Some(path) => self.add(path, saved.clone()),
             None => {
                 self.merge.log(&format!(
@@ -226,6 +230,11 @@ impl<'s> FileTracker<'s> {
                 Ok(())
             }
         }
+    }
+
+    fn is_open(&self, path: &Path) -> bool {
+        let id = id_of(path);
+        self.merge.files.iter().any(|file| Some(file.source.id) == id)
     }
 
     /// Starts to read new files, and retires those that were rotated or truncated.

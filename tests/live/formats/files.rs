@@ -161,3 +161,22 @@ fn globs_are_merged_by_event_time_across_checkpoints() {
     directory.run(program, "");
     assert_eq!(directory.read("numbers"), "7\n", "a file has exactly this name");
 }
+
+#[test]
+fn restart_keeps_tie_order_of_unread_files() {
+    let directory = Directory::new();
+    let program = r#"connector logs = file(path: "DIR/part*.jsonl", follow: true)
+        stream S = R.from(logs).emit(n)"#;
+    let line = |n: u64| format!("{}\n", json!({"ts": 1_769_846_400, "n": n}));
+    directory.write("part1.jsonl", "");
+    directory.write("part2.jsonl", line(0));
+    let process = directory.start(program, "--checkpoint-dir DIR/state");
+    wait_for_data(&process, 1);
+    stop(process);
+
+    append(&directory, "part1.jsonl", &line(1));
+    append(&directory, "part2.jsonl", &line(2));
+    let process = directory.start(program, "--checkpoint-dir DIR/state");
+    assert_eq!(wait_for_data(&process, 2), [json!({"n": 1}), json!({"n": 2})]);
+    stop(process);
+}
