@@ -290,7 +290,13 @@ impl Operator for Table {
         let updates = ports.pop().flatten().map(|records| self.updates(chunk, records, context));
         let own = self.watermark.over(chunk);
         let records = own.records();
-        let last = if chunk.end { own.before(own.records()) } else { own.last() };
+        let tolerance = self.tolerance.filter(|_| chunk.now.is_some() && !chunk.loading);
+        let last = match tolerance {
+            _ if !chunk.end => own.last(),
+            // A source that has ended since the previous chunk may have held the watermark back.
+            Some(delay) => own.before(records).max(self.watermark.highest_clock(chunk).saturating_sub(delay)),
+            None => own.before(records),
+        };
         let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), last, record: 0 };
         self.watermark.pass(chunk);
         self.of_lookups.pass(chunk);
@@ -306,7 +312,7 @@ impl Operator for Table {
                 writer.note_loading();
             }
             writer.note_backlog(waited);
-            writer.note_tolerance(self.tolerance.filter(|_| chunk.now.is_some() && !chunk.loading));
+            writer.note_tolerance(tolerance.filter(|_| !chunk.end));
             writer.note_wall_clock(chunk.now.filter(|_| self.has_future_rows));
             if let Some(updates) = &updates {
                 updates.write(writer, &mut self.refresh, &mut self.warnings, &mut clocks, context);

@@ -92,3 +92,16 @@ fn workers_wait_for_all_connectors_after_common_outage() {
     case.disturbances.push(Disturbance { at: 12_500, duration: 20_000, kind });
     case.assert_equivalent();
 }
+
+#[test]
+fn end_of_input_expires_rows_like_one_file() {
+    let mut case = case(&[Connector::Files], &[0, 0], &[0, 1]);
+    case.start = 60_000;
+    case.layout = workers(2);
+    case.add_stage(".window($D) $SUMS");
+    case.add_stage(".key(k) .ttl($D)");
+    for (topic, time) in [(0, 13_000), (1, 15_000), (0, 17_000), (0, 26_000)] {
+        case.add_record(topic, time);
+    }
+    case.assert_equivalent();
+}
