@@ -20,7 +20,6 @@ impl Case {
                 self.races_watermark(&events, self.out_of_order),
                 "records beyond out_of_order while the watermark is held",
             ),
-            (self.idleness_overtakes_row(&events), "a stream becomes idle while an out-of-order row waits"),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
         exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
@@ -83,16 +82,6 @@ impl Case {
         (self.topics.len() > 1 || self.topics[0].partitions > 1 || is_shared) && events.iter().any(is_beyond)
     }
 
-    /// Only the stream has an `out_of_order`, so its lookups tolerate such a row only until it is idle.
-    fn idleness_overtakes_row(&self, events: &[Record]) -> bool {
-        let is_long = |of: &Disturbance| {
-            matches!(of.kind, DisturbanceKind::Network(_))
-                && of.duration + self.out_of_order >= self.idle_of(self.head[0])
-        };
-        let rows = events.iter().filter(|record| self.topics[record.topic].is_table);
-        self.disturbances.iter().any(is_long) && !rows.is_sorted_by_key(|row| row.time)
-    }
-
     fn emits_expiries(&self) -> bool {
         self.stages.iter().any(|stage| stage.feature.text.contains(".key(k) .ttl("))
     }
@@ -104,7 +93,6 @@ impl Case {
             first.time == second.time && (order.is_gt() || order.is_lt() && is_rescaled)
         };
         self.out_of_order > 0
-            && !self.is_untimed
             && self.is_distributed()
             && self.stages.iter().any(|stage| stage.feature.is(Property::Ordered))
             && events.iter().enumerate().any(|(index, first)| events[index..].iter().any(|of| may_swap(first, of)))

@@ -65,6 +65,10 @@ impl Case {
                 unit.topic = unit.topic.min(index);
             }
         }
+        // A topic that shares no operator does not decide when its session takes its turn among connectors.
+        if self.connector_of(record.topic) == Connector::Mqtt && self.is_side_topic(record.topic) {
+            unit.partition = 1 + record.topic;
+        }
         unit
     }
 

@@ -64,6 +64,13 @@ impl Case {
         self.stages[..index].iter().rposition(|stage| !stage.feature.is(Property::Branch))
     }
 
+    /// Returns whether a topic feeds only a window of its own.
+    pub(super) fn is_side_topic(&self, topic: usize) -> bool {
+        !self.topics[topic].is_table
+            && !self.head.contains(&topic)
+            && !self.stages.iter().any(|stage| stage.feature.reads_other() && stage.other == topic)
+    }
+
     fn source(&self, index: usize, environment: &Environment<'_>) -> Vec<String> {
         let topic = self.topics[index];
         let name = (environment.topic)(index);
@@ -77,7 +84,12 @@ impl Case {
         let from = format!("E{index}.from(c{}, {place})", topic.connector);
         let mut lines = vec![format!("event E{index} {{ k: int, v: int, id: int }}")];
         if topic.is_table {
-            lines.push(format!("table Rows = {from} .key(k){}", self.table_options));
+            // Without its own tolerance, a table would make records late while the streams are idle.
+            let watermark = match self.out_of_order {
+                0 => String::new(),
+                delay => format!(" .watermark(out_of_order: {delay}ms)"),
+            };
+            lines.push(format!("table Rows = {from} .key(k){}{watermark}", self.table_options));
             return lines;
         }
         let mut settings = Vec::new();
@@ -89,7 +101,7 @@ impl Case {
         if environment.echoes_input {
             lines.push(format!("stream Seen{index} = In{index} .emit(id)"));
         }
-        if !self.head.contains(&index) && !self.stages.iter().any(|of| of.feature.reads_other() && of.other == index) {
+        if self.is_side_topic(index) {
             lines.push(format!("stream Side{index} = In{index} .window(5s) .aggregate(id: sum(id)) .emit(id)"));
         }
         lines
