@@ -114,7 +114,8 @@ fn responses(call: &Operation, components: &mut Components) -> Value {
     for (status, content) in &call.responses {
         let content = match content {
             ResponseBody::Json(body) => json_of(components.response(*body)),
-            ResponseBody::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
+            // No type, because tools apply the schema either to the whole text or to each parsed event.
+            ResponseBody::Events => json!({"text/event-stream": {"schema": {"description": "Server-sent events."}}}),
             ResponseBody::Bytes => binary(),
             ResponseBody::Metrics => json!({"text/plain": {"schema": {"type": "string"}}}),
         };
