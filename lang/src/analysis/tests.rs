@@ -1,3 +1,5 @@
+//! Tests of the analyses that editors use.
+
 use super::*;
 
 const EVENTS: &str =

@@ -68,7 +68,7 @@ struct Durable {
     checkpoint: (u64, Vec<(usize, u8)>),
 }
 
-struct Run<'d> {
+struct ModelRun<'d> {
     durable: &'d mut Durable,
     defect: Option<Defect>,
     members: Vec<ModelMember>,
@@ -80,8 +80,8 @@ struct Run<'d> {
     last: Option<u64>,
 }
 
-impl Run<'_> {
-    fn resume(durable: &mut Durable, defect: Option<Defect>) -> Result<Run<'_>, String> {
+impl ModelRun<'_> {
+    fn resume(durable: &mut Durable, defect: Option<Defect>) -> Result<ModelRun<'_>, String> {
         let (first, parts) = durable.checkpoint.clone();
         if parts.iter().zip(&durable.acknowledged).any(|((position, _), acknowledged)| position < acknowledged) {
             return Err("acknowledged input is not in the checkpoint".into());
@@ -97,7 +97,7 @@ impl Run<'_> {
         let members = parts.iter().map(member).collect();
         let sequencer = Sequencer::new(parts.len(), Default::default(), [true].into_iter(), first, 6);
         let (assembly, chunks) = Default::default();
-        Ok(Run { durable, defect, members, sequencer, assembly, units, chunks, last: None })
+        Ok(ModelRun { durable, defect, members, sequencer, assembly, units, chunks, last: None })
     }
 
     fn step(&mut self, random: &mut ScheduleRandom) -> Result<(), String> {
@@ -247,7 +247,7 @@ fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
     let mut durable = Durable { files, acknowledged: vec![0; members], checkpoint: (0, vec![(0, 0); members]) };
     for crashes in (0..4).rev() {
         let steps = if crashes > 0 { random.below(600) } else { MAX_STEPS };
-        let mut run = Run::resume(&mut durable, defect)?;
+        let mut run = ModelRun::resume(&mut durable, defect)?;
         for _ in 0..steps {
             run.step(&mut random)?;
             if run.last.is_some_and(|last| run.durable.checkpoint.0 > last) {
